@@ -11,6 +11,7 @@
 #include <array>
 #include <cerrno>
 #include <chrono>
+#include <fmt/core.h>
 #include <iterator>
 #include <string_view>
 #include <sys/socket.h>
@@ -32,8 +33,29 @@ constexpr std::chrono::milliseconds kPauseBetweenRounds = 200ms;
 constexpr std::chrono::milliseconds kIdleTime = 10s;
 constexpr int64_t kDoubtMs = 10'000;
 constexpr int64_t kRefusalMs = 1000;
+constexpr std::chrono::milliseconds kMembersPeriod = 50ms;
+constexpr size_t kLongestPacket = 8192;
+constexpr std::chrono::milliseconds kPause = 20ms;
+
+// The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
+std::chrono::milliseconds patience(const Config &config) {
+    constexpr std::chrono::milliseconds kMost{60'000};
+    const auto own = config.authentication_timeout;
+    return own.count() == 0 ? kMost : std::min(kMost, own * 8 / 10);
+}
+
+// Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
+std::string kind_of(const ExternalRule &rule) {
+    if (const auto *pam = std::get_if<PamRule>(&rule)) {
+        return fmt::format("PAM service \"{}\"", pam->service);
+    }
+    const auto &ldap = std::get<LdapRule>(rule);
+    return fmt::format("LDAP server \"{}\", port {}", ldap.servers.empty() ? ldap.base_dn : ldap.servers, ldap.port);
+}
 
 } // namespace
+
+// -- auth_query.
 
 AuthQuery::AuthQuery(Worker &worker)
     : worker_(worker), loop_(worker.loop()), way_(way(worker.config())),
@@ -200,7 +222,7 @@ void AuthQuery::on_time_over() {
 
 void AuthQuery::attempt_failed(const std::string &why, std::string_view sqlstate) {
     limit_.disarm();
-    why_ = "node " + std::to_string(node_) + " (" + target_.host + ":" + std::to_string(target_.port) + "): " + why;
+    why_ = fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
     may_pass_ = may_pass_ || may_pass(sqlstate);
     tried_.push_back(node_);
     if (sqlstate.empty()) {
@@ -215,8 +237,10 @@ void AuthQuery::end_round(bool any_node) {
     const int64_t now_ms = worker_.now_ms();
     const bool again = std::exchange(may_pass_, false) || !any_node;
     tried_.clear();
-    const FetchedSecret refusal{
-        .secret = {}, .why_not = "could not run auth_query: " + why_, .may_log_in = true, .no_server = !any_node};
+    const FetchedSecret refusal{.secret = {},
+                                .why_not = fmt::format("could not run auth_query: {}", why_),
+                                .may_log_in = true,
+                                .no_server = !any_node};
     if (again) {
         const int64_t before_ms = now_ms - lookup_patience_ms(worker_.config(), any_node);
         answer_those([before_ms](const Question &question) { return question.since_ms <= before_ms; }, refusal);
@@ -251,11 +275,7 @@ void AuthQuery::tell(const Questions &answered, const FetchedSecret &answer) {
     }
 }
 
-namespace {
-
-constexpr std::chrono::milliseconds kMembersPeriod{50};
-
-} // namespace
+// -- Lookups for pool_hba.
 
 ClientLookups::ClientLookups(Worker &worker) : worker_(worker), names_(worker.loop(), *this) {}
 
@@ -300,29 +320,7 @@ template <class Meant> void ClientLookups::tell(Meant meant, const std::string *
     }
 }
 
-namespace {
-
-constexpr size_t kLongestPacket = 8192;
-constexpr std::chrono::milliseconds kPause{20};
-
-// The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
-std::chrono::milliseconds patience(const Config &config) {
-    constexpr std::chrono::milliseconds kMost{60'000};
-    const auto own = config.authentication_timeout;
-    return own.count() == 0 ? kMost : std::min(kMost, own * 8 / 10);
-}
-
-// Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
-std::string kind_of(const ExternalRule &rule) {
-    if (const auto *pam = std::get_if<PamRule>(&rule)) {
-        return "PAM service \"" + pam->service + "\"";
-    }
-    const auto &ldap = std::get<LdapRule>(rule);
-    return "LDAP server \"" + (ldap.servers.empty() ? ldap.base_dn : ldap.servers) + "\", port " +
-           std::to_string(ldap.port);
-}
-
-} // namespace
+// -- LDAP and PAM.
 
 ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity)
     : owner_(owner), kind_(kind_of(question.rule)), session_(session), identity_(identity),
@@ -356,17 +354,16 @@ void ExternalChecks::Check::on_answer(short) {
     if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
-    owner_.end(*this,
-               size > 0
-                   ? read_answer({packet.data(), static_cast<size_t>(size)})
-                   : LoginAnswer{.right = false,
-                                 .why_not = "the process that checks LDAP and PAM passwords exited without an answer"});
+    constexpr const char *kExited = "the process that checks LDAP and PAM passwords exited without an answer";
+    owner_.end(*this, size > 0 ? read_answer({packet.data(), static_cast<size_t>(size)})
+                               : LoginAnswer{.right = false, .why_not = kExited});
 }
 
 void ExternalChecks::Check::on_time_over() {
-    owner_.end(*this, {.right = false,
-                       .why_not = under_way() ? "timed out waiting for " + kind_
-                                              : "too many logins were waiting for an answer from " + kind_});
+    owner_.end(*this,
+               {.right = false,
+                .why_not = under_way() ? fmt::format("timed out waiting for {}", kind_)
+                                       : fmt::format("too many logins were waiting for an answer from {}", kind_)});
 }
 
 bool ExternalChecks::ask(LoginQuestion question, uint32_t session, uint64_t identity) {

@@ -1,8 +1,6 @@
-// login_services.h: asking the servers for the passwords of users without an entry in pool_passwd.
-//
-// One per worker, with at most one connection, which belongs to auth_user. Nothing from a client reaches it except the
-// user name, and the database name if auth_database is empty. Queries run one at a time, and logins of the same user
-// share a query that is not sent yet. Any node that is up can answer; the primary is tried first. Never blocks.
+// login_services.h: the services that a client's login may have to wait for: auth_query, the lookups that pool_hba
+// rules need, and LDAP or PAM. A worker has one object of each class. A waiting session is known by its index and
+// identity, and gets the result through a virtual function of Worker. Nothing blocks.
 #pragma once
 
 #include "authenticator/login_question.h"
@@ -29,6 +27,11 @@ namespace pgbalancer {
 
 class Worker;
 
+// Asks the servers for the passwords of users without an entry in pool_passwd.
+//
+// It has at most one connection, which belongs to auth_user. Nothing from a client reaches it except the
+// user name, and the database name if auth_database is empty. Queries run one at a time, and logins of the same user
+// share a query that is not sent yet. Any node that is up can answer; the primary is tried first.
 class AuthQuery {
   public:
     explicit AuthQuery(Worker &worker);
@@ -108,14 +111,9 @@ class AuthQuery {
     TimerEvent limit_; // the time limit for the connection's current stage
 };
 
-// PART
-// logins that wait for information which a pool_hba rule needs: the client's host name, or the
+// Logins that wait for information which a pool_hba rule needs: the client's host name, or the
 // members of roles.
-//
-// One per worker. The health process reads the role members from the primary, usually before clients connect.
-
-class Worker;
-
+// The health process reads the role members from the primary, usually before clients connect.
 class ClientLookups final : HostNames::Asker {
   public:
     explicit ClientLookups(Worker &worker);
@@ -143,15 +141,10 @@ class ClientLookups final : HostNames::Asker {
     TimerEvent period_;
 };
 
-// PART
-// logins that wait for an external service (LDAP or PAM) to check their password.
-//
-// One per worker. The authenticator (main/authenticator.h) runs each check in a separate process. Only a limited number
+// Logins that wait for an external service (LDAP or PAM) to check their password.
+// The authenticator (src/authenticator) runs each check in a separate process. Only a limited number
 // of checks run at once for the same servers, and the rest wait here. So servers that hang delay only the logins that
 // need them.
-
-class Worker;
-
 class ExternalChecks {
   public:
     static constexpr size_t kMostAtOnce = 16;   // running checks of one Check::kind()

@@ -1,6 +1,8 @@
-// worker_state.h: when to warn that the certificate which clients are shown is about to expire.
+// worker_state.h: what the parts of one worker share: the loop, the clocks, the configuration, views of shared memory,
+// the interning tables, the login rules and the nodes.
 //
-// The first warning comes two weeks before, or a fifth of the lifetime if that is less. It repeats daily. Pure.
+// One object per worker process, created after the fork and passed to every part by reference. Higher layers add their
+// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess.
 #pragma once
 
 #include "child/base/login_services.h"
@@ -29,6 +31,8 @@
 
 namespace pgbalancer {
 
+// Decides when to warn that the certificate which clients are shown is about to expire.
+// The first warning comes two weeks before, or a fifth of the lifetime if that is less. It repeats daily. Pure.
 class CertificateWatch {
   public:
     // Whether a warning is due now. All times are seconds since the Unix epoch. Call this periodically.
@@ -48,13 +52,6 @@ class CertificateWatch {
     int64_t about_s_ = 0;
     int64_t warned_s_ = 0;
 };
-
-// PART
-// what the parts of one worker share: the loop, the clocks, the configuration, views of shared memory,
-// the interning tables, the login rules and the nodes.
-//
-// One object per worker process, created after the fork and passed to every part by reference. Higher layers add their
-// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess.
 
 class Worker {
   public:
@@ -130,7 +127,7 @@ class Worker {
     WriteLease &write_lease() { return write_lease_; }
     virtual void on_write_lease() = 0; // called when the right to write ends or returns
     Announcement &announcement() { return announcement_; }
-    // Whether other pgbalancers must know of a change before it is acknowledged; see announcement.h.
+    // Whether other pgbalancers must know of a change before it is acknowledged; see Announcement.
     bool announces() const { return write_lease_.watched() && routing_.how().global; }
     // With read_your_writes = global, the time of the newest acknowledged change, which a read must see. Otherwise 0.
     int64_t global_mark_us() const {

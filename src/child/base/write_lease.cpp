@@ -16,6 +16,9 @@ namespace {
 // For this long after startup, a missing quorum is not logged, because the other pgbalancers may start a little later.
 constexpr int64_t kOrdinaryStartUs = 10'000'000;
 
+// wanted_us is updated at most this often, because all workers write to the same memory.
+constexpr int64_t kNotedUs = 10'000;
+
 } // namespace
 
 WriteLease::WriteLease(Worker &worker)
@@ -72,13 +75,6 @@ ClientError WriteLease::why_over() const {
             "The other pgbalancers may have promoted another node to primary.", "Connect to another pgbalancer."};
 }
 
-namespace {
-
-// wanted_us is updated at most this often, because all workers write to the same memory.
-constexpr int64_t kNotedUs = 10'000;
-
-} // namespace
-
 void Announcement::make() {
     SpeechShm &speech = shared_.watchdog().speech;
     const int64_t now_us = monotonic_now_us();
@@ -100,9 +96,8 @@ bool Announcement::stands() {
 }
 
 int64_t Announcement::newest_change_us() const {
-    const SharedState &shared = shared_;
-    const SpeechShm &speech = shared.watchdog().speech;
-    const WatchdogShm &watchdog = shared.watchdog();
+    const SpeechShm &speech = shared_.watchdog().speech;
+    const WatchdogShm &watchdog = shared_.watchdog();
     const int64_t now_us = monotonic_now_us();
     if (now_us >= watchdog.writes_until_us.load(std::memory_order_acquire) &&
         !watchdog.majority.load(std::memory_order_relaxed)) {
@@ -112,7 +107,7 @@ int64_t Announcement::newest_change_us() const {
     if (now_us >= quiet_until_us) {
         return kForEver;
     }
-    return std::max(shared.last_write_us(), speech.quiet_since_us.load(std::memory_order_acquire));
+    return std::max(shared_.last_write_us(), speech.quiet_since_us.load(std::memory_order_acquire));
 }
 
 } // namespace pgbalancer

@@ -1,11 +1,5 @@
-// write_lease.h: until when a worker may use the primary.
-//
-// With use_watchdog, other pgbalancers may promote another node as soon as WatchdogShm::writes_until_us has passed. A
-// worker checks that with its own clock, because the watchdog process and the supervisor may be suspended. It checks
-// after it reads a client's message or a server's answer, and before it forwards that. So a forwarded answer describes
-// work that was done within the lease. When the lease ends, all traffic with the primary pauses briefly
-// (write_right_policy.h). If the lease is not renewed, work in progress there is given up, and new requests are refused
-// at once (pool_hold.cpp). One per worker; nothing blocks.
+// write_lease.h: the two conditions that other pgbalancers put on a worker when use_watchdog is on: until when it may
+// use the primary, and when it may acknowledge a write. One object of each class per worker; nothing blocks.
 #pragma once
 
 #include "child/protocol/wire.h"
@@ -17,8 +11,17 @@
 
 namespace pgbalancer {
 
+class SharedState;
 class Worker;
 
+// Until when a worker may use the primary.
+//
+// With use_watchdog, other pgbalancers may promote another node as soon as WatchdogShm::writes_until_us has passed. A
+// worker checks that with its own clock, because the watchdog process and the supervisor may be suspended. It checks
+// after it reads a client's message or a server's answer, and before it forwards that. So a forwarded answer describes
+// work that was done within the lease. When the lease ends, all traffic with the primary pauses briefly
+// (write_right_policy.h). If the lease is not renewed, work in progress there is given up, and new requests are refused
+// at once (pool_pause.cpp).
 class WriteLease {
   public:
     explicit WriteLease(Worker &worker);
@@ -42,17 +45,13 @@ class WriteLease {
     int64_t end_us_ = 0;
 };
 
-// PART
-// whether a change may be acknowledged, where other pgbalancers must know of it first.
+// Whether a change may be acknowledged, where other pgbalancers must know of it first.
 //
 // With read_your_writes = global and use_watchdog, a read through any pgbalancer must see all changes acknowledged
 // before it. So the others must know that this one writes before it acknowledges a write (watchdog/leases/silence.h). A
 // worker announces that at a transaction's first change, while the server executes it. The server's answer is forwarded
 // only if it was read while the announcement was valid; otherwise it is held until the announcement becomes valid
-// (unannounced.h). One per worker; nothing blocks.
-
-class SharedState;
-
+// (Unannounced).
 class Announcement {
   public:
     // `watchdog` is the bell that wakes the watchdog process, which sends the announcement.

@@ -1,5 +1,7 @@
-// pooler_commands.h: the state of the session that sends SHOW POOL_… or EXPLAIN ROUTE, as far as the answer depends on
-// it.
+// pooler_commands.h: SHOW POOL_… and EXPLAIN ROUTE, which pgbalancer answers itself (pgpool manual, "SQL type
+// commands"). pgpool's columns come first, with the same names and order. Any worker can report on all workers.
+//
+// The rows come from shared memory, this worker's configuration and the asking session. Nothing is cached.
 #pragma once
 
 #include "child/routing/router.h"
@@ -14,7 +16,9 @@
 namespace pgbalancer {
 
 class Worker;
+struct PoolerCommand;
 
+// The state of the session that sends a command, as far as the answer depends on it.
 struct Asker {
     Worker &worker;
     std::string_view database;
@@ -27,24 +31,18 @@ struct Asker {
     const ParameterSet &reported; // the values that the client got in ParameterStatus messages
 };
 
-// PART
-// SHOW POOL_… and EXPLAIN ROUTE, which pgbalancer answers itself (pgpool manual, "SQL type
-// commands"). pgpool's columns come first, with the same names and order. Any worker can report on all workers.
-
-struct PoolerCommand;
-
 // The answer to one command, with text columns. The rows are read from shared memory when append_rows() is called.
 class PoolerAnswer {
   public:
-    PoolerAnswer(const PoolerCommand &command, const Asker &asker, std::string_view text)
-        : command_(command), asker_(asker), text_(text) {}
+    PoolerAnswer(const PoolerCommand &command, const Asker &context, std::string_view text)
+        : command_(command), context_(context), text_(text) {}
 
     void append_description(std::string &out) const; // RowDescription
     void append_rows(std::string &out) const;        // DataRows and CommandComplete
 
   private:
     const PoolerCommand &command_;
-    Asker asker_;
+    Asker context_;
     std::string_view text_;
 };
 
@@ -56,6 +54,6 @@ inline bool may_be_pooler_command(std::string_view text) {
                                ((text[0] | 0x20) == 'e' && (text[1] | 0x20) == 'x'));
 }
 // Returns the answer to a text for which is_pooler_command() is true. `text` must outlive the answer.
-PoolerAnswer answer_pooler_command(std::string_view text, const Asker &asker);
+PoolerAnswer answer_pooler_command(std::string_view text, const Asker &context);
 
 } // namespace pgbalancer

@@ -14,12 +14,10 @@ namespace pgbalancer {
 
 namespace {
 
-void erase_one(std::vector<ServerConnection *> &from, ServerConnection *server) {
-    const auto at = std::find(from.begin(), from.end(), server);
-    if (at != from.end()) {
-        from.erase(at);
-    }
-}
+// The longest time that sequence values (its own or another session's) may delay a session that does not ask for them.
+constexpr int64_t kOwnAwaitedMs = 200;
+// After a failed attempt to connect, the pool expects no success until this long after Lane::retry_ms.
+constexpr int64_t kFailureLastsMs = 1000;
 
 } // namespace
 
@@ -40,20 +38,14 @@ bool Pool::unused() const {
 }
 
 ParameterSetRef Pool::told_for(const ParameterSetRef &startup) const {
-    for (const Told &known : told_) {
-        if (known.startup == startup) {
-            return known.told;
-        }
-    }
-    return {};
+    const auto known = std::ranges::find(told_, startup, &Told::startup);
+    return known != told_.end() ? known->told : ParameterSetRef();
 }
 
 void Pool::remember_told(const ParameterSetRef &startup, const ParameterSetRef &told) {
-    for (Told &known : told_) {
-        if (known.startup == startup) {
-            known.told = told;
-            return;
-        }
+    if (const auto known = std::ranges::find(told_, startup, &Told::startup); known != told_.end()) {
+        known->told = told;
+        return;
     }
     if (told_.size() == kMaxTold) {
         told_.erase(told_.begin());
@@ -71,8 +63,6 @@ void Pool::take_default_isolation(const ServerConnection &from, std::string_view
         default_isolation_ = isolation_named(value);
     }
 }
-
-void Pool::note_defaults_changed(int64_t when_us) { defaults_us_ = std::max(defaults_us_, when_us); }
 
 void Pool::forget_defaults() {
     told_.clear();
@@ -140,7 +130,7 @@ void Pools::withdraw(Session &waiter) {
         return;
     }
     for (const auto &server : slots_) {
-        if (server != nullptr && server->session() == &waiter && server->state() < ServerConnection::State::idle) {
+        if (server != nullptr && server->session() == &waiter && server->is_opening()) {
             lane_of(*server).opening--; // a replication connection that was being opened for this session alone
             server->close_unopened();
             return;
@@ -182,7 +172,7 @@ void Pools::take_back(ServerConnection &server) {
 }
 
 void Pools::give_back(ServerConnection &server) {
-    if (server.state() != ServerConnection::State::idle || server.cancel_in_flight()) {
+    if (!server.is_free()) {
         return; // give_back() is called again when the connection is ready
     }
     Lane &lane = lane_of(server);
@@ -216,11 +206,11 @@ void Pools::give_back(ServerConnection &server) {
     }
     if (const Database &known = lane.pool->known(); known.facts_wanted || !known.facts.loaded()) {
         use_idle_for_facts(server);
-        if (server.state() != ServerConnection::State::idle) {
+        if (!server.is_idle()) {
             return;
         }
     }
-    if (waiting_ > 0 && serve_other(server, lane) && server.state() != ServerConnection::State::idle) {
+    if (waiting_ > 0 && serve_other(server, lane) && !server.is_idle()) {
         return;
     }
     if (lane.waiters.empty()) {
@@ -241,11 +231,15 @@ void Pools::give_to(ServerConnection &server, Lane &lane) {
         open_for(lane);
         return;
     }
-    Session *waiter = lane.waiters[chosen];
-    if (save_numbers(server, waiter)) {
-        return; // give_back() is called again when the sequence values are saved
+    if (!save_numbers(server, lane.waiters[chosen])) { // otherwise give_back() is called again after the saving
+        hand_over(server, lane, chosen);
     }
-    lane.waiters.erase(lane.waiters.begin() + static_cast<std::ptrdiff_t>(chosen));
+}
+
+// Removes a waiter from the queue, and lends it the connection.
+void Pools::hand_over(ServerConnection &server, Lane &lane, size_t waiter_index) {
+    Session *waiter = lane.waiters[waiter_index];
+    lane.waiters.erase(lane.waiters.begin() + static_cast<std::ptrdiff_t>(waiter_index));
     waiting_--;
     count();
     waiter->on_lease(server);
@@ -295,6 +289,7 @@ void Pools::yield_busy_connections() {
     });
 }
 
+// Closes a released connection if its slot, or its room at the server, is wanted elsewhere. Returns true if it did.
 bool Pools::serve_other(ServerConnection &server, Lane &released) {
     if (released.yields) {
         released.yields = false;
@@ -304,15 +299,13 @@ bool Pools::serve_other(ServerConnection &server, Lane &released) {
         }
     }
     Lane *needy = lane_taking_over(released);
-    return needy != nullptr && serve(*needy, released);
-}
-
-bool Pools::serve(Lane &hungry, Lane &released) {
-    for (const auto &server : slots_) {
-        if (server != nullptr && &lane_of(*server) == &released && server->state() == ServerConnection::State::idle &&
-            !server->cancel_in_flight()) {
-            retire(*server);
-            open_for(hungry);
+    if (needy == nullptr) {
+        return false;
+    }
+    for (const auto &other : slots_) {
+        if (other != nullptr && &lane_of(*other) == &released && other->is_free()) {
+            retire(*other);
+            open_for(*needy);
             return true;
         }
     }
@@ -324,7 +317,7 @@ void Pools::on_closed(ServerConnection &server) {
         return;
     }
     Lane &lane = lane_of(server);
-    erase_one(lane.idle, &server);
+    std::erase(lane.idle, &server);
     server.pool().forget(server);
     end_inspection(server);
     const auto slot = static_cast<size_t>(server.slot());
@@ -374,24 +367,17 @@ void Pools::tick(int64_t now_ms) {
     avoid_silent_nodes(now_ms);
     const auto life = worker_.config().connection_life_time.count();
     const auto connect_limit = worker_.config().connect_timeout.count();
-    for (const auto &server : slots_) {
-        if (server == nullptr) {
-            continue;
+    for_each_connection([&](ServerConnection &server) {
+        server.publish_session();
+        if (server.is_free() && life > 0 && now_ms - server.idle_since_ms() >= life &&
+            !worker_.topology()[server.node()].refuses_logins) {
+            retire(server);
+        } else if (server.is_opening() && connect_limit > 0 && now_ms - server.opened_ms() >= connect_limit) {
+            server.give_up_login("server did not respond within connect_timeout");
+        } else if (server.is_opening()) {
+            report_slow_login(server.node(), server.opened_ms(), now_ms);
         }
-        const auto state = server->state();
-        server->publish_session();
-        if (state == ServerConnection::State::idle && life > 0 && now_ms - server->idle_since_ms() >= life &&
-            !server->cancel_in_flight() && !worker_.topology()[server->node()].refuses_logins) {
-            retire(*server);
-        } else if (state < ServerConnection::State::idle && connect_limit > 0 &&
-                   now_ms - server->opened_ms() >= connect_limit) {
-            server->give_up_login("server did not respond within connect_timeout");
-        } else if (state < ServerConnection::State::idle && now_ms - server->opened_ms() >= kSlowLoginMs &&
-                   now_ms - slow_login_ms_ >= kSlowLoginMs) {
-            slow_login_ms_ = now_ms;
-            worker_.report_suspect(server->node()); // the waiting sessions may be served sooner by another node
-        }
-    }
+    });
     for_each_lane([&](Lane &lane) {
         if (!lane.waiters.empty()) {
             serve_from_idle(lane);
@@ -412,6 +398,19 @@ void Pools::tick(int64_t now_ms) {
     count_waiting();
     cancels().tick(now_ms);
     survival().tick(now_ms);
+}
+
+// Reports the node as suspect if a login is slow, because another node may serve the waiting sessions sooner.
+void Pools::report_slow_login(int node, int64_t began_ms, int64_t now_ms) {
+    if (now_ms - began_ms >= kSlowLoginMs && now_ms - slow_login_ms_ >= kSlowLoginMs) {
+        slow_login_ms_ = now_ms;
+        worker_.report_suspect(node);
+    }
+}
+
+void Pools::flush_output() {
+    worker_.to_servers().flush();
+    worker_.to_clients().flush();
 }
 
 // Publishes the number of waiting sessions per node. This runs once per tick, because the number is rarely read.
@@ -459,7 +458,7 @@ void Pools::fail_late_waiters(Lane &lane, int64_t now_ms) {
         }
     }
     const ClientError error{"08001", "could not open a server connection within connect_timeout",
-                            "The last attempt failed: " + lane.last_error + ".",
+                            fmt::format("The last attempt failed: {}.", lane.last_error),
                             "Check the nodes with \"pgbalancer ctl nodes\", and see the server's log."};
     for (Session *waiter : late) {
         waiter->give_up_waiting(error);
@@ -480,11 +479,7 @@ void Pools::close_all() {
         close_check_connection(*lane);
         lane->check.stage = LoginCheck::Stage::none;
     }
-    for (size_t i = 0; i < slots_.size(); i++) {
-        if (slots_[i] != nullptr) {
-            slots_[i]->close();
-        }
-    }
+    for_each_connection([](ServerConnection &server) { server.close(); });
     graveyard_.clear();
 }
 
@@ -498,18 +493,8 @@ void Pools::count() {
     }
 }
 
-// PART
-// which session gets which connection. Connections differ only in settings and sequence values.
+// -- Which session gets which connection. Connections differ only in settings and sequence values.
 // currval() and lastval() are per connection, so a session that used a sequence should get the same connection again.
-
-namespace {
-
-// The longest time that sequence values (its own or another session's) may delay a session that does not ask for them.
-constexpr int64_t kOwnAwaitedMs = 200;
-// After a failed attempt to connect, the pool expects no success until this long after Lane::retry_ms.
-constexpr int64_t kFailureLastsMs = 1000;
-
-} // namespace
 
 // Whether the session should wait for the connection with its sequence values, which is finishing an internal query.
 bool Pools::own_is_busy(const Lane &lane, const Session &waiter) const {
@@ -517,7 +502,7 @@ bool Pools::own_is_busy(const Lane &lane, const Session &waiter) const {
            (waiter.sequences.will_be_read(waiter) || worker_.now_ms() - waiter.waiting_since_ms() < kOwnAwaitedMs) &&
            std::ranges::any_of(slots_, [&](const auto &server) {
                return server != nullptr && server->has_numbers_of(waiter) && &lane_of(*server) == &lane &&
-                      server->state() == ServerConnection::State::internal && server->session() == nullptr;
+                      server->is_internal() && server->session() == nullptr;
            });
 }
 
@@ -605,12 +590,9 @@ void Pools::serve_from_idle(Lane &lane) {
         lane.idle.erase(lane.idle.begin() + static_cast<std::ptrdiff_t>(chosen));
         if (save_numbers(*server, waiter)) {
             i++;
-            continue;
+        } else {
+            hand_over(*server, lane, i);
         }
-        lane.waiters.erase(lane.waiters.begin() + static_cast<std::ptrdiff_t>(i));
-        waiting_--;
-        count();
-        waiter->on_lease(*server);
     }
 }
 

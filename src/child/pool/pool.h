@@ -1,8 +1,15 @@
-// pool.h: whether an unused server connection is closed for another lane when all of a worker's slots are taken.
+// pool.h: the server connections of one worker, and the sessions that wait for one.
 //
-// Closing a connection and opening another costs far more than a transaction. If a waiting lane (pool.h) could take any
-// briefly idle connection, busy lanes would constantly take slots from each other. So lanes converge to equal shares,
-// and beyond that a slot moves only after its connection has been idle for a while. Pure; runs in a worker.
+// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
+// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
+// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
+// slot (gives_way), and a busy lane cannot starve a lane without connections. Not every connection fits every
+// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
+// that fits an existing one. During a hold, all sessions that need the node wait (pool_pause.cpp). Single-threaded;
+// nothing blocks.
+//
+// Pools has five source files, because all of its work changes the same slots and queues: pool.cpp (lending),
+// pool_opening.cpp, pool_pause.cpp, pool_login_checks.cpp and pool_queries.cpp.
 #pragma once
 
 #include "child/server/server_closing.h"
@@ -15,6 +22,7 @@
 #include "config/config.h"
 #include "shm/shared_state.h"
 
+#include <algorithm>
 #include <cstdint>
 #include <deque>
 #include <map>
@@ -24,6 +32,17 @@
 #include <vector>
 
 namespace pgbalancer {
+
+class Pool;
+class ServingWorker;
+class Session;
+class Worker;
+
+// -- Whether an unused server connection is closed for another lane when all of a worker's slots are taken.
+//
+// Closing a connection and opening another costs far more than a transaction. If a waiting lane could take any
+// briefly idle connection, busy lanes would constantly take slots from each other. So lanes converge to equal shares,
+// and beyond that a slot moves only after its connection has been idle for a while. These functions are pure.
 
 // A connection that has been idle this long gives its slot to any lane that needs one.
 inline constexpr int64_t kIdleGivesWayMs = 100;
@@ -75,8 +94,13 @@ constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
     return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs;
 }
 
-// PART
-// whether one node still accepts the logins of one pool.
+// How long an accepted login admits new clients. SECURITY.md promises ten seconds.
+inline constexpr int64_t kLoginHoldsMs = 8000;
+// If the last result is older than this, a new client starts the next check. The client waits for that check only if
+// the result is also older than kLoginHoldsMs.
+inline constexpr int64_t kLoginRecheckMs = 5000;
+
+// Whether one node still accepts the logins of one pool.
 //
 // PostgreSQL looks at pg_hba.conf, the password, LOGIN, CONNECT and connection limits only when a connection is opened.
 // A new client that is served by pooled connections would escape all of that. So it is admitted only if the server has
@@ -84,13 +108,6 @@ constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
 // *login check* opens a connection for this purpose alone and closes it again.
 //
 // A member of each Lane; Pools runs the checks (pool_login_checks.cpp). Times are Worker::now_ms().
-
-// How long an accepted login admits new clients. SECURITY.md promises ten seconds.
-inline constexpr int64_t kLoginHoldsMs = 8000;
-// If the last result is older than this, a new client starts the next check. The client waits for that check only if
-// the result is also older than kLoginHoldsMs.
-inline constexpr int64_t kLoginRecheckMs = 5000;
-
 struct LoginCheck {
     enum class Result : uint8_t {
         none,
@@ -127,29 +144,12 @@ struct LoginCheck {
     std::string failure;                          // why the check's login failed: body of an ErrorResponse
 };
 
-// PART
-// the server connections of one worker, and the sessions that wait for one.
-//
-// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
-// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
-// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
-// slot (slot_policy.h), and a busy lane cannot starve a lane without connections. Not every connection fits every
-// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
-// that fits an existing one. During a hold, all sessions that need the node wait (pool_hold.cpp). Single-threaded;
-// nothing blocks.
-
-class ServingWorker;
-class Session;
-class Worker;
-
 // The delay before the next attempt after a connection to the primary could not be opened, or was lost. For a standby,
 // see kRetryStandbyMs in pool_opening.cpp.
 inline constexpr int64_t kRetryConnectMs = 100;
 inline constexpr int64_t kRetryRefusedMs = 2000; // longer after a refused login, because the server logs each one
 // If a login takes longer than this, the worker reports the node as suspect, long before connect_timeout.
 inline constexpr int64_t kSlowLoginMs = 1000;
-
-class Pool;
 
 // The connections of one pool to one node, and the sessions that wait for one of them.
 struct Lane {
@@ -159,7 +159,7 @@ struct Lane {
     std::deque<Session *> waiters;
     int open = 0; // number of connections, including those being opened
     int opening = 0;
-    int inspecting = 0;           // connections that are free again soon; see pool_inspection.cpp
+    int inspecting = 0;           // connections that are free again soon; see pool_queries.cpp
     int64_t retry_ms = 0;         // no connection is opened before this time
     int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
     int64_t room_wanted_ms = 0;   // when want_room() last asked for room under a role's or database's limit
@@ -205,7 +205,7 @@ class Pool {
     // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
     // connection to a standby gets the new defaults only after the standby has replayed that change.
     int64_t defaults_us() const { return defaults_us_; }
-    void note_defaults_changed(int64_t when_us);
+    void note_defaults_changed(int64_t when_us) { defaults_us_ = std::max(defaults_us_, when_us); }
     // Drops the cached defaults, because the servers now give other values to new sessions.
     void forget_defaults();
     void forget(const ServerConnection &closed) { asked_ = asked_ == &closed ? nullptr : asked_; }
@@ -257,7 +257,7 @@ class Pool {
 
 class Pools {
   public:
-    // `bell`: see unannounced.h.
+    // `bell`: see Unannounced.
     Pools(ServingWorker &worker, int slots, int bell);
     Pools(const Pools &) = delete;
     Pools &operator=(const Pools &) = delete;
@@ -300,7 +300,7 @@ class Pools {
     // Receives the answer to a Purpose::rights query: whether the pool's role may still log in.
     void on_login_rights(ServerConnection &server, bool may_log_in);
 
-    // -- Sequences (pool_sequences.cpp).
+    // -- Sequences (pool_queries.cpp).
     // Marks the session's sequence values as no longer needed on all server connections except `own`.
     void disown(const Session &waiter, const ServerConnection *own = nullptr);
     void ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources);
@@ -313,7 +313,7 @@ class Pools {
     // pool's connections to the primary has the statement prepared.
     bool is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const;
 
-    // -- Holds, during which no new work may begin on a node (pool_hold.cpp).
+    // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
     bool bars(int node) const { return barred_ != Bar::nowhere && (barred_ == Bar::everywhere || node == primary_); }
     // Returns since when the node has been unavailable, because of a hold or because there is no primary. Returns 0 if
     // the node is available, even if all its connections are in use.
@@ -362,21 +362,21 @@ class Pools {
     // values. `numbers` is null if the query failed. Returns false if another query for the values was sent.
     bool on_numbers(ServerConnection &server, const std::string *numbers);
     void on_numbers_lost() { saving_--; }
-    void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered);
+    void on_numbers_ahead(ServerConnection &server, const SequenceQuery &answered);
     // Called when a Purpose::inspection query has ended. `error` is null if the query succeeded.
     void on_inspected(ServerConnection &server, const Error *error);
 
-    // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
+    // Takes the answer to the function check that was sent on this connection (pool_queries.cpp).
     void take_function_answer(ServerConnection &server, FunctionAnswer answer);
 
-    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_facts.cpp).
+    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_queries.cpp).
     void outdate_facts();
 
     // Called between two turns of the loop. Frees the connections that were closed.
     void reap();
     void tick(int64_t now_ms);
     void on_nodes_changed();
-    // -- Replacing outdated connections (pool_renewal.cpp).
+    // -- Replacing outdated connections (pool_opening.cpp).
     void renew(const std::vector<SharedState::Renewed> &wanted);
     // Closes unwanted() connections that can now be replaced. Called on each tick, and after each topology refresh.
     void expire_unwanted();
@@ -407,78 +407,25 @@ class Pools {
 
   private:
     static Lane &lane_of(const ServerConnection &server) { return server.pool().lane(server.node()); }
-    Session *session_at(uint32_t index) const; // null if the session no longer exists
-    void open_for(Lane &lane);
-    bool open_one(Lane &lane);
-    ServerConnection &open_slot(Lane &lane);
-    const Session *first_unserved(const Lane &lane) const;
-    template <class MayGo> ServerConnection *oldest_idle(MayGo may_go) const;
-    ServerConnection *idle_elsewhere(const Lane &needy) const;
-    void close_unsuitable(const Lane &lane);
-    bool has_limit_of_zero(const Pool &pool, const ServerReport &said) const;
-    void want_room(Lane &lane, const ServerReport &said) const;
-    bool make_room(const Lane &for_whom, bool at_any_price);
-    bool serve(Lane &hungry, Lane &released);
-    bool serve_other(ServerConnection &server, Lane &released);
-    SlotClaim claim_of(const Lane &lane) const;
-    Lane *neediest_lane();
-    Lane *lane_taking_over(const Lane &owner);
-    void open_for_all();
-    bool serves(int node) const;
-    bool has_moved(const ServerConnection &server) const;
-    void lose(int node);
-    void believe_again();
-    void release();
-    void send_waiters_away();
-    void make_room_at_server(uint64_t whose);
-    void expire(ServerConnection &server);
-    void expire_aged(int64_t now_ms);
-    bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
-    bool lacks_defaults(const Lane &lane) const;
-    Entry decide_entry(Pool &pool, int64_t came_ms, bool leases);
-    Entry decide_at_primary(Lane &lane, int64_t came_ms, bool leases);
-    bool has_recent_result(Lane &lane, int64_t came_ms);
-    void wake_unchecked();
-    bool may_check(int node) const;
-    void begin_check(Lane &lane);
-    void close_check_connection(Lane &lane);
-    void on_check_failed(Lane &lane, std::string_view report_body, bool unreachable);
-    void find_connection_for_check(Lane &lane);
-    void read_login_rights(ServerConnection &server);
-    void end_check(Lane &lane, LoginCheck::Result result);
-    void watch_checks(int64_t now_ms);
-    void leave_primary();
-    void freeze_primary();
-    void lose_undelivered();
-    void avoid_silent_nodes(int64_t now_ms);
-    void read_elsewhere(int node);
-    bool complies() const;
-    void admit_newcomers();
-    void count_held();
-    void end_hopeless_reads();
-    void send_elsewhere(std::vector<Session *> &waiters);
-    void fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth);
-    void fail_late_waiters(Lane &lane, int64_t now_ms);
-    void give_to(ServerConnection &server, Lane &lane);
-    void serve_from_idle(Lane &lane);
-    bool ask_for_defaults(ServerConnection &server);
-    void use_idle_for_facts(ServerConnection &server);
-    void want_outdated_facts();
-    bool inspect(ServerConnection &server);
-    [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
-    void begin_inspection(ServerConnection &server, const std::string &sql);
-    void end_inspection(ServerConnection &server);
-    void inspect_idle(int64_t now_ms);
-    void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
-    size_t choose_idle(const Lane &lane, const Session &waiter) const;
-    size_t choose_waiter(const Lane &lane, const ServerConnection &server) const;
-    bool awaits_own(const Lane &lane, const Session &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }
-    bool own_is_busy(const Lane &lane, const Session &waiter) const;
-    bool could_open(const Lane &lane) const;
     template <class Visit> void for_each_lane(Visit visit) {
         for (const auto &[key, pool] : pools_) {
             for (Lane &lane : pool->lanes_) {
                 visit(lane);
+            }
+        }
+    }
+    // `visit` may close the connection, or open others.
+    template <class Visit> void for_each_connection(Visit visit) {
+        for (const auto &server : slots_) {
+            if (server != nullptr) {
+                visit(*server);
+            }
+        }
+    }
+    template <class Visit> void for_each_connection_to(int node, Visit visit) {
+        for (const auto &server : slots_) {
+            if (server != nullptr && server->node() == node) {
+                visit(*server);
             }
         }
     }
@@ -494,22 +441,102 @@ class Pools {
         });
         send_elsewhere(waiters);
     }
+
+    // pool.cpp
+    Session *session_at(uint32_t index) const; // null if the session no longer exists
+    bool serve_other(ServerConnection &server, Lane &released);
+    SlotClaim claim_of(const Lane &lane) const;
+    Lane *neediest_lane();
+    Lane *lane_taking_over(const Lane &owner);
+    void open_for_all();
+    void fail_late_waiters(Lane &lane, int64_t now_ms);
+    void give_to(ServerConnection &server, Lane &lane);
+    void serve_from_idle(Lane &lane);
+    size_t choose_idle(const Lane &lane, const Session &waiter) const;
+    size_t choose_waiter(const Lane &lane, const ServerConnection &server) const;
+    bool awaits_own(const Lane &lane, const Session &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }
+    bool own_is_busy(const Lane &lane, const Session &waiter) const;
+    bool could_open(const Lane &lane) const;
     void forget_unused();
     void count();
     void find_longest_wait();
     void count_waiting();
+    int free_slot() const;
+    void hand_over(ServerConnection &server, Lane &lane, size_t waiter_index);
+    void report_slow_login(int node, int64_t began_ms, int64_t now_ms);
+    void flush_output();
+
+    // pool_opening.cpp
+    void open_for(Lane &lane);
+    bool open_one(Lane &lane);
+    ServerConnection &open_slot(Lane &lane);
+    const Session *first_unserved(const Lane &lane) const;
+    template <class MayGo> ServerConnection *oldest_idle(MayGo may_go) const;
+    ServerConnection *idle_elsewhere(const Lane &needy) const;
+    void close_unsuitable(const Lane &lane);
+    bool has_limit_of_zero(const Pool &pool, const ServerReport &said) const;
+    void want_room(Lane &lane, const ServerReport &said) const;
+    bool make_room(const Lane &for_whom, bool at_any_price);
+    void make_room_at_server(uint64_t whose);
+    void expire(ServerConnection &server);
+    void expire_aged(int64_t now_ms);
+    bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
+    bool lacks_defaults(const Lane &lane) const;
+    void fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth);
+
+    // pool_pause.cpp
+    bool serves(int node) const;
+    bool has_moved(const ServerConnection &server) const;
+    void lose(int node);
+    void believe_again();
+    void release();
+    void leave_primary();
+    void lose_undelivered();
+    void avoid_silent_nodes(int64_t now_ms);
+    void read_elsewhere(int node);
+    bool complies() const;
+    void admit_newcomers();
+    void count_held();
+    void end_hopeless_reads();
+    void send_elsewhere(std::vector<Session *> &waiters);
+
+    // pool_login_checks.cpp
+    Entry decide_entry(Pool &pool, int64_t came_ms, bool leases);
+    Entry decide_at_primary(Lane &lane, int64_t came_ms, bool leases);
+    bool has_recent_result(Lane &lane, int64_t came_ms);
+    void wake_unchecked();
+    bool may_check(int node) const;
+    void begin_check(Lane &lane);
+    void close_check_connection(Lane &lane);
+    void on_check_failed(Lane &lane, std::string_view report_body, bool unreachable);
+    void find_connection_for_check(Lane &lane);
+    void read_login_rights(ServerConnection &server);
+    void end_check(Lane &lane, LoginCheck::Result result);
+    void watch_checks(int64_t now_ms);
+
+    // pool_queries.cpp
+    bool ask_for_defaults(ServerConnection &server);
+    void use_idle_for_facts(ServerConnection &server);
+    static void outdate_facts(Database &known);
+    void want_outdated_facts();
+    bool inspect(ServerConnection &server);
+    [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
+    void begin_inspection(ServerConnection &server, const std::string &sql);
+    void end_inspection(ServerConnection &server);
+    void inspect_idle(int64_t now_ms);
+    void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
     void part_from_sequences(const Lane &needy);
     Session *owner_of(const ServerConnection &server) const;
-    Session *owner_of(const NumbersAhead &question) const;
+    Session *owner_of(const SequenceQuery &question) const;
     bool ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner);
     bool save_numbers(ServerConnection &server, const Session *next) {
         return server.drawn_here().any() && ask_owner_for_numbers(server, next);
     }
-    void on_restored(ServerConnection &server, const NumbersAsked &asked, const std::string *text);
+    void on_restored(ServerConnection &server, const SequenceQuery &asked, const std::string *text);
     bool ask_owner_for_numbers(ServerConnection &server, const Session *next);
     void retire(ServerConnection &idle);
     bool is_retiring() const;
-    int free_slot() const;
+    void run_query(ServerConnection &server, std::string_view sql, Purpose purpose);
 
     enum class Bar : uint8_t { nowhere, primary, everywhere };
 

@@ -1,4 +1,4 @@
-// pool_login_checks.cpp: Pools deciding whether a new client may use the pooled connections. See login_check.h.
+// pool_login_checks.cpp: Pools deciding whether a new client may use the pooled connections. See LoginCheck.
 //
 // The primary decides whether the client is admitted. If a standby refuses, the pool closes its connections there, so
 // that reads run elsewhere. Connections to the primary are never closed here: open sessions continue, as in PostgreSQL.
@@ -121,8 +121,7 @@ void Pools::wake_unchecked() {
             waiter->look_again();
         }
     }
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    flush_output();
 }
 
 // -- The checks.
@@ -190,8 +189,7 @@ void Pools::read_login_rights(ServerConnection &server) {
         return; // save sequence values first, as their owner may need them; give_back() then calls this again
     }
     lane_of(server).check.stage = LoginCheck::Stage::reads_catalog;
-    server.send_internal_query(kMayLogIn, Purpose::rights);
-    worker_.to_servers().flush();
+    run_query(server, kMayLogIn, Purpose::rights);
 }
 
 void Pools::on_login_rights(ServerConnection &server, bool may_log_in) {
@@ -237,9 +235,8 @@ void Pools::watch_checks(int64_t now_ms) {
             if (worker_.topology()[lane->node].refuses_logins ||
                 (limit_ms > 0 && now_ms - check.began_ms >= limit_ms)) {
                 check.connection->give_up_login("server did not respond to a login check in time");
-            } else if (now_ms - check.began_ms >= kSlowLoginMs && now_ms - slow_login_ms_ >= kSlowLoginMs) {
-                slow_login_ms_ = now_ms;
-                worker_.report_suspect(lane->node);
+            } else {
+                report_slow_login(lane->node, check.began_ms, now_ms);
             }
         } else if (std::ranges::none_of(slots_, reads_catalog)) { // the query is not sent, or its connection is lost
             check.stage = LoginCheck::Stage::awaits_connection;

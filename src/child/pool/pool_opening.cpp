@@ -1,4 +1,5 @@
 // pool_opening.cpp: how Pools opens server connections: how many, for which sessions, in which slots, and after errors.
+// Also when it replaces outdated connections.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/protocol/wire.h"
@@ -23,6 +24,13 @@ constexpr int64_t kRoomWantedMs = 500; // between a lane's requests for room und
 // The functions of PostgreSQL that enforce CONNECTION LIMIT, as its errors name them.
 constexpr std::string_view kChecksRole = "InitializeSessionUserId";
 constexpr std::string_view kChecksDatabase = "CheckMyDatabase";
+constexpr int64_t kAssumedBehindMs = 10000; // see lacks_defaults()
+constexpr int64_t kSpareMs = 500;           // a connection that is idle this long may be closed to make room
+
+// Whether `key` is the SharedState::name_key() of the pool's database or user.
+bool has_name(const Pool &pool, uint64_t key) {
+    return key == SharedState::name_key(pool.database()) || key == SharedState::name_key(pool.user());
+}
 
 } // namespace
 
@@ -42,16 +50,16 @@ const Session *Pools::first_unserved(const Lane &lane) const {
     }
     std::vector<const ServerConnection *> opening;
     for (const auto &server : slots_) {
-        if (server != nullptr && &lane_of(*server) == &lane && server->state() < ServerConnection::State::idle) {
+        if (server != nullptr && &lane_of(*server) == &lane && server->is_opening()) {
             opening.push_back(server.get());
         }
     }
     for (const Session *waiter : lane.waiters) {
-        const auto for_him = std::ranges::find_if(opening, [waiter](const auto *server) {
+        const auto for_waiter = std::ranges::find_if(opening, [waiter](const auto *server) {
             return server->born_with() == required_startup_settings(*waiter);
         });
-        if (for_him != opening.end()) {
-            opening.erase(for_him);
+        if (for_waiter != opening.end()) {
+            opening.erase(for_waiter);
         } else if (!awaits_own(lane, *waiter)) {
             return waiter;
         }
@@ -81,13 +89,11 @@ bool Pools::open_one(Lane &lane) {
 // Creates a connection object for the lane. The caller must have checked that a slot is free.
 ServerConnection &Pools::open_slot(Lane &lane) {
     const int slot = free_slot();
-    auto made = std::make_unique<ServerConnection>(*this, *lane.pool, slot, lane.node);
-    ServerConnection &server = *made;
-    slots_[static_cast<size_t>(slot)] = std::move(made);
+    slots_[static_cast<size_t>(slot)] = std::make_unique<ServerConnection>(*this, *lane.pool, slot, lane.node);
     open_++;
     lane.open++;
     lane.opening++;
-    return server;
+    return *at(slot);
 }
 
 void Pools::open_ahead(const std::string &database, const std::string &user) {
@@ -165,7 +171,7 @@ void Pools::close_unsuitable(const Lane &lane) {
 template <class MayGo> ServerConnection *Pools::oldest_idle(MayGo may_go) const {
     ServerConnection *oldest = nullptr;
     for (const auto &server : slots_) {
-        if (server != nullptr && server->state() == ServerConnection::State::idle && !server->cancel_in_flight() &&
+        if (server != nullptr && server->is_free() &&
             (oldest == nullptr || server->idle_since_ms() < oldest->idle_since_ms()) && may_go(*server)) {
             oldest = server.get();
         }
@@ -214,13 +220,12 @@ bool Pools::make_room(const Lane &for_whom, bool at_any_price) {
 
 void Pools::on_opened(ServerConnection &server) {
     Lane &lane = lane_of(server);
+    lane.failing_since_ms = 0;
     if (server.is_login_check()) {
-        lane.failing_since_ms = 0;
         end_check(lane, LoginCheck::Result::accepted);
         return;
     }
     lane.opening--;
-    lane.failing_since_ms = 0;
     bump(worker_.counters().openings);
     bump(worker_.shared().node_counters(worker_.index(), server.node()).openings);
     if (Session *waiter = server.session()) { // a replication connection, opened for this session
@@ -273,10 +278,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     }
     if (lane.node != primary_) { // the waiters are reads, which the primary can run as well
         lane.retry_ms = worker_.now_ms() + kRetryStandbyMs;
-        std::vector<Session *> waiters(lane.waiters.begin(), lane.waiters.end());
-        waiting_ -= waiters.size();
-        lane.waiters.clear();
-        send_elsewhere(waiters);
+        send_waiters_of([&lane](const Lane &other) { return &other == &lane; });
         return;
     }
     if (passing || lane.open > lane.opening) {
@@ -308,17 +310,9 @@ void Pools::fail_waiters(Lane &lane, std::string_view report_body, const Paramet
     }
 }
 
-// PART
-// replacing server connections that predate a change of a role's or database's settings, are too old,
+// -- Replacing server connections that predate a change of a role's or database's settings, are too old,
 // or that an operator wants renewed. An idle connection is closed at once, a leased one when its lease ends. No client
 // is disconnected: a session that needs a connection gets a new one.
-
-namespace {
-
-constexpr int64_t kAssumedBehindMs = 10000;
-constexpr int64_t kSpareMs = 500; // a connection that is idle this long may be closed to make room
-
-} // namespace
 
 void Pools::expire(ServerConnection &server) {
     if (worker_.topology()[server.node()].refuses_logins) {
@@ -327,7 +321,7 @@ void Pools::expire(ServerConnection &server) {
         return;
     }
     server.mark_stale();
-    if (server.state() == ServerConnection::State::idle && !server.cancel_in_flight()) {
+    if (server.is_free()) {
         retire(server);
     }
 }
@@ -336,10 +330,8 @@ void Pools::expire(ServerConnection &server) {
 // the server might refuse new logins even after they are closed.
 void Pools::make_room_at_server(uint64_t whose) {
     for (const auto &server : slots_) {
-        if (server != nullptr && server->state() == ServerConnection::State::idle && !server->cancel_in_flight() &&
-            worker_.now_ms() - server->idle_since_ms() >= kSpareMs &&
-            (whose == SharedState::name_key(server->pool().database()) ||
-             whose == SharedState::name_key(server->pool().user()))) {
+        if (server != nullptr && server->is_free() && worker_.now_ms() - server->idle_since_ms() >= kSpareMs &&
+            has_name(server->pool(), whose)) {
             retire(*server);
         }
     }
@@ -353,10 +345,8 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
         }
         const bool role = renewal.why == Renewal::role;
         const bool defaults = role || renewal.why == Renewal::defaults;
-        const auto is_named = [&renewal](const Pool &pool) {
-            return renewal.whose == SharedState::kEverybody ||
-                   renewal.whose == SharedState::name_key(pool.database()) ||
-                   renewal.whose == SharedState::name_key(pool.user());
+        const auto is_named = [&](const Pool &pool) {
+            return renewal.whose == SharedState::kEverybody || has_name(pool, renewal.whose);
         };
         for (const auto &[key, pool] : pools_) {
             if ((defaults && is_named(*pool)) || renewal.why == Renewal::configuration) {
@@ -368,8 +358,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
                 pool->forget_told_with("role"); // the server must confirm again that a new client may take that role
             }
             if (defaults && renewal.whose == SharedState::name_key(pool->database())) {
-                pool->known().facts_generation = UINT64_MAX; // another database may have the name now
-                pool->known().facts_wanted = true;
+                outdate_facts(pool->known()); // another database may have the name now
             }
         }
         if (renewal.why == Renewal::configuration) {
@@ -432,8 +421,7 @@ bool Pools::may_be_behind(const ServerConnection &server) const {
 void Pools::expire_aged(int64_t now_ms) {
     const int64_t most_ms = worker_.config().connection_max_age.count();
     for (const auto &server : slots_) {
-        if (server == nullptr || server->stale() || server->state() < ServerConnection::State::idle ||
-            bars(server->node())) {
+        if (server == nullptr || server->stale() || server->is_opening() || bars(server->node())) {
             continue;
         }
         const int64_t aged_ms = most_ms == 0 ? INT64_MAX : server->opened_ms() + server->share_of(most_ms);

@@ -1,4 +1,6 @@
-// pool_pause.cpp: holds, during which no new work may begin on a node. The causes are a pause, a switchover or
+// pool_pause.cpp: what Pools does when a node cannot be used: holds, changes of the nodes, and silent nodes.
+//
+// During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or
 // failover, a restart of the primary, a missing primary, or that this instance may not use the primary (write_lease.h).
 //
 // A session that needs the node waits in its lane for at most failover_hold_timeout, and no more is read from its
@@ -15,6 +17,18 @@
 #include <utility>
 
 namespace pgbalancer {
+
+namespace {
+
+// Within this time a postmaster notices that one of its processes has crashed, and starts to refuse new connections.
+constexpr std::chrono::milliseconds kDoubt{30};
+
+// How long a silent node is avoided. By then the health process has usually decided whether the node is down.
+constexpr int64_t kAvoidedMs = 10'000;
+
+} // namespace
+
+// -- Holds.
 
 ClientError Pools::why_away(std::string_view limit) const {
     ClientError error{.sqlstate = "57P03", .message = {}, .detail = {}, .hint = "Try again in a moment."};
@@ -75,13 +89,11 @@ void Pools::take_up_hold() {
         lose(primary_);
     }
     if ((hold_ & ~before & kHoldIsolated) != 0 || gives_up) {
-        freeze_primary();
-        send_waiters_away();
+        for_each_connection_to(primary_, [](ServerConnection &server) { server.freeze(); });
+        // The waiters choose a node again: reads go elsewhere, and others keep waiting or are refused as newcomers.
+        send_waiters_of([this](const Lane &lane) { return lane.node == primary_ || lane.node < 0; });
     } else if ((before & ~hold_ & kHoldIsolated) != 0) {
-        for (const auto &[name, known] : databases_) {
-            known->facts_generation = UINT64_MAX; // the facts may have come from a standby, so read them again
-            known->facts_wanted = true;
-        }
+        outdate_facts(); // the facts may have come from a standby
     }
     if ((hold_ & ~before & kHoldsToStop) != 0) {
         leave_primary();
@@ -93,50 +105,25 @@ void Pools::take_up_hold() {
 
 // Closes the unused connections to a primary that is about to stop, because each server process slows the shutdown.
 void Pools::leave_primary() {
-    for (size_t i = 0; i < slots_.size(); i++) {
-        ServerConnection *server = slots_[i].get();
-        if (server == nullptr || server->node() != primary_) {
-            continue;
+    for_each_connection_to(primary_, [](ServerConnection &server) {
+        if (server.is_free() || server.runs_dispensable_query()) {
+            server.close();
         }
-        const bool idle = server->state() == ServerConnection::State::idle && !server->cancel_in_flight();
-        if (idle || server->runs_dispensable_query()) {
-            server->close();
-        }
-    }
-}
-
-// Suspends all traffic on the connections to the primary, in both directions.
-void Pools::freeze_primary() {
-    for (const auto &server : slots_) {
-        if (server != nullptr && server->node() == primary_) {
-            server->freeze();
-        }
-    }
+    });
 }
 
 void Pools::thaw() {
-    for (size_t i = 0; i < slots_.size(); i++) {
-        if (slots_[i] != nullptr) {
-            slots_[i]->thaw();
-        }
-    }
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    for_each_connection([](ServerConnection &server) { server.thaw(); });
+    flush_output();
 }
 
 // Drops frozen connections with undelivered bytes, which the kernel might deliver after the primary is replaced.
 void Pools::lose_undelivered() {
-    for (size_t i = 0; i < slots_.size(); i++) {
-        if (slots_[i] != nullptr && slots_[i]->frozen() && slots_[i]->has_undelivered()) {
-            slots_[i]->lose();
+    for_each_connection([](ServerConnection &server) {
+        if (server.frozen() && server.has_undelivered()) {
+            server.lose();
         }
-    }
-}
-
-// Called when this instance may no longer use the primary. The sessions that wait for it choose a node again: reads go
-// elsewhere, and other sessions keep waiting or are refused by admit_newcomers().
-void Pools::send_waiters_away() {
-    send_waiters_of([this](const Lane &lane) { return lane.node == primary_ || lane.node < 0; });
+    });
 }
 
 // Resumes the sessions whose node is no longer held, in queue order.
@@ -161,18 +148,13 @@ void Pools::release() {
         give_back(*server);
     }
     for_each_lane([this](Lane &lane) { open_for(lane); });
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    flush_output();
 }
 
 // Whether no work is running on any held node. Idle pinned sessions do not count.
 bool Pools::complies() const {
-    for (const auto &server : slots_) {
-        if (server != nullptr && bars(server->node()) && server->busy()) {
-            return false;
-        }
-    }
-    return true;
+    return std::ranges::none_of(
+        slots_, [this](const auto &server) { return server != nullptr && bars(server->node()) && server->busy(); });
 }
 
 void Pools::settle_hold() {
@@ -238,15 +220,7 @@ void Pools::count_held() {
     worker_.counters().held_bytes.store(bytes, std::memory_order_relaxed);
 }
 
-// PART
-// what Pools does when nodes are added, are lost or change their role.
-
-namespace {
-
-// Within this time a postmaster notices that one of its processes has crashed, and starts to refuse new connections.
-constexpr std::chrono::milliseconds kDoubt{30};
-
-} // namespace
+// -- Nodes that are added, are lost or change their role.
 
 void Pools::on_nodes_changed() {
     const Topology &nodes = worker_.topology();
@@ -260,8 +234,7 @@ void Pools::on_nodes_changed() {
     for (const auto &server : slots_) {
         if (server != nullptr && (!serves(server->node()) || has_moved(*server))) {
             server->mark_stale();
-            const bool idle = server->state() == ServerConnection::State::idle && !server->cancel_in_flight();
-            if (idle || (nodes[server->node()].leaving && server->runs_dispensable_query())) {
+            if (server->is_free() || (nodes[server->node()].leaving && server->runs_dispensable_query())) {
                 server->close();
             }
         }
@@ -282,15 +255,13 @@ void Pools::on_nodes_changed() {
 
 // Closes connections whose read runs on a node that no longer serves reads, and may never answer. The read is repeated.
 void Pools::end_hopeless_reads() {
-    for (const auto &slot : slots_) {
-        ServerConnection *server = slot.get();
-        if (server != nullptr && !serves(server->node()) && !worker_.topology()[server->node()].leaving &&
-            server->read_guard() != nullptr && server->read_guard()->may_run_again()) {
-            server->close();
+    for_each_connection([this](ServerConnection &server) {
+        if (!serves(server.node()) && !worker_.topology()[server.node()].leaving && server.read_guard() != nullptr &&
+            server.read_guard()->may_run_again()) {
+            server.close();
         }
-    }
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    });
+    flush_output();
 }
 
 // Whether the node's host name now resolves to another server than the one this connection goes to.
@@ -310,32 +281,23 @@ bool Pools::serves(int node) const {
 // Closes all connections to the node, including those in use. Their sessions handle that as a lost connection.
 void Pools::lose(int node) {
     departures_.forget_node(node);
-    for (size_t i = 0; i < slots_.size(); i++) {
-        ServerConnection *server = slots_[i].get();
-        if (server == nullptr || server->node() != node) {
-            continue;
-        }
-        if (server->state() < ServerConnection::State::idle) {
-            server->give_up_login("connection attempt canceled because the node is no longer in use");
+    for_each_connection_to(node, [](ServerConnection &server) {
+        if (server.is_opening()) {
+            server.give_up_login("connection attempt canceled because the node is no longer in use");
         } else {
-            server->give_up();
+            server.give_up();
         }
-    }
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    });
+    flush_output();
 }
 
 void Pools::doubt() {
-    for (size_t i = 0; i < slots_.size(); i++) {
-        ServerConnection *server = slots_[i].get();
-        if (server == nullptr || server->node() != primary_) {
-            continue;
+    for_each_connection_to(primary_, [](ServerConnection &server) {
+        server.mark_stale(); // a connection in use may die a moment later, when the next session has it
+        if (server.is_free()) {
+            server.close();
         }
-        server->mark_stale(); // a connection in use may die a moment later, when the next session has it
-        if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
-            server->close();
-        }
-    }
+    });
     for_each_lane([this](Lane &lane) {
         if (lane.node == primary_) {
             lane.retry_ms = worker_.now_ms() + kRetryConnectMs;
@@ -366,23 +328,14 @@ void Pools::send_elsewhere(std::vector<Session *> &waiters) {
     for (Session *waiter : waiters) {
         waiter->look_again();
     }
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    flush_output();
 }
 
-// PART
-// avoiding *silent* nodes, whose machines no longer acknowledge even TCP packets.
+// -- Avoiding *silent* nodes, whose machines no longer acknowledge even TCP packets.
 //
 // The health process needs several seconds to declare a server lost, because the server may only be busy. But a busy
 // machine still acknowledges packets. So reads need not wait for that decision: reads in progress are repeated
 // elsewhere, and for a while the node gets only statements that no other node can answer.
-
-namespace {
-
-// How long a silent node is avoided. By then the health process has usually decided whether the node is down.
-constexpr int64_t kAvoidedMs = 10'000;
-
-} // namespace
 
 void Pools::avoid_silent_nodes(int64_t now_ms) {
     Topology &nodes = worker_.topology();
@@ -408,13 +361,12 @@ void Pools::avoid_silent_nodes(int64_t now_ms) {
 }
 
 void Pools::read_elsewhere(int node) {
-    for (size_t i = 0; i < slots_.size(); i++) {
-        ServerConnection *server = slots_[i].get();
-        if (server != nullptr && server->node() == node && server->state() == ServerConnection::State::leased &&
-            server->has_undelivered() && server->can_be_read_elsewhere()) {
-            server->give_up();
+    for_each_connection_to(node, [](ServerConnection &server) {
+        if (server.state() == ServerConnection::State::leased && server.has_undelivered() &&
+            server.can_be_read_elsewhere()) {
+            server.give_up();
         }
-    }
+    });
     send_waiters_of([node](const Lane &lane) { return lane.node == node; });
 }
 

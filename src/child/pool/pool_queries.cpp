@@ -1,5 +1,5 @@
-// pool_queries.cpp: the queries that Pools sends to the primary over an idle connection. They read the catalog facts
-// (CatalogFacts) and a pool's default transaction isolation.
+// pool_queries.cpp: the queries that Pools itself runs on a server connection between two leases: for catalog facts and
+// defaults, for inspections, and for sequence values.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
@@ -21,7 +21,27 @@ namespace {
 constexpr int64_t kFactsIntervalMs = 500;
 constexpr int64_t kBudgetRetryMs = 100;
 
+// A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
+constexpr int64_t kLoginSettingsHoldMs = 8000;
+constexpr int64_t kCheckLateMs = 1000;
+
+// Returns the key under which workers share this result of a function check; see FunctionChecksShm.
+uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
+    return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().database(), '\0', server.node(), digest));
+}
+
+std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
+    return {worker.own_statement(sure_numbers_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
+}
+
 } // namespace
+
+void Pools::run_query(ServerConnection &server, std::string_view sql, Purpose purpose) {
+    server.send_internal_query(sql, purpose);
+    worker_.to_servers().flush();
+}
+
+// -- The catalog facts (CatalogFacts) and a pool's default transaction isolation, which are read from the primary.
 
 // Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::ask_for_defaults(ServerConnection &server) {
@@ -30,8 +50,7 @@ bool Pools::ask_for_defaults(ServerConnection &server) {
         return false;
     }
     server.pool().ask_default_isolation(server);
-    server.send_internal_query("SHOW default_transaction_isolation", Purpose::defaults);
-    worker_.to_servers().flush();
+    run_query(server, "SHOW default_transaction_isolation", Purpose::defaults);
     return true;
 }
 
@@ -73,15 +92,18 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     known.facts_generation = generation;
     known.asked_ms = worker_.now_ms();
     known.retry_ms = known.asked_ms + kFactsIntervalMs;
-    server.send_internal_query(catalog_facts_query(), Purpose::facts);
-    worker_.to_servers().flush();
+    run_query(server, catalog_facts_query(), Purpose::facts);
 }
 
 void Pools::outdate_facts() {
     for (const auto &[name, known] : databases_) {
-        known->facts_generation = UINT64_MAX;
-        known->facts_wanted = true;
+        outdate_facts(*known);
     }
+}
+
+void Pools::outdate_facts(Database &known) {
+    known.facts_generation = UINT64_MAX;
+    known.facts_wanted = true;
 }
 
 // Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
@@ -101,7 +123,7 @@ void Pools::want_outdated_facts() {
         if (!lane.idle.empty() && !known.facts_loading) {
             ServerConnection &server = *lane.idle.back();
             use_idle_for_facts(server);
-            if (server.state() != ServerConnection::State::idle) {
+            if (!server.is_idle()) {
                 lane.idle.pop_back();
             }
         }
@@ -109,22 +131,8 @@ void Pools::want_outdated_facts() {
     worker_.to_servers().flush();
 }
 
-// PART
-// Pools inspecting a server connection between two leases. An inspection is a function check
+// -- Inspections. An inspection is a function check
 // (function_watch.h), or the probe that finds what a login trigger has left on a new connection.
-
-namespace {
-
-// A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
-constexpr int64_t kLoginSettingsHoldMs = 8000;
-constexpr int64_t kCheckLateMs = 1000;
-
-// Returns the key under which workers share this result of a function check; see FunctionChecksShm.
-uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
-    return SharedState::name_key(server.pool().database() + '\0' + std::to_string(server.node()) + ' ' + digest);
-}
-
-} // namespace
 
 // Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
@@ -133,8 +141,7 @@ bool Pools::inspect(ServerConnection &server) {
     if (inspection.discard_due) {
         if (!save_numbers(server, nullptr)) { // otherwise inspect() runs again after the values are saved
             inspection.discard_due = false;
-            server.send_internal_query("DISCARD ALL", Purpose::discard);
-            worker_.to_servers().flush();
+            run_query(server, "DISCARD ALL", Purpose::discard);
         }
         return true;
     }
@@ -180,8 +187,7 @@ void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
     server.inspection().under_way = true;
     lane_of(server).inspecting++;
     saving_++; // makes a session wait for this connection if its sequence values are there
-    server.send_internal_query(sql, Purpose::inspection);
-    worker_.to_servers().flush();
+    run_query(server, sql, Purpose::inspection);
 }
 
 void Pools::end_inspection(ServerConnection &server) {
@@ -255,8 +261,7 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
             // The DDL has bypassed pgbalancer. Writes since then may have changed tables that were not marked.
             mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
         }
-        known.facts_generation = UINT64_MAX;
-        known.facts_wanted = true;
+        outdate_facts(known);
     }
     if (change.any) {
         renew_after_change(server, change);
@@ -279,7 +284,7 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
            checked.node_number(), checked.pool().database());
     for (const auto &server : slots_) {
         if (server == nullptr || &server->pool().known() != &known || server->node() != checked.node() ||
-            server->state() < ServerConnection::State::idle) {
+            server->is_opening()) {
             continue;
         }
         Inspection &inspection = server->inspection();
@@ -292,25 +297,16 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
         if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
             server->established().distrust_settings_after(known.custom_settings.size());
         }
-        if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
+        if (server->is_free()) {
             std::erase(lane_of(*server).idle, server.get());
             give_back(*server);
         }
     }
 }
 
-// PART
-// saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and
+// -- Saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and
 // lastval() on the server connection that drew them. Before another session gets that connection, Pools reads the
 // values, and the session that owns them keeps them (session_sequences.cpp).
-
-namespace {
-
-std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
-    return {worker.own_statement(sure_numbers_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
-}
-
-} // namespace
 
 // Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
 Session *Pools::owner_of(const ServerConnection &server) const {
@@ -329,7 +325,7 @@ bool Pools::ask_owner_for_numbers(ServerConnection &server, const Session *next)
     return true;
 }
 
-// Sends the query for the values in front of the next session's statement (sent_ahead.h). It cannot be repeated then,
+// Sends the query for the values in front of the next session's statement. It cannot be repeated then,
 // so this is only for one sequence: an error loses no other value. Not used if `next` asks for values itself.
 bool Pools::ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner) {
     const DrawnNumbers &drawn = *owner.sequences.values();
@@ -338,7 +334,7 @@ bool Pools::ask_ahead_of(const Session &next, ServerConnection &server, const Se
         next.sequences.will_be_read(next) || next.blocked() ||
         !server.ask_numbers_ahead(
             sure_statements(worker_, known->sequences),
-            {.owner = owner.sequences.user(owner), .sources = drawn.from, .sequences = known->sequences})) {
+            {.sources = drawn.from, .sequences = known->sequences, .owner = owner.sequences.user(owner)})) {
         return false;
     }
     server.drawn_here().forget();
@@ -346,14 +342,14 @@ bool Pools::ask_ahead_of(const Session &next, ServerConnection &server, const Se
 }
 
 // Returns the session whose values were requested, or null if it has ended or has discarded its values.
-Session *Pools::owner_of(const NumbersAhead &question) const {
+Session *Pools::owner_of(const SequenceQuery &question) const {
     Session *owner = session_at(question.owner.index);
     const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
                       owner->sequences.user(*owner).draws == question.owner.draws;
     return same && owner->sequences.need_saving(*owner) ? owner : nullptr;
 }
 
-void Pools::on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) {
+void Pools::on_numbers_ahead(ServerConnection &server, const SequenceQuery &answered) {
     const auto saved = answered.failed ? std::nullopt : read_sure_numbers(answered.answer, answered.sequences);
     if (!saved) {
         server.pool().known().sequence_sources.doubt(answered.sources);
@@ -373,7 +369,7 @@ void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std:
     const auto *known = server.pool().known().sequence_sources.find(sources);
     const bool hidden = owner.sequences.values()->hidden || sources.empty();
     const bool search = !hidden && (known == nullptr || known->missing);
-    NumbersAsked asked{.sources = std::move(sources), .sequences = {}, .searched = search, .sure = false};
+    SequenceQuery asked{.sources = std::move(sources), .searched = search};
     std::string question;
     if (hidden || search || !known->complete) {
         asked.partly = server.transaction_status() != 'I';
@@ -398,13 +394,11 @@ void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std:
 void Pools::restore_numbers(ServerConnection &server, const Session &owner, Asked asked) {
     const bool in_transaction = server.transaction_status() != 'I';
     saving_++;
-    server.drawn_here().note_asked({.sources = {}, .sequences = {}, .partly = in_transaction, .restored = asked});
-    server.send_internal_query(restore_numbers_query(owner.sequences.values()->told, asked, in_transaction),
-                               Purpose::numbers);
-    worker_.to_servers().flush();
+    server.drawn_here().note_asked({.partly = in_transaction, .restored = asked});
+    run_query(server, restore_numbers_query(owner.sequences.values()->told, asked, in_transaction), Purpose::numbers);
 }
 
-void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, const std::string *text) {
+void Pools::on_restored(ServerConnection &server, const SequenceQuery &asked, const std::string *text) {
     const auto restored = text != nullptr ? read_restored_numbers(*text) : std::nullopt;
     DrawnHere &there = server.drawn_here();
     if (server.session() == nullptr) {
@@ -431,7 +425,7 @@ void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, con
     if (!restored->last || restored->failed || may_vanish) {
         there.note_attempt(user);
     }
-    Pool &pool = *lane_of(server).pool;
+    Pool &pool = server.pool();
     if (restored->denied || pool.restores_numbers_ == Pool::Restores::unknown) {
         pool.restores_numbers_ = restored->denied ? Pool::Restores::no : Pool::Restores::yes;
     }
@@ -447,12 +441,12 @@ bool Pools::fetch_numbers(const Session &waiter) {
         if (server == nullptr || !server->has_numbers_of(waiter) || server->session() != nullptr) {
             continue;
         }
-        if (server->state() == ServerConnection::State::idle) {
+        if (server->is_idle()) {
             std::erase(lane_of(*server).idle, server.get());
             ask_for_numbers(*server, waiter, waiter.sequences.values()->from);
         }
         server->inspection().numbers_wanted = server->inspection().under_way;
-        return server->state() == ServerConnection::State::internal;
+        return server->is_internal();
     }
     return false;
 }
@@ -470,14 +464,13 @@ void Pools::retire(ServerConnection &idle) {
 // Whether a connection is about to be closed, and so will free its slot in a moment.
 bool Pools::is_retiring() const {
     return saving_ > 0 && std::ranges::any_of(slots_, [](const auto &server) {
-               return server != nullptr && server->stale() && server->session() == nullptr &&
-                      server->state() == ServerConnection::State::internal;
+               return server != nullptr && server->stale() && server->session() == nullptr && server->is_internal();
            });
 }
 
 bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
     saving_--;
-    const NumbersAsked asked = server.drawn_here().take_asked();
+    const SequenceQuery asked = server.drawn_here().take_asked();
     if (asked.restored != Asked::nothing) {
         on_restored(server, asked, text);
         return true;
@@ -500,13 +493,11 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
     } else if (saved && !asked.sure) {
         sources.confirm(asked.sources, saved->drawn);
     }
-    if (!saved) {
-        log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
-               server.server_pid());
-    }
     if (saved) {
         server.drawn_here().forget();
     } else {
+        log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
+               server.server_pid());
         server.drawn_here().disown();
     }
     if (owner != nullptr && saved) {
@@ -541,7 +532,7 @@ void Pools::part_from_sequences(const Lane &needy) {
         !needy.waiters.empty() && worker_.now_ms() - needy.waiters.front()->waiting_since_ms() >= kLongWaitMs;
     std::vector<ServerConnection *> kept;
     for (const auto &server : slots_) {
-        if (server != nullptr && server->session() == nullptr && server->state() == ServerConnection::State::internal) {
+        if (server != nullptr && server->session() == nullptr && server->is_internal()) {
             return; // that connection will be free in a moment
         }
         if (server != nullptr && server->session() != nullptr &&

@@ -10,6 +10,7 @@ namespace {
 using Kind = RedirectTarget::Kind;
 
 constexpr double kRandoms = 4294967296.0; // 2^32, the number of 32-bit random values
+constexpr size_t kMaxKeptBytes = 4096;    // a larger read on the primary is not worth copying for a retry
 
 // Chooses the node for one Query or batch that a standby may run.
 class Choice {
@@ -351,12 +352,6 @@ void note_transaction_end(RouteSession &session, const LoadBalancing &how) {
         session.chosen = -1;
     }
 }
-
-namespace {
-
-constexpr size_t kMaxKeptBytes = 4096; // a larger read on the primary is not worth copying for a retry
-
-} // namespace
 
 void Destination::go(const Route &route) {
     route_ = route;

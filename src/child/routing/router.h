@@ -58,7 +58,7 @@ enum class Announced : uint8_t {
     isolated, // REPEATABLE READ, SERIALIZABLE or READ WRITE, from BEGIN, SET TRANSACTION or the session's default
 };
 
-// Where the redirect preference lists send a session's reads. Made once, at login (redirect_preference.h).
+// Where the redirect preference lists send a session's reads. Made once, at login (RedirectPreferences).
 struct RedirectTarget {
     enum class Kind : uint8_t { none, primary, standby, node };
     Kind kind = Kind::none;
@@ -160,13 +160,11 @@ inline void note_write(RouteSession &session, int64_t now_us, bool in_explicit_t
     session.wrote_in_transaction |= in_explicit_transaction;
 }
 
-// PART
-// the node for a client's next Query or batch (the "request"), and whether that can still change.
+// The node for a client's next Query or batch (the "request"), and whether that can still change.
 //
 // The node is chosen before a server connection is leased. On the primary, later requests stay there until the lease
 // ends. A standby gets only reads, one request at a time. If the standby refuses a request or is lost, the primary runs
 // the request instead (read_guard.h). Owned by the session. Single-threaded, no I/O.
-
 class Destination {
   public:
     // The session's state that decide_route() uses and note_route() updates.

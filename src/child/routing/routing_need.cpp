@@ -123,6 +123,15 @@ std::string_view bare(std::string_view text) {
                : text.substr(first, last + 1 - first);
 }
 
+RedirectTarget::Kind kind_of(RedirectEntry::Kind kind) {
+    switch (kind) {
+    case RedirectEntry::Kind::primary: return RedirectTarget::Kind::primary;
+    case RedirectEntry::Kind::standby: return RedirectTarget::Kind::standby;
+    case RedirectEntry::Kind::node: return RedirectTarget::Kind::node;
+    }
+    return RedirectTarget::Kind::none;
+}
+
 } // namespace
 
 RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded) {
@@ -172,36 +181,27 @@ Announced announced_by(const Classification &begin, DefaultIsolation isolation) 
     }
 }
 
-struct RoutingRules::Lists {
-    PatternList read_only_functions;
-    PatternList write_functions;
-    PatternList queries;
-
-    bool any_functions() const { return !read_only_functions.empty() || !write_functions.empty(); }
-
-    // Returns a query's need under the function lists. A call that the lists define as a write goes to the primary.
-    RoutingNeed judge(const Classification &what, uint32_t effects, const CatalogFacts &facts) const;
-};
-
-RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effects, const CatalogFacts &facts) const {
+// Returns a query's need under the function lists. A call that the lists define as a write goes to the primary.
+RoutingNeed RoutingRules::need_by_function_lists(const Classification &what, uint32_t effects,
+                                                 const CatalogFacts &facts) const {
     const auto writes = [this](const std::string &name) {
-        return write_functions.matches(name) || write_functions.matches(without_schema(name));
+        return write_functions_.matches(name) || write_functions_.matches(without_schema(name));
     };
     RoutingNeed listed = routing_need(what, effects, facts.loaded());
     listed.standby = false;
     listed.why = RouteReason::function_list;
     listed.changes = true;
     listed.hintable = false;
-    if (!write_functions.empty() &&
+    if (!write_functions_.empty() &&
         (std::ranges::any_of(what.functions, writes) || std::ranges::any_of(what.builtins, writes))) {
         return listed;
     }
-    if (read_only_functions.empty() || what.functions.empty()) {
+    if (read_only_functions_.empty() || what.functions.empty()) {
         return routing_need(what, effects, facts.loaded());
     }
     // A listed read-only function needs no catalog facts. Any user function that is not listed counts as a write.
     if (!std::ranges::all_of(what.functions,
-                             [this](const std::string &name) { return read_only_functions.matches(name); })) {
+                             [this](const std::string &name) { return read_only_functions_.matches(name); })) {
         return listed;
     }
     Classification others = what;
@@ -210,15 +210,9 @@ RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effe
 }
 
 RoutingRules::RoutingRules(const Config &config, uint32_t number)
-    : how_(LoadBalancing::of(config)),
-      lists_(new Lists{.read_only_functions = {config.read_only_function_list, Pattern::Case::matters},
-                       .write_functions = {config.write_function_list, Pattern::Case::matters},
-                       .queries = {config.primary_routing_query_pattern_list, Pattern::Case::ignored}}),
-      number_(number) {}
-
-RoutingRules::~RoutingRules() = default;
-RoutingRules::RoutingRules(RoutingRules &&) noexcept = default;
-RoutingRules &RoutingRules::operator=(RoutingRules &&) noexcept = default;
+    : how_(LoadBalancing::of(config)), read_only_functions_(config.read_only_function_list, Pattern::Case::matters),
+      write_functions_(config.write_function_list, Pattern::Case::matters),
+      primary_queries_(config.primary_routing_query_pattern_list, Pattern::Case::ignored), number_(number) {}
 
 RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
                                   const ParameterSet *settings) const {
@@ -228,8 +222,8 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
         need = unpacked(verdict);
     } else {
         const uint32_t effects = statement.effects(facts);
-        need = lists_->any_functions() && statement.what().only_queries
-                   ? lists_->judge(statement.what(), effects, facts)
+        need = (!read_only_functions_.empty() || !write_functions_.empty()) && statement.what().only_queries
+                   ? need_by_function_lists(statement.what(), effects, facts)
                    : routing_need(statement.what(), effects, facts.loaded());
         statement.keep_verdict(facts, number_, packed(need));
     }
@@ -237,9 +231,9 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
         need.standby = true;
         need.why = RouteReason::balanced;
     }
-    if (need.standby && !lists_->queries.empty()) {
+    if (need.standby && !primary_queries_.empty()) {
         const std::string_view query = bare(text);
-        if (lists_->queries.matches(query) || lists_->queries.matches(std::string(query) + ";")) {
+        if (primary_queries_.matches(query) || primary_queries_.matches(std::string(query) + ";")) {
             need.standby = false;
             need.why = RouteReason::pattern;
             need.hintable = false;
@@ -256,19 +250,6 @@ void RoutingRules::refuse_standbys(CachedStatement &statement, const CatalogFact
     need.changes = true;
     statement.keep_verdict(facts, number_, packed(need));
 }
-
-namespace {
-
-RedirectTarget::Kind kind_of(RedirectEntry::Kind kind) {
-    switch (kind) {
-    case RedirectEntry::Kind::primary: return RedirectTarget::Kind::primary;
-    case RedirectEntry::Kind::standby: return RedirectTarget::Kind::standby;
-    case RedirectEntry::Kind::node: return RedirectTarget::Kind::node;
-    }
-    return RedirectTarget::Kind::none;
-}
-
-} // namespace
 
 RedirectPreferences::RedirectPreferences(const Config &config)
     : by_user_(compiled(config.user_redirect_preference_list)),
@@ -296,13 +277,9 @@ const RedirectTarget *RedirectPreferences::find(const std::vector<Entry> &list, 
 RedirectTarget RedirectPreferences::target_for(std::string_view user, std::string_view database,
                                                std::string_view app_name) const {
     const RedirectTarget *target = find(by_app_name_, app_name);
-    if (target == nullptr) {
-        target = find(by_database_, database);
-    }
-    if (target == nullptr) {
-        target = find(by_user_, user);
-    }
-    return target == nullptr ? RedirectTarget{} : *target;
+    target = target != nullptr ? target : find(by_database_, database);
+    target = target != nullptr ? target : find(by_user_, user);
+    return target != nullptr ? *target : RedirectTarget{};
 }
 
 } // namespace pgbalancer

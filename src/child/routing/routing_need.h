@@ -13,7 +13,6 @@
 #include "sql/catalog_facts.h"
 #include "sql/statement_cache.h"
 
-#include <memory>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -45,9 +44,6 @@ class RoutingRules {
   public:
     // `number` must differ for each RoutingRules of a worker. It identifies the rules behind a statement's cached need.
     RoutingRules(const Config &config, uint32_t number);
-    ~RoutingRules();
-    RoutingRules(RoutingRules &&) noexcept;
-    RoutingRules &operator=(RoutingRules &&) noexcept;
 
     // `text` is the SQL of the Query or Parse, without its NUL. `settings` are the session's, or null if unknown.
     [[nodiscard]] RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
@@ -58,19 +54,19 @@ class RoutingRules {
     const LoadBalancing &how() const { return how_; }
 
   private:
-    struct Lists;
+    RoutingNeed need_by_function_lists(const Classification &what, uint32_t effects, const CatalogFacts &facts) const;
 
     LoadBalancing how_;
-    std::unique_ptr<Lists> lists_;
+    PatternList read_only_functions_;
+    PatternList write_functions_;
+    PatternList primary_queries_;
     uint32_t number_;
 };
 
-// PART
-// where the redirect preference lists send a session's reads.
+// Where the redirect preference lists send a session's reads.
 //
 // The worker builds this from its Config at startup and at each reload, and asks it once per session, at login. Pure;
 // allocates.
-
 class RedirectPreferences {
   public:
     explicit RedirectPreferences(const Config &config);

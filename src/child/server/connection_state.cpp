@@ -99,11 +99,10 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
                 *column = fields.bytes(fields.u32());
             }
         }
-        if (!fields.ok()) {
-            failed_ = true;
-        } else {
+        if (fields.ok()) {
             known.facts.add_row(row);
         }
+        failed_ = failed_ || !fields.ok();
     }
 }
 

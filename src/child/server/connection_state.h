@@ -1,10 +1,6 @@
-// connection_state.h: Established holds the settings of one server connection, and decides which sessions it can serve.
-//
-// A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
-// has not set it must not see it. A connection that logged in with startup settings serves only sessions with the same
-// startup settings, and a session that needs such a connection gets no other.
-// A server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
-// temporary objects. So a session with pg_temp in its search_path gets a process without a temporary schema.
+// connection_state.h: the parts of a ServerConnection that need no socket. They record what the server process holds
+// (settings, sequence values), and keep data of the running request (a copy of the client's input, the result of
+// pgbalancer's own query). Single-threaded, no I/O.
 #pragma once
 
 #include "child/protocol/expectation.h"
@@ -26,6 +22,15 @@
 
 namespace pgbalancer {
 
+struct Database;
+
+// Established holds the settings of one server connection, and decides which sessions it can serve.
+//
+// A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
+// has not set it must not see it. A connection that logged in with startup settings serves only sessions with the same
+// startup settings, and a session that needs such a connection gets no other.
+// A server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
+// temporary objects. So a session with pg_temp in its search_path gets a process without a temporary schema.
 class Established {
   public:
     explicit Established(const ParameterSetRef &none) : now_(none), born_with_(none) {}
@@ -94,12 +99,6 @@ class Established {
     bool has_temp_schema_ = false;
 };
 
-// PART
-// DrawnHere records which session owns the sequence values of a server connection.
-//
-// currval() and lastval() return the values last drawn on their connection, whichever session asks. So the session that
-// drew them is recorded as the owner. If several sessions drew values, none may see the others' values. Pure.
-
 // A session that draws sequence values. `identity` is never reused; 0 means no session.
 struct SequenceUser {
     uint64_t identity;
@@ -108,15 +107,25 @@ struct SequenceUser {
 };
 
 // A pending query for the sequence values of a server process: see Pools::ask_for_numbers().
-struct NumbersAsked {
-    std::string sources;
-    std::vector<uint32_t> sequences; // the sequences to read, if `sure` is set
+struct SequenceQuery {
+    std::string sources = {};
+    std::vector<uint32_t> sequences = {}; // the sequences to read, if `sure` is set or the query was sent ahead
     bool searched = false;
     bool sure = false;
     bool partly = false;             // runs in a transaction; a read omits sequences advanced only before it began
     Asked restored = Asked::nothing; // if set, the query restores values instead: see Pools::restore_numbers()
+
+    // -- Only for a query that is sent ahead of another session's statement.
+    SequenceUser owner = {};
+    std::string answer = {}; // each column ends with kNextColumn
+    bool failed = false;
+    bool nothing_drawn = false; // the query failed because no value had been drawn
 };
 
+// DrawnHere records which session owns the sequence values of a server connection.
+//
+// currval() and lastval() return the values last drawn on their connection, whichever session asks. So the session that
+// drew them is recorded as the owner. If several sessions drew values, none may see the others' values.
 class DrawnHere {
   public:
     void note_draw(const SequenceUser &by) {
@@ -174,8 +183,8 @@ class DrawnHere {
     bool written_by_another(uint64_t identity) const { return writer_ != 0 && writer_ != identity; }
 
     // Remembers a query for sequence values until its answer arrives.
-    void note_asked(NumbersAsked asked) { asked_ = std::move(asked); }
-    NumbersAsked take_asked() { return std::exchange(asked_, {}); }
+    void note_asked(SequenceQuery asked) { asked_ = std::move(asked); }
+    SequenceQuery take_asked() { return std::exchange(asked_, {}); }
 
   private:
     static constexpr uint64_t kSeveral = UINT64_MAX;
@@ -188,45 +197,15 @@ class DrawnHere {
     bool has_temporary_ = false;
     uint64_t attempted_for_ = 0;
     uint64_t writer_ = 0;
-    NumbersAsked asked_;
+    SequenceQuery asked_;
 };
 
-// PART
-// statements of pgbalancer's that go to the server in front of a session's first message.
-//
-// They cost no round trip: the session does not wait for their replies, and these are not among the OwedReplies. They
-// arrive first, and the connection takes them out of the stream (server_own_replies.cpp). There are two kinds, in this
-// order:
-//   - The question for the sequence value that the previous session has drawn. It is a batch with its own Sync, so its
-//     failure does not concern the session.
-//   - The session's settings, between BEGIN and COMMIT and without a Sync. If one fails, the server skips the session's
-//     statement, which therefore never runs with wrong settings.
-
-struct NumbersAhead {
-    SequenceUser owner;
-    std::string sources;
-    std::vector<uint32_t> sequences;
-    std::string answer = {}; // each column ends with kNextColumn
-    bool failed = false;
-    bool nothing_drawn = false; // the query failed because no value had been drawn
-};
-
-struct SentAhead {
-    std::unique_ptr<NumbersAhead> numbers; // set until that query's ReadyForQuery arrives
-    uint32_t settings = 0;                 // number of statements of the settings batch that have not completed
-
-    bool any() const { return numbers != nullptr || settings != 0; }
-};
-
-// PART
-// a copy of what a client has sent since its lease began, kept until the server answers.
+// A copy of what a client has sent since its lease began, kept until the server answers.
 //
 // With idle_session_timeout, PostgreSQL may end a pooled connection while a statement is on its way there. It checks
 // the timeout before it acts on a message, so nothing has run, and the session handles the same bytes again on another
 // connection. Copying costs time, so it is done only on a connection that has been idle for a while.
-//
-// One per server connection; its memory is used again by the next lease. Single-threaded, no I/O.
-
+// The next lease reuses the memory.
 class InputCopy {
   public:
     // Called when a lease begins, to say whether its input should be copied.
@@ -268,14 +247,10 @@ class InputCopy {
     VirtualTransaction transaction_;
 };
 
-// PART
-// collects a server's answer to one of pgbalancer's own queries.
-
-struct Database;
-
 // Appends the columns of a DataRow, with kNextColumn behind each.
 void append_columns(std::string_view body, std::string &text);
 
+// Collects a server's answer to one of pgbalancer's own queries.
 class OwnAnswer {
   public:
     // Called when a query is sent. The previous answer must have been taken.

@@ -14,6 +14,19 @@
 
 namespace pgbalancer {
 
+namespace {
+
+// Interval for repeating a cancel request. A request has no effect if it arrives before the statement starts, and the
+// next pipelined statement starts after the cancelled one.
+constexpr int64_t kCancelAgainMs = 500;
+
+// Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
+constexpr size_t kLongestAnswer = 4096;
+
+} // namespace
+
+// -- Cancel requests.
+
 bool CancelCourier::send(ServerConnection &server, const CancelSender &sender) {
     const TlsConnectorRef connector = server.encrypted() ? worker_.connectors().to(server.node()) : nullptr;
     if (!start(server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
@@ -51,8 +64,12 @@ bool CancelCourier::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorR
         errand.encryption = std::make_unique<TlsOpening>(*errand.connector, errand.fd.get());
     }
     errand.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
-    errand.io.arm<&Errand::on_io>(worker_.loop(), errand.fd.get(), EV_WRITE, &errand);
+    errand.wait_for(EV_WRITE);
     return true;
+}
+
+void CancelCourier::Errand::wait_for(short what) {
+    io.arm<&Errand::on_io>(courier->worker_.loop(), fd.get(), what, this);
 }
 
 void CancelCourier::Errand::on_io(short) {
@@ -77,12 +94,8 @@ void CancelCourier::Errand::on_io(short) {
 
 void CancelCourier::Errand::encrypt() {
     switch (encryption->go_on()) {
-    case TlsOpening::Step::wants_to_read:
-        io.arm<&Errand::on_io>(courier->worker_.loop(), fd.get(), EV_READ, this);
-        return;
-    case TlsOpening::Step::wants_to_write:
-        io.arm<&Errand::on_io>(courier->worker_.loop(), fd.get(), EV_WRITE, this);
-        return;
+    case TlsOpening::Step::wants_to_read: wait_for(EV_READ); return;
+    case TlsOpening::Step::wants_to_write: wait_for(EV_WRITE); return;
     case TlsOpening::Step::encrypted: tls = encryption->take(); [[fallthrough]];
     case TlsOpening::Step::plain:
         encryption.reset();
@@ -107,7 +120,7 @@ void CancelCourier::Errand::write() {
         return;
     }
     sent = true;
-    io.arm<&Errand::on_io>(courier->worker_.loop(), fd.get(), EV_READ, this);
+    wait_for(EV_READ);
 }
 
 void CancelCourier::finish(Errand &errand) {
@@ -151,13 +164,7 @@ void CancelCourier::reap() {
     }
 }
 
-namespace {
-
-// Interval for repeating a cancel request. A request has no effect if it arrives before the statement starts, and the
-// next pipelined statement starts after the cancelled one.
-constexpr int64_t kCancelAgainMs = 500;
-
-} // namespace
+// -- Connections that were closed while their server process was busy.
 
 void Departures::add(int slot, const Process &process, UniqueFd fd) {
     auto &place = places_[static_cast<size_t>(slot)];
@@ -218,20 +225,7 @@ void Departures::tick(int64_t now_ms) {
     }
 }
 
-namespace {
-
-// Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
-constexpr size_t kLongestAnswer = 4096;
-
-std::string startup_packet(const Pool &pool) {
-    std::string packet;
-    MessageWriter w(packet);
-    w.begin_untyped().u32(3 << 16);
-    w.string("user").string(pool.user()).string("database").string(pool.database()).u8(0).end();
-    return packet;
-}
-
-} // namespace
+// -- Whether the server is shutting down.
 
 void SurvivalCheck::ask(ServerConnection &server) {
     for (Visit &visit : visits_) {
@@ -268,7 +262,8 @@ void SurvivalCheck::Visit::on_io(short) {
         return;
     }
     if (!sent) {
-        const std::string packet = startup_packet(asking.empty() ? late.front()->pool() : asking.front()->pool());
+        const Pool &pool = (asking.empty() ? late : asking).front()->pool();
+        const std::string packet = make_startup_packet(pool, *check->worker_.no_settings());
         if (::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(packet.size())) {
             check->finish(*this, false);
             return;
@@ -296,10 +291,14 @@ void SurvivalCheck::Visit::on_io(short) {
     }
 }
 
+void SurvivalCheck::Visit::close() {
+    done = true;
+    io.disarm();
+    fd.reset();
+}
+
 void SurvivalCheck::finish(Visit &visit, bool goes_on) {
-    visit.done = true;
-    visit.io.disarm();
-    visit.fd.reset();
+    visit.close();
     if (!goes_on) {
         visit.asking.insert(visit.asking.end(), visit.late.begin(), visit.late.end());
         visit.late.clear();
@@ -320,9 +319,7 @@ void SurvivalCheck::forget(const ServerConnection &server) {
         std::erase(visit.asking, &server);
         std::erase(visit.late, &server);
         if (!visit.done && visit.asking.empty() && visit.late.empty()) {
-            visit.done = true; // no connection is waiting for the result any more
-            visit.io.disarm();
-            visit.fd.reset();
+            visit.close(); // no connection is waiting for the result any more
         }
     }
 }

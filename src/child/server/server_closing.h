@@ -1,10 +1,6 @@
-// server_closing.h: CancelCourier sends cancel requests to servers (manual: Message Flow, Cancelling Requests in
-// Progress).
-//
-// Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
-// connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
-// are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
-// each request may take connect_timeout, or one second if that setting is lower.
+// server_closing.h: what a worker does when a server process must stop, or has stopped. It sends cancel requests, waits
+// for the processes of closed connections to exit, and finds out whether a terminated process means a shutdown.
+// Pools owns one object of each class. Nothing blocks.
 #pragma once
 
 #include "child/protocol/tls_opening.h"
@@ -22,10 +18,17 @@
 
 namespace pgbalancer {
 
+class Pools;
 class ServerConnection;
 class Worker;
-struct ResolvedAddress;
 
+// CancelCourier sends cancel requests to servers (manual: Message Flow, Cancelling Requests in
+// Progress).
+//
+// Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
+// connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
+// are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
+// each request may take connect_timeout, or one second if that setting is lower.
 class CancelCourier {
   public:
     explicit CancelCourier(Worker &worker) : worker_(worker) {}
@@ -52,15 +55,16 @@ class CancelCourier {
         ServerConnection *server;
         uint32_t pid;
         uint32_t secret;
-        CancelSender sender;
         UniqueFd fd;
-        IoEvent io;
         int64_t deadline_ms = 0;
         TlsConnectorRef connector;
+        CancelSender sender;
+        IoEvent io;
         std::unique_ptr<TlsOpening> encryption; // set during the TLS negotiation
         std::unique_ptr<TlsStream> tls;         // null if the request is not encrypted
         bool sent = false;
         bool done = false;
+        void wait_for(short what);
         void on_io(short what);
         void encrypt();
         void write();
@@ -72,16 +76,12 @@ class CancelCourier {
     std::list<Errand> errands_;
 };
 
-// PART
 // Departures tracks server connections that were closed while their server process was still busy.
 //
 // A server process notices a closed connection only after it has finished its work. Until the process exits, it counts
 // as one of the worker's connections and keeps its slot. The worker shuts down the sending side, discards all input and
 // waits for end of file: PostgreSQL leaves the socket open until the process exits. Work that would not be committed is
-// cancelled. Runs in the worker; nothing blocks.
-
-class Pools;
-
+// cancelled.
 class Departures {
   public:
     Departures(Pools &pools, int slots) : pools_(pools), places_(static_cast<size_t>(slots)) {}
@@ -121,16 +121,11 @@ class Departures {
     int count_ = 0;
 };
 
-// PART
 // SurvivalCheck finds out whether a server is still running after one of its processes was terminated.
 //
 // pg_terminate_backend() and a shutdown send the same error (57P01). But a server that shuts down refuses new logins
 // before it signals its processes (postmaster.c). So a test connection opened after the error shows the difference.
 // At most one test runs per node, asynchronously in the worker. No answer within kPatienceMs counts as a shutdown.
-
-class ServerConnection;
-class Worker;
-
 class SurvivalCheck {
   public:
     explicit SurvivalCheck(Worker &worker) : worker_(worker) {}
@@ -158,6 +153,7 @@ class SurvivalCheck {
         bool sent = false;
         bool done = false;
         void on_io(short what);
+        void close();
     };
     void begin(std::vector<ServerConnection *> asking);
     void finish(Visit &visit, bool goes_on);

@@ -39,7 +39,9 @@ ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
       worker_(pools.worker()), out_(worker_.to_servers()), pool_(pool), slot_(slot), node_(node),
       age_share_(static_cast<uint8_t>(worker_.dice().roll())), opened_ms_(worker_.now_ms()),
       copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), established_(worker_.no_settings()),
-      shown_(worker_, slot) {}
+      unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
+      published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
+      created_us_(wall_now_us()) {}
 
 ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
@@ -53,7 +55,7 @@ void ServerConnection::on_io(short what) {
         socklen_t size = sizeof error;
         getsockopt(fd_.get(), SOL_SOCKET, SO_ERROR, &error, &size);
         if (error != 0) {
-            fail_login(std::string("could not connect to server: ") + strerror(error), "08001");
+            fail_login(fmt::format("could not connect to server: {}", strerror(error)), "08001");
             return;
         }
         on_connected();
@@ -272,7 +274,7 @@ void ServerConnection::resume_reading() {
 
 void ServerConnection::on_broken() {
     send_at_once();
-    if (state_ < State::idle) {
+    if (is_opening()) {
         fail_login("server closed the connection unexpectedly", "08006");
         return;
     }
@@ -304,12 +306,13 @@ void ServerConnection::lose() {
 
 void ServerConnection::protocol_violation(const char *what) {
     log_at(LogLevel::error, "node {}: protocol violation by server process {}: {}", node_number(), server_pid_, what);
+    const std::string message = fmt::format("protocol violation by server: {}", what);
     if (state_ == State::authenticating) {
-        fail_login(std::string("protocol violation by server: ") + what, "08P01");
+        fail_login(message, "08P01");
         return;
     }
     std::string why;
-    append_error(why, "FATAL", "08P01", std::string("protocol violation by server: ") + what);
+    append_error(why, "FATAL", "08P01", message);
     close(why);
 }
 
@@ -359,7 +362,7 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     in_.clear();
     take_back_all(clients());
     if (!works) {
-        shown_.clear();
+        published_.clear();
     }
     Session *session = std::exchange(session_, nullptr);
     pools_.on_closed(*this);
@@ -381,7 +384,7 @@ void ServerConnection::lease_to(Session &session) {
     unanswered_ = false;
     input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     state_ = State::leased;
-    if (shown_.count_lease() > 0) {
+    if (leases_++ > 0) {
         bump(worker_.counters().reuses);
     }
     publish_lease();
@@ -436,7 +439,7 @@ void ServerConnection::abandon() {
     if (state_ == State::closed) {
         return;
     }
-    const bool settled = quiet() && ahead_.settings == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
+    const bool settled = quiet() && settings_ahead_ == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
     if (pass_through_ || !settled || broken() || session == nullptr || session->buffer.forwards()) {
         // Work is in progress, so close the connection. The server would see the same with a directly connected client.
         close_after(session, {});
@@ -498,16 +501,16 @@ void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef>
     begin_own_question(purpose);
 }
 
-bool ServerConnection::ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question) {
+bool ServerConnection::ask_numbers_ahead(std::span<const PreparedStatementRef> statements, SequenceQuery question) {
     const auto is_prepared = [this](const auto &statement) { return this->statements().touch(*statement) != nullptr; };
-    if (ahead_.any() || !std::ranges::all_of(statements, is_prepared)) {
+    if (has_sent_ahead() || !std::ranges::all_of(statements, is_prepared)) {
         return false;
     }
     for (const PreparedStatementRef &statement : statements) {
         send_execute(*this, statement->server_name());
     }
     send_sync();
-    ahead_.numbers = std::make_unique<NumbersAhead>(std::move(question));
+    query_ahead_ = std::make_unique<SequenceQuery>(std::move(question));
     return true;
 }
 
@@ -517,7 +520,7 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
         MessageWriter(parse).begin('P').string("").string(text).u16(0).end();
         send_copy(parse);
         send_execute(*this, {});
-        ahead_.settings++;
+        settings_ahead_++;
     };
     run("BEGIN");
     std::ranges::for_each(statements, run);
@@ -554,7 +557,7 @@ void ServerConnection::note_temp_schema() {
 }
 
 void ServerConnection::publish_session() {
-    if (session_ != nullptr && session_->logged_in() && shown_.session() != session_->identity()) {
+    if (session_ != nullptr && session_->logged_in() && published_session_ != session_->identity()) {
         publish_info(pin_reason_text(session_->pins()));
     }
 }
@@ -571,38 +574,32 @@ void ServerConnection::note_custom_setting(const std::string &name) {
     }
 }
 
-ShownConnection::ShownConnection(Worker &worker, int slot)
-    : worker_(worker), unseen_(slot == ServerConnection::kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
-      slot_(unseen_ != nullptr ? *unseen_ : worker.shared().connection(worker.index(), slot)),
-      created_us_(wall_now_us()) {}
+// -- Shared memory.
 
-void ShownConnection::show(const ServerConnection &server, std::string_view pinned_reason) {
-    const Session *session = server.session();
+void ServerConnection::publish_info(std::string_view pinned_reason) {
     ConnectionInfo info;
-    info.node = server.node();
-    info.server_pid = static_cast<int32_t>(server.server_pid());
+    info.node = node_;
+    info.server_pid = static_cast<int32_t>(server_pid_);
     info.create_time_us = created_us_;
-    info.database.set(server.pool().database());
-    info.user.set(server.pool().user());
+    info.database.set(pool_.database());
+    info.user.set(pool_.user());
     info.pinned_reason.set(pinned_reason);
-    session_ = session != nullptr ? session->identity() : 0;
-    if (session != nullptr) {
-        info.client_address.set(session->client_address());
-        info.client_encryption.set(session->encryption());
-        const std::string *user = session->login.client_user();
-        info.client_user.set(user != nullptr ? *user : server.pool().user());
-        if (const std::string *name = session->settings.application_name()) {
+    published_session_ = session_ != nullptr ? session_->identity() : 0;
+    if (session_ != nullptr) {
+        info.client_address.set(session_->client_address());
+        info.client_encryption.set(session_->encryption());
+        const std::string *user = session_->login.client_user();
+        info.client_user.set(user != nullptr ? *user : pool_.user());
+        if (const std::string *name = session_->settings.application_name()) {
             info.application_name.set(*name);
         }
     }
-    slot_.publish(info);
+    published_.publish(info);
 }
 
-void ShownConnection::show_lease(const ServerConnection &server) {
-    using State = ServerConnection::State;
-    const Session *session = server.session();
+void ServerConnection::publish_lease() {
     ConnectionLease lease;
-    switch (server.state()) {
+    switch (state_) {
     case State::resolving:
     case State::connecting:
     case State::encrypting:
@@ -610,14 +607,14 @@ void ShownConnection::show_lease(const ServerConnection &server) {
     case State::idle: lease.state = ConnectionState::idle; break;
     case State::internal: lease.state = ConnectionState::active; break;
     case State::leased:
-        lease.state = session != nullptr && session->pins() != 0 ? ConnectionState::pinned : ConnectionState::active;
+        lease.state = session_ != nullptr && session_->pins() != 0 ? ConnectionState::pinned : ConnectionState::active;
         break;
     case State::closed: lease.state = ConnectionState::closing; break;
     }
-    lease.session = session != nullptr ? session->index() : 0;
+    lease.session = session_ != nullptr ? session_->index() : 0;
     lease.lease_time_us = worker_.now_us();
     lease.uses = leases_;
-    slot_.publish(lease);
+    published_.publish(lease);
 }
 
 void Unannounced::start() {
@@ -625,8 +622,6 @@ void Unannounced::start() {
         event_.arm<&Unannounced::on_bell>(pools_.worker().loop(), bell_, EV_READ, this);
     }
 }
-
-void Unannounced::hold(const ServerConnection &server) { held_.push_back(server.slot()); }
 
 void Unannounced::on_bell(short) {
     answer_bell(bell_);

@@ -1,5 +1,11 @@
-// server_connection.h: publishes the state of one server connection in shared memory, for SHOW POOL_PROCESSES and the
-// REST API.
+// server_connection.h: one connection of a worker to one node, leased to one session at a time.
+//
+// ServerConnection speaks the protocol to the server. It connects, logs in, forwards replies to the session's client
+// without copying them, and keeps the replies to pgbalancer's own queries. Its parts track the pending replies
+// (owed_replies.h) and the settings (connection_state.h). The worker's Pools owns the connection and frees it at the
+// end of the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
+//
+// The class has many members. State that makes sense alone has its own class; the rest is the life cycle of one socket.
 #pragma once
 
 #include "child/protocol/endpoint.h"
@@ -24,76 +30,12 @@
 
 namespace pgbalancer {
 
-class ServerConnection;
-class Worker;
-
-class ShownConnection {
-  public:
-    ShownConnection(Worker &worker, int slot);
-
-    // Publishes the connection's details and its session. This is slow, so it is called rarely.
-    void show(const ServerConnection &server, std::string_view pinned_reason);
-    // The identity of the session that show() last published, or 0 if there was none.
-    uint64_t session() const { return session_; }
-    // Publishes the lease state. Called whenever that state changes.
-    void show_lease(const ServerConnection &server);
-    void clear() { slot_.clear(); }
-
-    // Counts a new lease, and returns the number of earlier leases.
-    uint64_t count_lease() { return leases_++; }
-    bool was_leased() const { return leases_ > 0; }
-
-  private:
-    Worker &worker_;
-    std::unique_ptr<ConnectionSlotShm> unseen_; // private stand-in for a connection that has no slot
-    ConnectionSlotShm &slot_;
-    const int64_t created_us_;
-    uint64_t session_ = 0;
-    uint64_t leases_ = 0;
-};
-
-// PART
-// Unannounced lists server connections whose replies are held until the other pgbalancers know that this
-// one is writing (announcement.h). One per worker; nothing blocks.
-
-class Pools;
-class ServerConnection;
-
-class Unannounced {
-  public:
-    // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
-    Unannounced(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
-    void start();
-
-    // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.
-    void hold(const ServerConnection &server);
-    void go_on();
-
-  private:
-    void on_bell(short what);
-
-    Pools &pools_;
-    const int bell_;
-    IoEvent event_;
-    std::vector<int> held_; // slots of server connections
-};
-
-// PART
-// one connection of a worker to one node, leased to one session at a time.
-//
-// ServerConnection speaks the protocol to the server. It connects, logs in, forwards replies to the session's client
-// without copying them, and keeps the replies to pgbalancer's own queries. Its parts track the pending replies
-// (owed_replies.h) and the settings (established.h). The worker's Pools owns the connection and frees it at the end of
-// the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
-//
-// The class has many members. State that makes sense alone has its own class; the rest is the life cycle of one socket.
-
 class Pool;
 class Pools;
 class Session;
 class Worker;
 
-// The function checks and the login probe of one connection (pool_inspection.cpp).
+// The function checks and the login probe of one connection (pool_queries.cpp).
 struct Inspection {
     int64_t next_ms = 0;         // until this time the connection is lent without checking whether an inspection is due
     FunctionQuestion question;   // the running function check, alone or with a probe
@@ -139,13 +81,18 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     }
     bool given_up() const { return end_ == End::given_up; }
     bool lost() const { return end_ >= End::lost; }
-    // Whether the server process was terminated, and whether its server is still running (survival.h).
+    // Whether the server process was terminated, and whether its server is still running (server_closing.h).
     Farewell farewell() const { return farewell_; }
     const std::string &last_words() const { return last_words_; } // body of the ErrorResponse
     void on_survival(bool goes_on);
     const ResolvedAddress &address() const { return address_; }
 
     State state() const { return state_; }
+    bool is_opening() const { return state_ < State::idle; }
+    bool is_idle() const { return state_ == State::idle; }
+    bool is_internal() const { return state_ == State::internal; } // runs a query of the pool
+    // True if the connection can be lent or closed now: it is idle, and no cancel request for it is in flight.
+    bool is_free() const { return is_idle() && !cancel_in_flight(); }
     Pool &pool() const { return pool_; }
     int slot() const { return slot_; }
     bool is_login_check() const { return slot_ == kNoSlot; }
@@ -216,7 +163,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Returns null if no guarded read is running.
     ReadGuard *read_guard() { return guard_ != nullptr && guard_->active() ? guard_.get() : nullptr; }
 
-    // -- The server's idle_session_timeout (input_copy.h).
+    // -- The server's idle_session_timeout (see InputCopy).
     // True if the connection was idle for a while before this lease, and the client has sent nothing on it yet.
     bool may_time_out() const { return input_.is_wanted(); }
     // `first` is the message about to be sent. `is_read` says that keep_read() has been called for it.
@@ -230,15 +177,22 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void send_internal_query(std::string_view sql, Purpose purpose);
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
-    // Sends a query for sequence values ahead of the session's messages (sent_ahead.h). The connection must be quiet().
-    // Returns false and sends nothing if a statement is not prepared here, or earlier replies sent ahead are pending.
-    bool ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question);
-    const NumbersAhead *numbers_ahead() const { return ahead_.numbers.get(); }
-    void send_settings_ahead(const std::vector<std::string> &statements);
     // Rows (kind, name, value) collected by the last probe.
     ProbeResult take_probe() { return own_answer_.take_probe(); }
 
-    // -- The settings of this connection (established.h).
+    // -- Statements that go to the server in front of a session's first message. They cost no round trip: the session
+    // does not wait for their replies, and these are not among the OwedReplies. The replies arrive first, and
+    // take_reply_ahead() takes them out of the stream. There are two kinds, in this order.
+    // Asks for the sequence value that the previous session has drawn. The query is a batch with its own Sync, so its
+    // failure does not concern the session. The connection must be quiet(). Returns false and sends nothing if a
+    // statement is not prepared here, or earlier replies sent ahead are pending.
+    bool ask_numbers_ahead(std::span<const PreparedStatementRef> statements, SequenceQuery query);
+    const SequenceQuery *numbers_ahead() const { return query_ahead_.get(); }
+    // Sends the session's settings, between BEGIN and COMMIT and without a Sync. If one fails, the server skips the
+    // session's statement, which therefore never runs with wrong settings.
+    void send_settings_ahead(const std::vector<std::string> &statements);
+
+    // -- The settings of this connection.
     const ParameterSetRef &settings() const { return established_.now(); }
     void set_settings(ParameterSetRef settings);
     const ParameterSetRef &born_with() const { return established_.born_with(); }
@@ -255,7 +209,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     Established &established() { return established_; }
     Inspection &inspection() { return inspection_; }
-    bool was_leased() const { return shown_.was_leased(); }
+    bool was_leased() const { return leases_ > 0; }
     // The client user of the last lease if server_user_map gave it another server user; else empty.
     std::string &mapped_user() { return mapped_user_; }
 
@@ -264,9 +218,11 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const DrawnHere &drawn_here() const { return drawn_here_; }
     bool has_numbers_of(const Session &session) const;
 
-    // -- Shown to operators.
-    void publish_info(std::string_view pinned_reason) { shown_.show(*this, pinned_reason); }
-    void publish_lease() { shown_.show_lease(*this); }
+    // -- Published in shared memory, for SHOW POOL_PROCESSES and the REST API.
+    // Publishes the connection's details and its session. This is slow, so it is called rarely.
+    void publish_info(std::string_view pinned_reason);
+    // Publishes the lease state. Called whenever that state changes.
+    void publish_lease();
     // Called periodically. Publishes the leasing session's details if the session has changed.
     void publish_session();
 
@@ -297,14 +253,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
         given_up,
     };
 
-    void on_resolved(const ResolvedAddress *address, const std::string &error);
-    friend class Resolver;
-    void start_connect(const ResolvedAddress &address);
     void on_io(short what);
-    void on_connected();
-    void encrypt();
-    void log_in();
-    bool try_otherwise(std::string_view refusal = {});
     void read_some();
     void on_received(const char *bytes, ssize_t result) override;
     void take_in(std::string_view fresh);
@@ -328,7 +277,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void read_more_soon();
     void on_unread();
 
-    // Connecting and logging in (server_opening.cpp)
+    // Connecting and logging in (server_login.cpp)
     void begin_opening(const NodeSnapshot &node);
     std::unique_ptr<Opening> make_opening(std::string startup_packet) const;
     std::unique_ptr<Opening> make_opening_again(std::string_view refusal);
@@ -336,6 +285,12 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void ask_for_password();
     void on_password(short what);
     bool try_another_password(std::string_view sqlstate, std::string_view refusal);
+    void resolve_host();
+    void start_connect(const ResolvedAddress &address);
+    void on_connected();
+    void encrypt();
+    void log_in();
+    bool try_otherwise(std::string_view refusal = {});
     size_t process_login(std::string_view data);
     // `cause` follows the message in the log, and is the detail for the client.
     void fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause = {},
@@ -368,7 +323,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void settle_local_replies();
     ClientStatements *clients() const; // the leasing session's statements; null if there is no session
 
-    // Reads (server_reads.cpp)
+    // Reads on a standby (server_replies.cpp)
     bool holding() const { return guard_ != nullptr && guard_->holding(); }
     bool muted() const { return guard_ != nullptr && guard_->refused(); }
     void pass(char type, std::string_view message);
@@ -376,8 +331,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool refuse_read(const ServerReport &report, bool ours = false);
     std::string_view told_value(std::string_view name, std::string_view value) const;
 
-    // Replies to pgbalancer's own queries (server_own_replies.cpp)
+    // Replies to pgbalancer's own queries (server_replies.cpp)
     void begin_own_question(Purpose purpose);
+    bool has_sent_ahead() const { return query_ahead_ != nullptr || settings_ahead_ != 0; }
     bool take_reply_ahead(char type, std::string_view body);
     void take_numbers_ahead(char type, std::string_view body);
     void on_settings_refused(const ServerReport &report, std::string_view body);
@@ -414,13 +370,14 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::string last_words_;
 
     // Traffic
-    bool pass_through_ = false;  // replication: bytes are forwarded without tracking replies
-    bool forward_rest_ = false;  // the rest of the current message goes to the client
-    bool unanswered_ = false;    // the client has no reply yet to kept_read_ or input_
-    bool timed_out_ = false;     // the server's idle_session_timeout has ended the connection
-    uint64_t rest_bytes_ = 0;    // bytes of the current message that are still to come
-    int64_t batch_began_ms_ = 0; // 0 if no batch of a client is running
-    SentAhead ahead_;
+    bool pass_through_ = false;                  // replication: bytes are forwarded without tracking replies
+    bool forward_rest_ = false;                  // the rest of the current message goes to the client
+    bool unanswered_ = false;                    // the client has no reply yet to kept_read_ or input_
+    bool timed_out_ = false;                     // the server's idle_session_timeout has ended the connection
+    uint64_t rest_bytes_ = 0;                    // bytes of the current message that are still to come
+    int64_t batch_began_ms_ = 0;                 // 0 if no batch of a client is running
+    std::unique_ptr<SequenceQuery> query_ahead_; // set until that query's ReadyForQuery arrives
+    uint32_t settings_ahead_ = 0;                // statements sent by send_settings_ahead() that have not completed
     Buffer in_;
     std::string kept_read_;
     InputCopy input_;
@@ -434,9 +391,36 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     DrawnHere drawn_here_;
     ChangedTables changed_tables_;
     OwnAnswer own_answer_;
-    ShownConnection shown_;
     std::unique_ptr<Opening> opening_; // null after the login
     TimerEvent unread_;                // triggers a read of bytes that OpenSSL has buffered
+
+    // Shared memory
+    std::unique_ptr<ConnectionSlotShm> unlisted_; // private stand-in for a connection that has no slot
+    ConnectionSlotShm &published_;
+    const int64_t created_us_;
+    uint64_t published_session_ = 0; // identity of the session that publish_info() last saw, or 0
+    uint64_t leases_ = 0;
+};
+
+// Unannounced lists server connections whose replies are held until the other pgbalancers know that this
+// one is writing (Announcement in write_lease.h). One per worker; nothing blocks.
+class Unannounced {
+  public:
+    // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
+    Unannounced(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
+    void start();
+
+    // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.
+    void hold(const ServerConnection &server) { held_.push_back(server.slot()); }
+    void go_on();
+
+  private:
+    void on_bell(short what);
+
+    Pools &pools_;
+    const int bell_;
+    IoEvent event_;
+    std::vector<int> held_; // slots of server connections
 };
 
 } // namespace pgbalancer

@@ -35,6 +35,49 @@ enum AuthenticationRequest : uint32_t {
     kAuthSaslFinal = 12,
 };
 
+Result<ResolvedAddress> unix_socket_address(const std::string &directory, uint16_t port) {
+    ResolvedAddress out{.size = sizeof(sockaddr_un)};
+    auto &address = reinterpret_cast<sockaddr_un &>(out.storage);
+    const std::string path = fmt::format("{}/.s.PGSQL.{}", directory, port);
+    if (path.size() >= sizeof address.sun_path) {
+        return make_error("socket path too long: {}", directory);
+    }
+    address.sun_family = AF_UNIX;
+    memcpy(address.sun_path, path.c_str(), path.size() + 1);
+    return out;
+}
+
+std::optional<ResolvedAddress> numeric_address(const std::string &host, uint16_t port) {
+    addrinfo hints{};
+    hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
+    hints.ai_socktype = SOCK_STREAM;
+    addrinfo *list = nullptr;
+    if (getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &list) != 0) {
+        return std::nullopt;
+    }
+    ResolvedAddress out{.size = list->ai_addrlen};
+    memcpy(&out.storage, list->ai_addr, list->ai_addrlen);
+    freeaddrinfo(list);
+    return out;
+}
+
+constexpr size_t kMaxLoginMessageBytes = 65536;
+
+// True for names that are not settings in a startup packet. A client can still give a setting such a name through
+// `options`. The caller then sends it in upper case: these fields are case-sensitive, but setting names are not.
+bool is_startup_field(std::string_view name) {
+    return name == "user" || name == "database" || name == "options" || name == "replication" ||
+           name.starts_with("_pq_.");
+}
+
+std::string as_sentence(std::string text) {
+    if (!text.empty()) {
+        text.front() = static_cast<char>(::toupper(static_cast<unsigned char>(text.front())));
+        text += '.';
+    }
+    return text;
+}
+
 } // namespace
 
 LoginToServer::Outcome LoginToServer::fail(std::string message, std::string_view sqlstate) {
@@ -147,93 +190,45 @@ LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view da
     return Outcome::go_on;
 }
 
-namespace {
-
-bool socket_directory(const std::string &host, uint16_t port, ResolvedAddress &out) {
-    auto &address = reinterpret_cast<sockaddr_un &>(out.storage);
-    const std::string path = host + "/.s.PGSQL." + std::to_string(port);
-    if (path.size() >= sizeof address.sun_path) {
-        return false;
-    }
-    address.sun_family = AF_UNIX;
-    memcpy(address.sun_path, path.c_str(), path.size() + 1);
-    out.size = sizeof address;
-    return true;
-}
-
-bool numeric(const std::string &host, uint16_t port, ResolvedAddress &out) {
-    addrinfo hints{};
-    hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
-    hints.ai_socktype = SOCK_STREAM;
-    addrinfo *list = nullptr;
-    if (getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &list) != 0) {
-        return false;
-    }
-    memcpy(&out.storage, list->ai_addr, list->ai_addrlen);
-    out.size = list->ai_addrlen;
-    freeaddrinfo(list);
-    return true;
-}
-
-} // namespace
-
-void Resolver::resolve(const std::string &host, uint16_t port, ServerConnection &asker, ResolverTicket &ticket) {
-    ResolvedAddress address;
-    if (host.starts_with('/')) {
-        if (socket_directory(host, port, address)) {
-            asker.on_resolved(&address, {});
-        } else {
-            asker.on_resolved(nullptr, "socket path too long: " + host);
-        }
-        return;
-    }
-    if (numeric(host, port, address)) {
-        asker.on_resolved(&address, {});
-        return;
-    }
-    const std::string key = host + ":" + std::to_string(port);
-    const auto known = known_.find(key);
-    if (known != known_.end() && known->second.until > monotonic_now()) {
-        address = known->second.address;
-        asker.on_resolved(&address, {});
-        return;
-    }
-    const auto done = [this, &asker, key](const DnsClient::Addresses &found) {
+void Resolver::resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
+                       const std::function<void(const Result<ResolvedAddress> &)> &done) {
+    const std::string key = fmt::format("{}:{}", host, port);
+    const auto on_addresses = [this, done, key](const DnsClient::Addresses &found) {
         if (found) {
             known_[key] = {found->front(), monotonic_now() + kKeep};
-            asker.on_resolved(&found->front(), {});
+            done(found->front());
         } else {
-            asker.on_resolved(nullptr, "could not translate host name: " + found.error().message);
+            done(make_error("could not translate host name: {}", found.error().message));
         }
     };
-    if (!names_.resolve(host, port, AF_UNSPEC, done, &ticket)) {
-        asker.on_resolved(nullptr, "no DNS resolver is available for host name " + host);
+    if (host.starts_with('/')) {
+        done(unix_socket_address(host, port));
+    } else if (const auto address = numeric_address(host, port)) {
+        done(*address);
+    } else if (const auto known = known_.find(key); known != known_.end() && known->second.until > monotonic_now()) {
+        done(known->second.address);
+    } else if (!names_.resolve(host, port, AF_UNSPEC, on_addresses, &ticket)) {
+        done(make_error("no DNS resolver is available for host name {}", host));
     }
 }
 
-// PART
-// how a ServerConnection connects and logs in, from the host name to the first ReadyForQuery.
-
-namespace {
-
-constexpr size_t kMaxLoginMessageBytes = 65536;
-
-// True for names that are not settings in a startup packet. A client can still give a setting such a name through
-// `options`. The caller then sends it in upper case: these fields are case-sensitive, but setting names are not.
-bool is_startup_field(std::string_view name) {
-    return name == "user" || name == "database" || name == "options" || name == "replication" ||
-           name.starts_with("_pq_.");
-}
-
-std::string as_sentence(std::string text) {
-    if (!text.empty()) {
-        text.front() = static_cast<char>(::toupper(static_cast<unsigned char>(text.front())));
-        text += '.';
+std::string make_startup_packet(const Pool &pool, const ParameterSet &settings) {
+    std::string packet;
+    MessageWriter w(packet);
+    w.begin_untyped().u32(3 << 16);
+    w.string("user").string(pool.user()).string("database").string(pool.database());
+    for (const auto &entry : settings.entries()) {
+        ParameterSet::Entry given = setting_in_statement(entry.value);
+        if (is_startup_field(given.name)) {
+            std::transform(given.name.begin(), given.name.end(), given.name.begin(), ::toupper);
+        }
+        w.string(given.name).string(given.value);
     }
-    return text;
+    w.u8(0).end();
+    return packet;
 }
 
-} // namespace
+// -- The steps of opening a ServerConnection.
 
 void ServerConnection::begin_opening(const NodeSnapshot &node) {
     node_host_ = node.where();
@@ -272,7 +267,7 @@ void ServerConnection::begin_login() {
     if (asks_password_command(worker_.config(), pool_.user())) {
         ask_for_password();
     } else {
-        pools_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
+        resolve_host();
     }
 }
 
@@ -305,7 +300,7 @@ void ServerConnection::on_password(short) {
     }
     opening_->issued = std::move(**answer);
     opening_->login.use_password(opening_->issued.password);
-    pools_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
+    resolve_host();
 }
 
 // Retries a refused login with a new password from password_command, at most once. The cached one may be outdated.
@@ -322,23 +317,13 @@ bool ServerConnection::try_another_password(std::string_view sqlstate, std::stri
 
 void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &birth) {
     begin_opening(node);
-    MessageWriter w(opening_->startup_packet);
     // Usually only the user and the database are sent. Each session applies its own settings when it gets the lease.
-    w.begin_untyped().u32(3 << 16);
-    w.string("user").string(pool_.user()).string("database").string(pool_.database());
-    for (const auto &entry : birth->entries()) {
-        ParameterSet::Entry given = setting_in_statement(entry.value);
-        if (is_startup_field(given.name)) {
-            std::transform(given.name.begin(), given.name.end(), given.name.begin(), ::toupper);
-        }
-        w.string(given.name).string(given.value);
-    }
+    opening_->startup_packet = make_startup_packet(pool_, *birth);
     if (!birth->empty()) {
         established_.be_born_with(birth);
         set_settings(birth);
         pool_.not_plain();
     }
-    w.u8(0).end();
     publish_info({});
     publish_lease();
     begin_login();
@@ -353,15 +338,15 @@ void ServerConnection::open_replication(const NodeSnapshot &node, std::string st
     begin_login();
 }
 
-void ServerConnection::on_resolved(const ResolvedAddress *address, const std::string &error) {
-    if (state_ != State::resolving) {
-        return;
-    }
-    if (address == nullptr) {
-        fail_login(error, "08001");
-        return;
-    }
-    start_connect(*address);
+void ServerConnection::resolve_host() {
+    pools_.resolver().resolve(node_host_, node_port_, opening_->resolving,
+                              [this](const Result<ResolvedAddress> &address) {
+                                  if (state_ == State::resolving && address) {
+                                      start_connect(*address);
+                                  } else if (state_ == State::resolving) {
+                                      fail_login(address.error().message, "08001");
+                                  }
+                              });
 }
 
 void ServerConnection::start_connect(const ResolvedAddress &address) {
@@ -369,7 +354,7 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
     state_ = State::connecting;
     fd_.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
     if (!fd_) {
-        fail_login(std::string("could not create socket: ") + strerror(errno), "53000");
+        fail_login(fmt::format("could not create socket: {}", strerror(errno)), "53000");
         return;
     }
     if (address.family() != AF_UNIX) {
@@ -383,7 +368,7 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
     }
     // A Unix-domain socket with a full listen queue returns EAGAIN. The pool retries such a login.
     if (errno != EINPROGRESS) {
-        fail_login(std::string("could not connect to server: ") + strerror(errno), "08001");
+        fail_login(fmt::format("could not connect to server: {}", strerror(errno)), "08001");
         return;
     }
     wait_for(EV_WRITE);
@@ -444,9 +429,9 @@ bool ServerConnection::try_otherwise(std::string_view refusal) {
 }
 
 void ServerConnection::give_up_login(const char *why) {
-    if (state_ < State::idle && opening_->asking.armed()) {
+    if (is_opening() && opening_->asking.armed()) {
         fail_login("password_command did not finish within connect_timeout", "28000");
-    } else if (state_ < State::idle) {
+    } else if (is_opening()) {
         fail_login(why, "08001");
     }
 }
@@ -508,7 +493,7 @@ size_t ServerConnection::process_login(std::string_view data) {
         case LoginToServer::Outcome::failed: {
             const Error &why = opening_->login.failure();
             fail_login(
-                "could not log in to the server as user \"" + pool_.user() + "\"", why.sqlstate, why.message,
+                fmt::format("could not log in to the server as user \"{}\"", pool_.user()), why.sqlstate, why.message,
                 "Check the user's password in pool_passwd, and the authentication method in the server's pg_hba.conf.");
             return pos;
         }

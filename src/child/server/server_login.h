@@ -1,7 +1,5 @@
-// server_login.h: the login exchange of a new server connection, from the startup packet to the first ReadyForQuery
-// (manual: Message Flow, Start-up).
-//
-// Takes messages and returns answers, without a socket or a clock. One object per login. No message is trusted.
+// server_login.h: how a new server connection gets from a host name to the first ReadyForQuery (manual: Message Flow,
+// Start-up). ServerConnection drives the steps: password_command, name lookup, connect, TLS, authentication.
 #pragma once
 
 #include "child/login/auth_scram.h"
@@ -14,6 +12,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -24,7 +23,12 @@
 namespace pgbalancer {
 
 class KeyCache;
+class Pool;
 
+// Returns the startup packet for a connection of this pool. `settings` holds statements (setting_statement).
+std::string make_startup_packet(const Pool &pool, const ParameterSet &settings);
+
+// The messages of one login. Takes messages and returns answers, without a socket or a clock. No message is trusted.
 class LoginToServer {
   public:
     enum class Outcome : uint8_t {
@@ -69,21 +73,18 @@ class LoginToServer {
     Error failure_;
 };
 
-// PART
-// resolves a node's host name to an address without blocking the event loop.
+// Resolves a node's host name to an address without blocking the event loop.
 //
 // Numeric addresses and socket directories are answered at once; names go to libevent's resolver, which reads
 // /etc/hosts and /etc/resolv.conf. Answers are kept for kKeep, so a burst of connections asks once or a few times. One
 // per worker.
-
-class ServerConnection;
-
 class Resolver {
   public:
     explicit Resolver(EventLoop &loop) : names_(loop) {}
 
-    // Calls asker.on_resolved(address, error), perhaps before it returns.
-    void resolve(const std::string &host, uint16_t port, ServerConnection &asker, ResolverTicket &ticket);
+    // Calls `done`, perhaps before it returns.
+    void resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
+                 const std::function<void(const Result<ResolvedAddress> &)> &done);
 
   private:
     static constexpr std::chrono::seconds kKeep{10};
@@ -96,9 +97,7 @@ class Resolver {
     std::unordered_map<std::string, Known> known_; // keyed by "host:port"; one entry per node
 };
 
-// PART
-// the state that a server connection needs only until it has logged in.
-
+// The state that a server connection needs only until it has logged in.
 struct Opening {
     // `user`, `secret` and `keys` are passed to LoginToServer.
     Opening(const std::string &user, const Secret *secret, KeyCache &keys, std::string packet = {})

@@ -87,7 +87,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         return 0;
     }
     const bool whole = data.size() >= header.total();
-    if (ahead_.any() && header.total() <= kMaxWholeBytes) [[unlikely]] {
+    if (has_sent_ahead() && header.total() <= kMaxWholeBytes) [[unlikely]] {
         if (!whole || take_reply_ahead(header.type, data.substr(kHeaderBytes, header.body()))) {
             return whole ? header.total() : 0;
         }
@@ -475,22 +475,18 @@ void ServerConnection::send_sync() { send_copy({kSync, sizeof kSync}); }
 
 void ServerConnection::send_flush() { send_copy({kFlush, sizeof kFlush}); }
 
-// PART
-// how a ServerConnection handles the replies to pgbalancer's own statements, which clients
-// never see.
-
-// -- Replies to statements that were sent ahead (sent_ahead.h).
+// -- Replies to statements that were sent ahead.
 
 // Returns false if the message is not a reply to a statement sent ahead. The caller then handles it as usual.
 bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
-    const std::string_view replies = ahead_.numbers != nullptr ? "2DCNEZ" : "12DCNE";
+    const std::string_view replies = query_ahead_ != nullptr ? "2DCNEZ" : "12DCNE";
     if (replies.find(type) == std::string_view::npos || (type == 'E' && read_report(body).fatal())) {
         return false;
     }
-    if (ahead_.numbers != nullptr) {
+    if (query_ahead_ != nullptr) {
         take_numbers_ahead(type, body);
     } else if (type == 'C') {
-        ahead_.settings--;
+        settings_ahead_--;
     } else if (type == 'E') {
         on_settings_refused(read_report(body), body);
     }
@@ -498,7 +494,7 @@ bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
 }
 
 void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
-    NumbersAhead &question = *ahead_.numbers;
+    SequenceQuery &question = *query_ahead_;
     if (type == 'D') {
         append_columns(body, question.answer);
     } else if (type == 'E') {
@@ -509,7 +505,7 @@ void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
             mark_stale(); // a function has deallocated statements
         }
     } else if (type == 'Z') {
-        const std::unique_ptr<NumbersAhead> answered = std::move(ahead_.numbers);
+        const std::unique_ptr<SequenceQuery> answered = std::move(query_ahead_);
         pools_.on_numbers_ahead(*this, *answered);
     }
 }
@@ -543,16 +539,12 @@ void ServerConnection::on_own_answer(Purpose purpose) {
     case Purpose::facts: on_facts(failed); return;
     case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_answer_.error() : nullptr); return;
     case Purpose::numbers: on_numbers(failed); return;
-    case Purpose::ticket: {
-        const std::string answer = own_answer_.take_value();
-        if (session_ != nullptr) {
-            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_answer_.error());
-        }
-        return;
-    }
+    case Purpose::ticket:
     case Purpose::check: {
         const std::string answer = own_answer_.take_value();
-        if (session_ != nullptr) {
+        if (session_ != nullptr && purpose == Purpose::ticket) {
+            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_answer_.error());
+        } else if (session_ != nullptr) {
             on_privilege_check(*session_, failed ? nullptr : &answer, own_answer_.error());
         }
         return;
@@ -617,9 +609,8 @@ void ServerConnection::on_numbers(bool failed) {
     }
 }
 
-// PART
-// a ServerConnection to a standby. Holds back the replies to a read while it can still be retried on
-// the primary (read_guard.h), and hides from the client that the server is a standby.
+// -- Reads on a standby. The replies are held back while the read can still be retried on the primary (read_guard.h),
+// and the client does not learn that the server is a standby.
 
 ReadGuard &ServerConnection::begin_read(std::string_view batch) {
     if (guard_ == nullptr) {

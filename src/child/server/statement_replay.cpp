@@ -4,6 +4,7 @@
 #include "sql/parameter_count.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <string>
 #include <utility>
 
@@ -30,16 +31,14 @@ void send_parse(ServerConnection &server, std::string_view name, const PreparedS
                 uint32_t note) {
     std::string message;
     message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
-    MessageWriter w(message);
-    w.begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
+    MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
     server.send_copy(message);
     server.expect(Reply::parse, purpose, note);
 }
 
 void send_close(ServerConnection &server, std::string_view name, Purpose purpose, uint32_t note) {
     std::string message;
-    MessageWriter w(message);
-    w.begin('C').u8('S').string(name).end();
+    MessageWriter(message).begin('C').u8('S').string(name).end();
     server.send_copy(message);
     server.expect(Reply::close, purpose, note);
 }
@@ -93,8 +92,7 @@ void force_error(ServerConnection &server, std::string_view sqlstate, std::strin
     Note note;
     append_error(note.substitute, "ERROR", sqlstate, message, detail, hint);
     std::string bind;
-    MessageWriter w(bind);
-    w.begin('B').string("").string(kNoStatement).u16(0).u16(0).u16(0).end();
+    MessageWriter(bind).begin('B').string("").string(kNoStatement).u16(0).u16(0).u16(0).end();
     server.send_copy(bind);
     server.expect(Reply::bind, Purpose::client, server.add_note(std::move(note)));
 }
@@ -157,7 +155,7 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
         // Parse the text first: an error in the statement takes precedence over the duplicate name.
         send_parse(server_, kNoStatement, statement, Purpose::prepare, 0);
         send_close(server_, kNoStatement, Purpose::evict, 0);
-        force_error(server_, "42P05", "prepared statement \"" + std::string(name) + "\" already exists");
+        force_error(server_, "42P05", fmt::format("prepared statement \"{}\" already exists", name));
         return Parsed::sent;
     }
     if (const auto *there = server_.statements().touch(*statement)) {
@@ -271,7 +269,7 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
 
 bool Preparing::hide(std::string_view name) {
     if (name.starts_with(kServerStatementPrefix)) {
-        force_error(server_, "26000", "prepared statement \"" + std::string(name) + "\" does not exist");
+        force_error(server_, "26000", fmt::format("prepared statement \"{}\" does not exist", name));
         return true;
     }
     if (name.empty() && server_.unnamed().exists && !client_.unnamed().materialised) {
@@ -295,8 +293,8 @@ bool Preparing::refuse_parameters(std::string_view name, const PreparedStatement
         return false;
     }
     force_error(server_, "08P01",
-                "bind message supplies " + std::to_string(given) + " parameters, but prepared statement \"" +
-                    std::string(name) + "\" requires " + std::to_string(wanted));
+                fmt::format("bind message supplies {} parameters, but prepared statement \"{}\" requires {}", given,
+                            name, wanted));
     return true;
 }
 
@@ -314,8 +312,7 @@ void Preparing::drop_begin_portal() {
         return;
     }
     std::string message;
-    MessageWriter w(message);
-    w.begin('C').u8('P').string("").end();
+    MessageWriter(message).begin('C').u8('P').string("").end();
     server_.send_copy(message);
     server_.expect(Reply::close, Purpose::begin);
 }
