@@ -1,7 +1,7 @@
 #include "common/descriptors.h"
 
-#include "common/c_handle.h"
-#include "common/system_error.h"
+#include "common/result.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <array>

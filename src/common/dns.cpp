@@ -1,7 +1,7 @@
 #include "common/dns.h"
 
 #include "common/clock.h"
-#include "common/edited_file.h"
+#include "common/files.h"
 
 #include <algorithm>
 #include <cstring>

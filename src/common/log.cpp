@@ -1,8 +1,8 @@
 #include "common/log.h"
 
 #include "common/clock.h"
+#include "common/text.h"
 #include "common/unique_fd.h"
-#include "common/words.h"
 
 #include <algorithm>
 #include <cstdio>

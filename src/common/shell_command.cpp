@@ -1,7 +1,7 @@
 // The rules of quoting are those of POSIX, "Shell Command Language", sections 2.2, 2.3, 2.6 and 2.7.4.
 #include "common/shell_command.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <deque>

@@ -1,7 +1,7 @@
 #include "ipc/control_channel.h"
 
 #include "common/descriptors.h"
-#include "common/system_error.h"
+#include "common/result.h"
 
 #include <array>
 #include <cerrno>

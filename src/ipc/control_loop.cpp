@@ -1,8 +1,8 @@
 #include "ipc/control_loop.h"
 
-#include "common/heartbeat.h"
+#include "common/event_loop.h"
 #include "common/log.h"
-#include "common/private_keys.h"
+#include "common/privileges.h"
 #include "config/config_text.h"
 #include "config/log_options.h"
 

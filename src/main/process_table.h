@@ -2,7 +2,7 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "main/process/child_link.h"
+#include "main/process/child_process.h"
 #include "main/requests/request_handler.h"
 
 #include <chrono>

@@ -1,26 +1,268 @@
 #include "main/service.h"
 
 #include "child/kernel_tls_support.h"
+#include "common/descriptors.h"
 #include "common/log.h"
-#include "common/rights.h"
+#include "common/privileges.h"
+#include "common/result.h"
+#include "common/shell_command.h"
 #include "config/log_options.h"
-#include "main/address/held_address.h"
-#include "main/process/descriptor_limit.h"
+#include "main/address/virtual_address.h"
+#include "main/process/child_policy.h"
+#include "main/process/daemon.h"
 #include "main/process/listeners.h"
-#include "main/process/lock_file.h"
-#include "main/process/named_files.h"
-#include "main/process/spawn_policy.h"
-#include "main/process/status_file.h"
+#include "main/process/subprocess.h"
 #include "main/requests/control_socket.h"
 #include "main/supervisor.h"
+#include "restapi/restapi.h"
 #include "shm/shared_state.h"
 
+#include <algorithm>
+#include <array>
 #include <cerrno>
 #include <csignal>
+#include <cstdio>
+#include <cstdlib>
 #include <cstring>
+#include <filesystem>
+#include <iterator>
+#include <pwd.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include <vector>
 
 namespace pgbalancer {
+
+// ---- Files that the configuration names ----
+
+CredentialProblems check_named_files(const Config &config) {
+    CredentialProblems problems = check_credentials(config);
+    std::ranges::move(check_rest_api_files(config), std::back_inserter(problems.errors));
+    std::ranges::move(open_secrets(config), std::back_inserter(problems.warnings));
+    return problems;
+}
+
+void learn_private_keys(const Config &config) {
+    std::vector<std::string> keys{config.ssl_key, config.rest_api_ssl_key, config.wd_ssl_key};
+    for (const BackendConfig &backend : config.backends) {
+        keys.push_back(backend.ssl_key);
+    }
+    for (const std::string &key : keys) {
+        if (!key.empty()) {
+            (void)read_private_key(key); // the process that uses the key reports errors
+        }
+    }
+}
+
+// Not checked here: TLS keys for clients and servers, which are refused if too open, and pool_passwd, which is checked
+// when it is read.
+std::vector<std::string> open_secrets(const Config &config) {
+    std::vector<std::string> open;
+    for (const auto &[name, path] : {std::pair{"rest_api_ssl_key", &config.rest_api_ssl_key},
+                                     {"wd_ssl_key", &config.wd_ssl_key},
+                                     {"rest_api_users_file", &config.rest_api_users_file},
+                                     {"rest_api_keys_file", &config.rest_api_keys_file}}) {
+        struct stat status {};
+        const bool named = !path->empty() && stat(path->c_str(), &status) == 0;
+        // A file that root owns may be readable by its group: that is how other accounts are given access.
+        const mode_t others = S_IRWXO | (status.st_uid == 0 ? S_IWGRP | S_IXGRP : S_IRWXG);
+        if (named && (status.st_mode & others) != 0) {
+            open.push_back(std::string(name) + ": group or others have access to \"" + *path +
+                           "\": its mode should be 0600");
+        }
+    }
+    return open;
+}
+
+namespace {
+
+// Both PEM formats of an encrypted key have the word ENCRYPTED before the key data.
+bool is_encrypted(const std::string &path) {
+    const auto file = read_private_key(path);
+    return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
+}
+
+} // namespace
+
+Status learn_passphrase(Config &config) {
+    if (config.ssl == ClientEncryption::off || config.ssl_passphrase_command.empty() || !is_encrypted(config.ssl_key)) {
+        return Ok{};
+    }
+    // The command inherits the terminal, so that it can prompt the user. %p is replaced by the prompt.
+    const Placeholder prompt{.text = "%p", .variable = "PGBALANCER_PROMPT", .value = "Enter PEM pass phrase:"};
+    const ShellCommand command{.text = expand_placeholders(config.ssl_passphrase_command, {&prompt, 1}).text,
+                               .environment = {{prompt.variable, prompt.value}}};
+    Pipe output;
+    Subprocess process;
+    const bool started = output.open() && process.start(command, {.output = output.write_end.get(), .detached = false});
+    FILE *printed = started ? fdopen(output.read_end.release(), "r") : nullptr;
+    if (printed == nullptr) {
+        return system_error("ssl_passphrase_command could not be run");
+    }
+    output.write_end.reset();
+    std::array<char, 1024> line{}; // the longest passphrase that OpenSSL accepts
+    const bool any = fgets(line.data(), line.size(), printed) != nullptr;
+    fclose(printed);
+    const int end = process.wait();
+    const std::string_view text(line.data());
+    if (any && end == 0) {
+        config.ssl_passphrase = text.substr(0, text.find_last_not_of("\r\n") + 1);
+    }
+    wipe(line.data(), line.size());
+    if (end != 0) {
+        return WIFEXITED(end) ? make_error("ssl_passphrase_command failed with exit code {}", WEXITSTATUS(end))
+                              : Error{"ssl_passphrase_command was terminated by a signal"};
+    }
+    return config.ssl_passphrase.empty() ? Status(Error{"ssl_passphrase_command printed no passphrase"}) : Ok{};
+}
+
+// ---- File descriptors ----
+
+namespace {
+// Counts a worker's other descriptors: listeners, log, control channel, epoll, connections that carry a cancel request
+// to a server, and the other workers' inboxes.
+uint64_t others(const Config &config) { return 64 + static_cast<uint64_t>(config.num_init_children); }
+} // namespace
+
+uint64_t descriptors_needed(const Config &config) {
+    return static_cast<uint64_t>(config.max_client_conn) + kSessionMargin + static_cast<uint64_t>(config.max_pool) +
+           others(config);
+}
+
+Status raise_descriptor_limit(const Config &config) {
+    const uint64_t needed = descriptors_needed(config);
+    rlimit limit{};
+    getrlimit(RLIMIT_NOFILE, &limit);
+    limit.rlim_cur = limit.rlim_max;
+    if (limit.rlim_max < needed) {
+        const rlimit raised{.rlim_cur = needed, .rlim_max = needed};
+        if (setrlimit(RLIMIT_NOFILE, &raised) == 0) {
+            return Ok{};
+        }
+        return Error{"a worker needs " + std::to_string(needed) + " file descriptors (max_client_conn = " +
+                     std::to_string(config.max_client_conn) + ", max_pool = " + std::to_string(config.max_pool) +
+                     ", plus " + std::to_string(kSessionMargin + others(config)) + "), but the limit is " +
+                     std::to_string(limit.rlim_max) +
+                     ": raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn"};
+    }
+    setrlimit(RLIMIT_NOFILE, &limit);
+    return Ok{};
+}
+
+// ---- The account ----
+
+namespace {
+
+Error account_error(const Config &config, const std::string &what) {
+    return Error{"pgbalancer_user = " + config.pgbalancer_user + ": " + what};
+}
+
+// Creates a directory for the account while still root, because the account may not write to the parent directory.
+Status make_directory_for(const passwd &account, const std::string &path) {
+    if (mkdir(path.c_str(), 0750) == 0) {
+        return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
+                   ? Status(Ok{})
+                   : system_error("could not change the owner of", path);
+    }
+    return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
+}
+
+// Fails if this account cannot access everything in work_dir, such as a node state left by an earlier start as root.
+// Changing the owner is left to the operator, who knows whether the directory holds anything else.
+Status check_work_dir(const Config &config) {
+    std::error_code error;
+    std::string foreign = access(config.work_dir.c_str(), R_OK | W_OK | X_OK) != 0 ? config.work_dir : "";
+    std::filesystem::recursive_directory_iterator entries(config.work_dir, error);
+    for (; foreign.empty() && !error && entries != std::filesystem::end(entries); entries.increment(error)) {
+        const int wanted = entries->is_directory(error) ? R_OK | W_OK | X_OK : R_OK | W_OK;
+        if (!entries->is_symlink(error) && access(entries->path().c_str(), wanted) != 0 && errno == EACCES) {
+            foreign = entries->path();
+        }
+    }
+    return foreign.empty()
+               ? Status(Ok{})
+               : account_error(config, "\"" + foreign + "\" is not accessible to that account; run: chown -R " +
+                                           config.pgbalancer_user + ": " + config.work_dir);
+}
+
+// Fails now if this account cannot read a configured file. Otherwise some process would fail on it later.
+Status check_named_ones(const Config &config) {
+    for (const std::string *path :
+         {&config.source_path, &config.pool_passwd, &config.pool_hba_file, &config.pool_ident_file, &config.ssl_cert,
+          &config.ssl_ca_cert, &config.rest_api_ssl_cert, &config.rest_api_users_file, &config.rest_api_keys_file}) {
+        if (!path->empty() && access(path->c_str(), R_OK) != 0 && errno == EACCES) {
+            return account_error(config, "that account cannot read \"" + *path + "\"");
+        }
+    }
+    return Ok{};
+}
+
+void describe_account(const passwd &account) {
+    setenv("HOME", account.pw_dir, 1);
+    setenv("USER", account.pw_name, 1);
+    setenv("LOGNAME", account.pw_name, 1);
+}
+
+} // namespace
+
+Status become_owner_of(const std::string &owned, const Config &config) {
+    struct stat status {};
+    if (geteuid() != 0 || stat(owned.c_str(), &status) != 0 || status.st_uid == 0) {
+        return Ok{};
+    }
+    if (Status became = become_account(status.st_uid, status.st_gid, false); !became) {
+        return became;
+    }
+    // A service manager starts pgbalancer as that account, without the right to read root's private keys.
+    give_up_file_rights();
+    std::vector<std::string> paths{config.source_path}; // the other files are read by the check itself
+    if (config.use_watchdog && config.wd_ssl) {
+        paths.insert(paths.end(), {config.wd_ssl_cert, config.wd_ssl_key, config.wd_ssl_ca_cert});
+    }
+    for (const std::string &path : paths) {
+        if (access(path.c_str(), R_OK) != 0 && errno == EACCES) {
+            return Error{"the account that owns \"" + owned + "\" cannot read \"" + path + "\""};
+        }
+    }
+    return Ok{};
+}
+
+Status become_service_account(const Config &config, AccountFor purpose) {
+    if (config.pgbalancer_user.empty()) {
+        return purpose == AccountFor::check ? become_owner_of(config.work_dir, config) : Ok{};
+    }
+    const passwd *account = getpwnam(config.pgbalancer_user.c_str());
+    if (account == nullptr) {
+        return account_error(config, "there is no such account");
+    }
+    const bool serves = purpose == AccountFor::service;
+    if (account->pw_uid == geteuid()) {
+        return Ok{};
+    }
+    if (geteuid() != 0) {
+        return serves ? Status(account_error(config, "only root can start pgbalancer as another account")) : Ok{};
+    }
+    if (serves) {
+        const std::string pid_directory = std::filesystem::path(config.pid_file_name).parent_path();
+        for (const std::string &path : {config.work_dir, pid_directory}) {
+            if (Status made = make_directory_for(*account, path); !made) {
+                return made;
+            }
+        }
+        (void)raise_descriptor_limit(config); // a failure is reported by a later call
+    }
+    describe_account(*account);
+    if (const Status became = become_account(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
+        return account_error(config, became.error().message);
+    }
+    learn_private_keys(config);
+    const Status readable = check_named_ones(config);
+    return readable && serves ? check_work_dir(config) : readable;
+}
+
+// ---- Running the service ----
 
 namespace {
 

@@ -1,12 +1,60 @@
-// service.h: starts the service from a validated configuration, and creates everything needed before the first fork.
+// service.h: starts the service from a validated configuration. It checks the files that the configuration names,
+// switches to the service's account, and creates everything needed before the first fork.
 #pragma once
 
+#include "child/credentials.h"
+#include "common/result.h"
+#include "config/config.h"
 #include "config/config_loader.h"
 #include "main/process/daemon.h"
 
+#include <cstdint>
 #include <string>
+#include <vector>
 
 namespace pgbalancer {
+
+// ---- Files that the configuration names ----
+// They are checked by reading them as the processes that use them do.
+
+// Checks pool_passwd, pool_hba_file, the certificates presented to clients, servers and REST API clients, and the REST
+// API's users and keys.
+CredentialProblems check_named_files(const Config &config);
+
+// Reads the private keys that only root may read, if this process can, for use by the others; see private_keys.h.
+void learn_private_keys(const Config &config);
+
+// Returns a warning for each secret file that accounts other than its owner can access.
+std::vector<std::string> open_secrets(const Config &config);
+
+// Gets the passphrase of ssl_key from ssl_passphrase_command, at startup.
+// If ssl_key is encrypted, runs the command, waits for it and stores the passphrase. Fails if the command fails.
+Status learn_passphrase(Config &config);
+
+// ---- File descriptors ----
+// A worker must have enough of them, even if it gets all clients.
+
+// Session slots that a worker has beyond max_client_conn. They serve clients that are being refused with "too many
+// clients", and cancel requests, which no limit may block.
+inline constexpr uint32_t kSessionMargin = 64;
+
+uint64_t descriptors_needed(const Config &config);
+
+// Raises RLIMIT_NOFILE to the hard limit, and tries to raise a hard limit that is too low. The error names the numbers.
+Status raise_descriptor_limit(const Config &config);
+
+// ---- The account ----
+// A process that root started switches to the account pgbalancer_user, before it serves anything.
+
+// Why the process switches to pgbalancer_user. If that is not set, nothing happens, except that `check` switches to the
+// owner of work_dir. Only root can switch. A process that is neither root nor pgbalancer_user stays as it is, which is
+// an error only with `service`.
+enum class AccountFor { service, command, check };
+Status become_service_account(const Config &config, AccountFor purpose);
+// If run by root, becomes the account that owns the file or directory. Does nothing if that path does not exist.
+Status become_owner_of(const std::string &owned, const Config &config);
+
+// ---- Running the service ----
 
 class ProcessTitle;
 

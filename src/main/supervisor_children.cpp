@@ -1,10 +1,10 @@
 // supervisor_children.cpp: starts the supervisor's children, replaces those that exit, and publishes their state.
 #include "child/credentials.h"
-#include "common/bell.h"
 #include "common/clock.h"
+#include "common/descriptors.h"
 #include "common/log.h"
-#include "common/words.h"
-#include "main/process/silence_policy.h"
+#include "common/text.h"
+#include "main/process/child_policy.h"
 #include "main/supervisor.h"
 
 #include <cerrno>

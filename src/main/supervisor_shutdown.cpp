@@ -1,8 +1,8 @@
 // supervisor_shutdown.cpp: stops the workers first and then the other children, as decide_shutdown() directs.
 #include "common/clock.h"
 #include "common/log.h"
-#include "main/process/service_manager.h"
-#include "main/process/shutdown_policy.h"
+#include "main/process/child_policy.h"
+#include "main/process/daemon.h"
 #include "main/supervisor.h"
 
 namespace pgbalancer {

@@ -8,23 +8,97 @@
 // placed at once, before its handshake. Runs in a worker.
 #pragma once
 
-#include "child/worker/processor_time.h"
-#include "child/worker/served_accounts.h"
 #include "child/worker/workload_policy.h"
-#include "common/cpu_count.h"
 #include "common/event_loop.h"
+#include "common/log.h"
+#include "common/privileges.h"
 #include "common/unique_fd.h"
 #include "ipc/control_channel.h"
+#include "shm/layout.h"
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
 
-class DescriptorWatch;
+class Pool;
 class Session;
 class ServingWorker;
+
+// ---- ServedAccounts ----
+// Checks that another worker has a server connection for a session's account (database and user),
+// and asks that worker to open one.
+//
+// A server may refuse a login that it accepted before: the password or the rules have changed, a limit is reached, or
+// the worker lacks the key for SCRAM. A client must not run into such a refusal because it was moved. Part of Handover.
+//
+// After a password change, only the worker where a client logs in with the new password learns it. That worker sends
+// the secret to the other workers, whose open sessions need it for new server connections.
+
+class ServedAccounts {
+  public:
+    explicit ServedAccounts(ServingWorker &worker) : worker_(worker) {}
+
+    // Selects the worker that can_serve() refers to, and reads which accounts that worker has connections for.
+    void look(int worker);
+    // Whether the selected worker has a connection for the session's account. If not, asks it now and then to open one.
+    bool can_serve(const Session &session, ControlChannel &inbox);
+    // After a login to `pool`, sends a changed secret to the other workers. `inboxes` is indexed by worker.
+    void share_secret(Pool &pool, std::vector<ControlChannel> &inboxes);
+
+  private:
+    struct Account {
+        std::string database;
+        std::string user;
+        bool operator==(const Account &) const = default;
+    };
+    struct Question {
+        int worker;
+        Account account;
+        int64_t asked_ms;
+    };
+    bool send(const Account &account, bool only_secret, ControlChannel &inbox);
+
+    ServingWorker &worker_;
+    int there_ = -1;
+    std::vector<Account> served_;
+    std::vector<Question> asked_;
+};
+
+// Handles another worker's message: stores the account's secret, and opens a server connection if asked to.
+void open_connection(ServingWorker &worker, const ControlMessage &message);
+
+// ---- DescriptorWatch ----
+// Detects that a worker is running out of file descriptors.
+//
+// The supervisor ensures enough descriptors at startup, but a limit can be lowered later, and the system can run out.
+// The worker then sets a flag in shared memory: other workers take the new clients, and the health report shows it. The
+// flag is set while a few descriptors remain, because sessions need them for server connections. Runs in a worker.
+
+class DescriptorWatch {
+  public:
+    explicit DescriptorWatch(WorkloadShm &published) : published_(published) {}
+
+    bool lacks() const { return published_.lacks_descriptors.load(std::memory_order_relaxed) != 0; }
+    // Tries to open a descriptor; called at every tick. Only this function ends a shortage.
+    void look();
+    // Checks a new descriptor. The kernel assigns the lowest free number, so a high number shows that few are left.
+    void note_opened(int fd);
+    // Starts a shortage. `error` is the errno of a call that failed to open a descriptor.
+    void note_failure(int error);
+
+  private:
+    bool is_near_limit(int fd) const;
+    void begin_shortage(const char *why);
+
+    WorkloadShm &published_;
+    uint64_t limit_ = UINT64_MAX; // RLIMIT_NOFILE at the last tick
+    LogThrottle complaints_{60'000};
+};
+
+// ---- Handover ----
 
 class Handover {
   public:

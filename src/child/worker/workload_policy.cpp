@@ -1,6 +1,9 @@
 #include "child/worker/workload_policy.h"
 
 #include <algorithm>
+#include <charconv>
+#include <fcntl.h>
+#include <unistd.h>
 
 namespace pgbalancer {
 
@@ -162,6 +165,69 @@ int choose_for_encrypted(std::vector<uint64_t> clients, int self, const RoomForE
         clients[i] = static_cast<int>(i) == self && room.at_door ? clients[i] : kNotServing;
     }
     return choose_for_newcomer(clients, self, kTooManyEncrypted);
+}
+
+// ---- Processor time ----
+
+std::optional<ProcessorTime> read_schedstat(std::string_view text) {
+    ProcessorTime time;
+    for (uint64_t *field : {&time.run_ns, &time.wait_ns, &time.turns}) {
+        while (!text.empty() && text.front() == ' ') {
+            text.remove_prefix(1);
+        }
+        const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), *field);
+        if (error != std::errc{}) {
+            return std::nullopt;
+        }
+        text.remove_prefix(static_cast<size_t>(end - text.data()));
+    }
+    return time;
+}
+
+ProcessorClock::ProcessorClock() : file_(open("/proc/self/schedstat", O_RDONLY | O_CLOEXEC)) {
+    last_ = read().value_or(ProcessorTime{});
+}
+
+std::optional<ProcessorTime> ProcessorClock::read() const {
+    char text[128];
+    const ssize_t n = file_ ? pread(file_.get(), text, sizeof text, 0) : -1;
+    return n > 0 ? read_schedstat({text, static_cast<size_t>(n)}) : std::nullopt;
+}
+
+std::optional<ProcessorTime> ProcessorClock::lap() {
+    const auto now = read();
+    if (!now) {
+        return std::nullopt;
+    }
+    const ProcessorTime passed{.run_ns = now->run_ns - last_.run_ns,
+                               .wait_ns = now->wait_ns - last_.wait_ns,
+                               .turns = now->turns - last_.turns};
+    last_ = *now;
+    return passed;
+}
+
+// ---- The scheduling policy ----
+
+bool Courtesy::decide(const ProcessorTime &passed, uint64_t wall_ns, int64_t now_ms) {
+    const bool busy = passed.run_ns * 100 >= wall_ns * kBusyPercent;
+    if (!waits_) {
+        if (busy && now_ms >= not_before_ms_) {
+            waits_ = true;
+            changed_ms_ = now_ms;
+        }
+        return waits_;
+    }
+    if (now_ms - changed_ms_ >= kProvenMs) {
+        pause_ms_ = kFirstPauseMs;
+    }
+    if (passed.wait_ns > passed.turns * kLongWaitNs) {
+        waits_ = false;
+        not_before_ms_ = now_ms + pause_ms_;
+        pause_ms_ = std::min(pause_ms_ * 2, kLongestPauseMs);
+    } else if (!busy) {
+        waits_ = false;
+    }
+    return waits_;
 }
 
 } // namespace pgbalancer

@@ -12,8 +12,12 @@
 // Pure; each worker decides for itself at every tick.
 #pragma once
 
+#include "common/unique_fd.h"
+
 #include <cstdint>
+#include <optional>
 #include <span>
+#include <string_view>
 #include <vector>
 
 namespace pgbalancer {
@@ -63,5 +67,57 @@ struct RoomForEncrypted {
 };
 // Like choose_for_newcomer(), for a client that wants TLS. `clients` counts each worker's TLS clients.
 int choose_for_encrypted(std::vector<uint64_t> clients, int self, const RoomForEncrypted &room);
+
+// ---- Processor time ----
+// How much processor time a process has used, and how long it waited for a processor.
+//
+// Read from /proc/self/schedstat, which needs CONFIG_SCHED_INFO. It covers the main thread, a worker's only thread.
+
+struct ProcessorTime {
+    uint64_t run_ns = 0;  // time spent running on a processor
+    uint64_t wait_ns = 0; // time spent ready to run, while other processes had the processors
+    uint64_t turns = 0;   // how often the process was put on a processor
+};
+
+std::optional<ProcessorTime> read_schedstat(std::string_view text);
+
+class ProcessorClock {
+  public:
+    ProcessorClock();
+    // Returns the times since the last call or the constructor, or nullopt if the kernel does not provide them.
+    std::optional<ProcessorTime> lap();
+
+  private:
+    std::optional<ProcessorTime> read() const;
+    UniqueFd file_;
+    ProcessorTime last_;
+};
+
+// ---- The scheduling policy ----
+// Decides whether a waking worker preempts the running process, or waits for its turn (SCHED_BATCH).
+//
+// A worker wakes up whenever a client or server has sent something. On a busy machine shared with them, each wake-up
+// preempts a client or server that was about to finish anyway. Waiting instead (SCHED_BATCH, sched(7)) saves a tenth of
+// the machine's work. But behind long statements, the worker and all its clients would wait for whole time slices,
+// which take milliseconds. So the worker uses SCHED_BATCH only while its waits are short, and otherwise tries again
+// later. Pure; each worker has one Courtesy and asks it at every tick.
+
+class Courtesy {
+  public:
+    // Returns true if the worker should use SCHED_BATCH now. `passed` covers the `wall_ns` since the last call.
+    bool decide(const ProcessorTime &passed, uint64_t wall_ns, int64_t now_ms);
+
+  private:
+    static constexpr uint64_t kBusyPercent = 10;     // a worker that is less busy has nothing to save
+    static constexpr uint64_t kLongWaitNs = 1000000; // a longer average wait for a processor ends SCHED_BATCH
+    static constexpr int64_t kFirstPauseMs = 1000;
+    static constexpr int64_t kLongestPauseMs = 64000;
+    static constexpr int64_t kProvenMs = 10000;
+
+    bool waits_ = false;
+    int64_t changed_ms_ = 0;
+    int64_t pause_ms_ = kFirstPauseMs; // how long to avoid SCHED_BATCH after the next long wait
+    int64_t not_before_ms_ = 0;
+};
 
 } // namespace pgbalancer

@@ -5,13 +5,16 @@
 #include "common/result.h"
 #include "common/unique_fd.h"
 
+#include <cstdint>
 #include <functional>
 #include <limits>
 #include <optional>
 #include <span>
 #include <string>
 #include <string_view>
+#include <sys/eventfd.h>
 #include <sys/uio.h>
+#include <unistd.h>
 
 namespace pgbalancer {
 
@@ -60,5 +63,21 @@ bool is_our_own(int fd);
 // Accepts the next connection. The result is empty if none is waiting, or if another account connected; in the second
 // case `refused` is set.
 UniqueFd accept_privately(int listener, bool &refused);
+
+// ---- Wakeups ----
+// A wakeup is an eventfd with which one process wakes the event loop of another. It is created before both are forked.
+// The work to do is described in shared memory. Sending a wakeup to -1 does nothing.
+
+inline UniqueFd make_bell() { return UniqueFd(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)); }
+
+inline void ring(int bell) {
+    const uint64_t once = 1;
+    (void)!::write(bell, &once, sizeof once);
+}
+// The woken process calls this to reset the bell. Until then the bell stays readable.
+inline void answer_bell(int bell) {
+    uint64_t times = 0;
+    (void)!::read(bell, &times, sizeof times);
+}
 
 } // namespace pgbalancer

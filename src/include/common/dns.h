@@ -2,8 +2,8 @@
 // find a client's verified host name. Any process.
 #pragma once
 
-#include "common/auth_address.h"
 #include "common/event_loop.h"
+#include "common/network.h"
 #include "common/result.h"
 
 #include <array>

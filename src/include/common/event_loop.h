@@ -9,6 +9,7 @@
 #include "common/log.h"
 #include "common/unique_fd.h"
 
+#include <atomic>
 #include <chrono>
 #include <cstdint>
 #include <cstdlib>
@@ -193,6 +194,50 @@ class SignalEvent {
     }
     struct event event_ {};
     bool armed_ = false;
+};
+
+// ---- The heartbeat ----
+// How a child of the supervisor shows that it still works.
+//
+// Each child has a counter word in shared memory, and changes it at least once a second. The supervisor replaces a
+// child whose word stops changing (main/process/child_watch.h). Like the log sink, the word is global to the process.
+// In a process without a word, such as a command-line call or a test, these functions do nothing.
+
+inline constexpr std::chrono::milliseconds kHeartbeatPeriod{1000};
+// This bit of the word is set during a BlockingCall; the bits above it count beats.
+inline constexpr uint32_t kHeartbeatBlocks = 1;
+
+// Set right after the fork; null if the process is not monitored. This process is the only writer of the word.
+inline std::atomic<uint32_t> *heartbeat_word = nullptr;
+
+// Call from a timer of the event loop, or from a loop that waits. Only BlockingCall passes `blocks`.
+inline void heartbeat(uint32_t blocks = 0) {
+    if (heartbeat_word != nullptr) {
+        const uint32_t next = (heartbeat_word->load(std::memory_order_relaxed) | kHeartbeatBlocks) + 1;
+        heartbeat_word->store(next | blocks, std::memory_order_relaxed);
+    }
+}
+
+// Calls heartbeat() periodically while the event loop runs. For a process that has no suitable timer of its own.
+class HeartbeatTimer {
+  public:
+    explicit HeartbeatTimer(EventLoop &loop) {
+        timer_.arm<&HeartbeatTimer::on_timer>(loop, kHeartbeatPeriod, this, true);
+    }
+
+  private:
+    void on_timer() { heartbeat(); }
+    TimerEvent timer_;
+};
+
+// Create this object around a call that may block for long, such as a name lookup. While it exists, the supervisor
+// waits longer for a heartbeat.
+class BlockingCall {
+  public:
+    BlockingCall() { heartbeat(kHeartbeatBlocks); }
+    ~BlockingCall() { heartbeat(); }
+    BlockingCall(const BlockingCall &) = delete;
+    BlockingCall &operator=(const BlockingCall &) = delete;
 };
 
 } // namespace pgbalancer

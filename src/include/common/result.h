@@ -5,6 +5,8 @@
 // that returns a Result throws on purpose.
 #pragma once
 
+#include <cerrno>
+#include <cstring>
 #include <fmt/core.h>
 #include <string>
 #include <utility>
@@ -44,5 +46,12 @@ template <class T, class E = Error> class [[nodiscard]] Result {
 
 struct Ok {};
 using Status = Result<Ok>;
+
+// Builds an Error from errno after a failed system call. Call it before errno can change.
+inline Error system_error(const char *what) { return Error{std::string(what) + ": " + strerror(errno)}; }
+
+inline Error system_error(const char *what, const std::string &path) {
+    return Error{std::string(what) + " \"" + path + "\": " + strerror(errno)};
+}
 
 } // namespace pgbalancer

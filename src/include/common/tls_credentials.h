@@ -5,8 +5,8 @@
 // and a FIFO never blocks. An error message names the file. Touches the disk.
 #pragma once
 
-#include "common/c_handle.h"
 #include "common/result.h"
+#include "common/unique_fd.h"
 
 #include <openssl/ssl.h>
 #include <string>
@@ -45,5 +45,9 @@ bool trust_authorities(SSL_CTX &context, const std::string &authorities, const s
 
 // Copies the certificate, chain and key of `from` to `context`. Returns false if `from` has none.
 bool copy_identity(SSL_CTX &context, SSL_CTX &from);
+
+// Returns a message if the file's first certificate has expired or is not valid yet. Returns an empty string if it is
+// valid, or if the file has no certificate; the code that uses the file reports that.
+std::string certificate_date_problem(const std::string &path);
 
 } // namespace pgbalancer

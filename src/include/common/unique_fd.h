@@ -1,11 +1,13 @@
-// unique_fd.h: sole owner of a file descriptor. Closed on destruction. Any process.
+// unique_fd.h: sole owners of a file descriptor, and of an object of a C library. Any process.
 #pragma once
 
+#include <memory>
 #include <unistd.h>
 #include <utility>
 
 namespace pgbalancer {
 
+// Closes the descriptor on destruction.
 class UniqueFd {
   public:
     UniqueFd() = default;
@@ -34,5 +36,11 @@ class UniqueFd {
   private:
     int fd_ = -1;
 };
+
+// A unique_ptr for an object of a C library, freed with that library's function.
+template <auto Free> struct FreeBy {
+    template <class T> void operator()(T *handle) const { Free(handle); }
+};
+template <class T, auto Free> using CHandle = std::unique_ptr<T, FreeBy<Free>>;
 
 } // namespace pgbalancer

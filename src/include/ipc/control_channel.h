@@ -1,15 +1,18 @@
-// control_channel.h: one end of the socketpair between the supervisor and a child.
+// control_channel.h: the messages between the supervisor and its children, and the channel that carries them.
 //
-// Carries the messages of control_message.h. Both ends are non-blocking: the owner of an end registers fd() for reading
-// in its event loop, and calls receive() until no message is left. Owns the descriptor. Used by the supervisor and by
-// every child.
+// Every child has one socketpair(AF_UNIX, SOCK_SEQPACKET) to the supervisor. Each packet is one message: a
+// ControlHeader and its fixed-size body, in the host's byte order. Both ends run the same binary, but length and type
+// are still checked. A message with extra bytes or an unknown type ends the child, whether the child sent or received
+// it. End of file on a child's side means that the supervisor died, and the child exits at once.
 #pragma once
 
+#include "common/network.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
-#include "ipc/control_message.h"
+#include "shm/node_layout.h"
 
 #include <cstddef>
+#include <cstdint>
 #include <cstring>
 #include <optional>
 #include <span>
@@ -19,6 +22,278 @@
 #include <vector>
 
 namespace pgbalancer {
+
+// Exit codes of a child.
+inline constexpr int kExitNormal = 0;       // the supervisor ordered the shutdown
+inline constexpr int kExitRestart = 1;      // the child failed, or the supervisor is gone
+inline constexpr int kExitDoNotRestart = 2; // a replacement would fail the same way
+
+enum class ControlType : uint16_t {
+    // supervisor → child
+    shut_down = 1,   // ShutDownBody
+    reload = 2,      // no body; one descriptor (SCM_RIGHTS): a sealed memfd with the configuration's text
+    reopen_logs = 3, // no body
+    cancel = 4,      // CancelBody: also worker → supervisor, which passes it to the owner
+    look = 5,        // no body; wakes a worker, because nodes or `hold` in shared memory have changed
+    cancel_done = 6, // CancelSender: the reply to `cancel`, sent when the request has taken effect
+    // child → supervisor
+    ready = 16,          // no body: the child has started and is serving
+    node_suspect = 17,   // NodeBody: a connection to the node failed; forwarded to health, which checks it at once
+    facts_changed = 18,  // no body: DDL was seen. Reserved; the supervisor ignores it, as shared memory has the news
+    reload_done = 19,    // text: the child has applied the latest configuration, except for what the text names
+    drained = 20,        // no body: during a smart shutdown, this worker's last session has ended
+    node_report = 21,    // NodeBody, from health only: the node's observation in shared memory has changed
+    sync_report = 22,    // no body, from health only: NodeShm::synchronous has changed
+    reload_refused = 23, // no body, instead of reload_done: the child keeps its old configuration, and logs why
+    members = 24,        // MembersBody, from health only: the member list from backend_discovery has changed
+    // REST API process or `pgbalancer ctl` → supervisor, and back
+    request = 32, // RequestBody; `configure` adds a sealed memfd: lines of `name = value`, or `name` to reset it
+    answer = 33,  // AnswerBody: sent when the request has taken effect, or its operation has started
+    // process of an operation → supervisor
+    operation_report = 40, // OperationReportBody
+    proceed = 41,          // no body, supervisor → operation: permits the promotion that the operation asked for
+    // worker → worker, through the receiver's inbox
+    session = 48,         // a session as child/session/session_handover.cpp serializes it, and the client's socket
+    open_connection = 49, // AccountBody: open a server connection, so that a session of this account can follow
+    tls_client = 50,      // TlsClientBody and the socket of a client that is about to start TLS, and cannot move later
+    client = 51,          // no body; the socket of a client that has just connected
+    // between the supervisor and the watchdog process; texts come in a sealed memfd
+    agreed = 56,   // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed/agreed_state.h)
+    in_force = 57, // InForceBody, supervisor → watchdog: sent when either of its revisions has changed
+    propose = 58,  // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
+    proposed = 59, // ProposedBody: watchdog → supervisor
+    ask_leader = 60,    // PeerRequestBody and an optional text: a request on its way to the leader's supervisor
+    leader_answer = 61, // PeerAnswerBody and an optional text: the reply to ask_leader
+    // DistantCancelBody: a cancel request whose key matches no session of this instance. It travels worker → supervisor
+    // → watchdog → each peer's watchdog → that peer's supervisor.
+    distant_cancel = 62,
+    leave = 63, // no body, supervisor → watchdog: leave the cluster for an orderly shutdown, then exit
+};
+
+enum class ShutDownMode : uint8_t { smart, fast, immediate };
+
+struct ControlHeader {
+    uint16_t type;
+    uint16_t reserved;
+    uint32_t length; // of the body, in bytes
+};
+
+struct ShutDownBody {
+    ShutDownMode mode;
+};
+
+// Identifies the session that sent a cancel request and waits for its effect.
+struct CancelSender {
+    uint64_t identity = 0; // 0: no session waits
+    uint32_t worker = 0;
+    uint32_t worker_generation = 0;
+    uint32_t session = 0;
+};
+
+// A cancel request whose key belongs to a session of another worker.
+struct CancelBody {
+    uint32_t worker;
+    uint32_t worker_generation;
+    uint32_t session; // index in that worker's session table
+    uint32_t key_pid;
+    uint32_t key_secret;
+    bool terminates = false; // from pg_terminate_backend(): end the session
+    CancelSender sender{};
+};
+
+// A database and user, with the login secret. The texts end with a zero byte; PostgreSQL's names always fit.
+struct AccountBody {
+    char database[64];
+    char user[64];
+    bool only_secret;    // no session follows: the receiver stores the secret and opens no connection
+    bool has_client_key; // SCRAM ClientKey (RFC 5802, section 3), needed to log in if the secret is only a verifier
+    unsigned char client_key[32];
+    char secret[512]; // in pool_passwd's format; empty if pool_passwd has it in clear text or as md5
+};
+
+struct TlsClientBody {
+    bool has_asked; // the client sent an SSLRequest and awaits the answer; otherwise it began TLS directly
+    bool proxied;   // the client came through a proxy, which reported its address as `client`
+    PeerSocket client;
+};
+
+struct NodeBody {
+    int32_t node; // index in the node table
+};
+
+// One member found by backend_discovery. The texts end with a zero byte.
+struct MemberBody {
+    char name[128];
+    char host[256]; // empty if the member has no server yet
+    char tags[512]; // see DiscoveredNode
+    uint16_t port;
+};
+
+// The maximum number of discovered members; no real cluster has more.
+inline constexpr size_t kMostMembers = 64;
+
+struct MembersBody {
+    uint32_t complete; // 1 = the list is complete, so an unlisted member has been removed
+    int32_t leader;    // index in `members`; -1 = no leader, or not known
+    uint32_t count;
+    MemberBody members[kMostMembers];
+};
+
+enum class RequestKind : uint16_t {
+    // Uses node and force. force accepts a node that does not answer now, or declares its data to be the cluster's.
+    attach,
+    // Uses node, seconds and force. Sessions whose transactions still run after `seconds` (0 = no limit) are ended.
+    // force detaches at once, even the primary.
+    detach,
+    set_weight, // uses node and weight
+    // A switchover, or a failover if there is no primary. Uses node (-1 = the most advanced standby), leader and force
+    // (writes may be lost).
+    promote,
+    recover,     // uses node
+    pause,       // answered when no transaction is running, or after `seconds`
+    resume,      //
+    reload,      //
+    reopen_logs, //
+    stop,        // uses mode
+    configure,   // the changes come in a sealed memfd
+    // Reports for requesters that cannot read shared memory. The answer is readable text in a sealed memfd.
+    show_nodes,
+    show_history,
+    show_operations,
+    show_forecast,
+    reconnect, // replaces the server connections to `node` (-1 = all) as they become idle
+    begin_maintenance,
+    end_maintenance,
+    show_maintenance,
+    enable, // puts `node` in service without a check; it is used if it belongs to the cluster
+    // Uses node, conditions, seconds and force. The server must accept connections again within `seconds` (0 =
+    // startup_grace). force restarts it even if its transactions outlast switchover_drain_timeout, or its configuration
+    // files have errors.
+    restart,
+    unschedule, // uses schedule
+    show_schedules,
+    // In the next two requests, `node` is the number of a pgbalancer. The leader's watchdog process answers them, so
+    // the supervisor forwards them with ask_leader even if it is the leader.
+    transfer_lead, // makes that pgbalancer the leader; -1 = any other
+    // Removes a pgbalancer that will not return, so that the majority is counted without it. force does so even if too
+    // many are gone for a majority to agree.
+    remove_peer,
+};
+
+struct RequestBody {
+    uint64_t tag; // chosen by the requester, and returned in the answer
+    RequestKind kind;
+    bool force;
+    ShutDownMode mode;
+    int32_t node; // index in the node table; over the control socket the node's number, N of backend_*N
+    uint32_t seconds;
+    double weight;
+
+    // For promote and restart: the start time, in wall-clock microseconds since the Unix epoch; 0 = now. The supervisor
+    // stores and publishes a later start (SharedState::schedules()), and answers `done` with the schedule's number. At
+    // most one switchover is scheduled: a new one replaces it. At most one restart per node is scheduled: a second is a
+    // `conflict` until the first is deleted. A time in the past is `invalid`.
+    int64_t at_us = 0;
+    // For promote: the node that must be the primary, now and at the scheduled time. Otherwise the answer is
+    // `conflict`, or the schedule is dropped and reported. -1 = the current primary. Numbered like `node`.
+    int32_t leader = -1;
+    // For restart: checked when the restart begins. If a condition does not hold, the operation fails and names it.
+    RestartConditions conditions = {};
+    uint64_t schedule = 0; // unschedule: Schedule::id. show_operations: Operation::id, to get only its outcome
+    bool patient = false;  // detach: answer only when the node is detached, however long that takes
+};
+
+enum class AnswerCode : uint16_t {
+    done,        // in effect: visible in shared memory and to the next statement that is routed
+    begun,       // an operation has started; its number is in `operation`
+    invalid,     // a value out of range, or a configuration with errors
+    conflict,    // not possible in the present state
+    unavailable, // the supervisor is shutting down, or something failed
+    incomplete,  // pause: in effect, but transactions were still running after `seconds`
+    unknown,     // unschedule: no schedule has that number
+};
+
+struct AnswerBody {
+    uint64_t tag;
+    AnswerCode code;
+    uint64_t operation;   // id, see Operation in shm/layout.h
+    double former_weight; // set_weight: the weight before the change
+    char message[512];    // shown to the operator; ends with a zero byte
+    uint64_t schedule;    // Schedule::id if the request was scheduled for later; otherwise 0
+    bool not_stored;      // the change is in effect but not saved, so a restart would lose it; `message` says so
+};
+
+// ---- The watchdog ----
+
+struct AgreedBody {
+    uint64_t revision;
+    uint64_t term;
+    bool leads; // this instance is the leader, and knows everything that was agreed before
+};
+
+struct InForceBody {
+    uint64_t revision; // the revision of the agreed state that this instance has applied
+    uint64_t complied; // the latest revision whose hold all local workers comply with
+};
+
+struct TagBody {
+    uint64_t tag; // chosen by the supervisor, and returned in ProposedBody
+};
+
+enum class ProposalOutcome : uint8_t {
+    in_force, // committed, and applied on every peer that serves clients
+    outdated, // rejected, because a part that the proposal depends on has changed
+    refused,  // rejected, because this instance is not the leader
+    unknown,  // leadership was lost meanwhile; the next agreed state shows the outcome
+};
+
+struct ProposedBody {
+    uint64_t tag;
+    ProposalOutcome outcome;
+    uint64_t revision; // set if the outcome is in_force
+};
+
+// A request for the leader. It names nodes by number, as on the control socket.
+struct PeerRequestBody {
+    uint64_t ticket; // chosen by the asking supervisor, to match the answer
+    int32_t peer;    // the pgbalancer that asks; -1 = this instance
+    RequestBody request;
+};
+
+struct PeerAnswerBody {
+    uint64_t ticket;
+    int32_t peer; // the pgbalancer that asked
+    AnswerBody answer;
+};
+
+struct DistantCancelBody {
+    uint32_t key_pid;
+    uint32_t key_secret;
+};
+
+// A step that an operation's process reports. The supervisor publishes it (Operation in shm/layout.h) and acts on it.
+// An operation whose process exits without reporting `succeeded` or `failed` has failed.
+enum class OperationStep : uint16_t {
+    progress,  // sets percent and the phase (text); an empty text keeps the phase
+    hold,      // text = phase. Hold new transactions on the primary (HoldReason by kind); all_held() shows success
+    promoting, // with other pgbalancers: asks for permission to promote `node`; answered with ControlType::proceed
+    promoted,  // `node` is now the primary, and the held transactions continue there
+    release,   // ends the hold without changing the primary
+    succeeded, // text = the outcome
+    failed,    // text = the reason
+};
+
+struct OperationReportBody {
+    uint64_t id;
+    OperationStep step;
+    uint8_t percent;
+    int32_t node;   // index in the node table
+    char text[512]; // ends with a zero byte
+};
+
+// ---- The channel ----
+// A ControlChannel owns one end of the socketpair. Both ends are non-blocking: the owner of an end registers fd() for
+// reading in its event loop, and calls receive() until no message is left.
 
 struct ControlMessage {
     ControlType type{};

@@ -9,15 +9,9 @@
 // The remaining data is written with SegmentShm::mutex held: the client counts for limits, and the renewals.
 #pragma once
 
-#include "shm/client_layout.h"
-#include "shm/door_layout.h"
+#include "shm/catalog_layout.h"
 #include "shm/node_layout.h"
-#include "shm/restart_conditions.h"
-#include "shm/robust_mutex.h"
-#include "shm/role_members.h"
-#include "shm/seqlock.h"
-#include "shm/table_marks.h"
-#include "shm/values.h"
+#include "shm/primitives.h"
 #include "shm/watchdog_layout.h"
 
 #include <algorithm>
@@ -228,6 +222,55 @@ using LimitKeyShm = std::atomic<uint64_t>;           // 0 = the slot was never u
 // worker's generation, so a dead worker's clients stop counting without a write. Written by that worker, and by a
 // worker that takes over a client from it.
 using ClientPlacesShm = std::atomic<uint32_t>;
+
+// ---- Clients ----
+// What every worker can read about the clients of all workers (see layout.h).
+//
+// An idle client has no server process. So pgbalancer itself must find it for pg_cancel_backend(), and count it for
+// DROP DATABASE.
+
+// The lowest process id that pgbalancer invents for a client. Linux's process ids end at 2^22, so they cannot collide.
+inline constexpr uint32_t kLowestOwnPid = 1U << 30;
+
+struct ClientInfo {
+    uint64_t database = 0; // SharedState::name_key() of the database; 0 for a replication connection
+    FixedText<64> server_user;
+};
+
+// One for each session slot of each worker, written by that worker.
+struct ClientShm {
+    SeqlockShm<ClientInfo> info;
+    std::atomic<int64_t> active_us{0}; // monotonic time of the client's last activity, as of the worker's last tick
+
+    void note_activity(int64_t time_us) {
+        if (time_us > active_us.load(std::memory_order_relaxed)) {
+            active_us.store(time_us, std::memory_order_relaxed);
+        }
+    }
+};
+
+// Monotonic time at which a server process of each database was last terminated, by name hash. Written by any worker.
+using TerminationsShm = std::array<std::atomic<int64_t>, 1024>;
+
+// Workers recognize the sessions that the REST API keeps open for /api/sql by this name.
+inline constexpr const char *kRestApiApplicationName = "pgbalancer REST API";
+
+// ---- Login limits ----
+// Per-address records of failed logins, and of pending logins (clients that are connected, but not logged in yet).
+//
+// An address has no entry of its own. It hashes to two cells, which other addresses may share, and its value is the
+// smaller of the two. So the tables work for any number of addresses and need no cleanup. The hash has a secret key, so
+// a client cannot predict which cells an address uses.
+
+inline constexpr uint32_t kAddressCells = 4096; // cells in each half of a table; an address has one cell per half
+using AddressCells = std::array<uint32_t, 2>;
+template <class T> using ByAddressShm = std::array<std::atomic<T>, size_t{2} * kAddressCells>;
+
+// Counts one worker's clients that have not logged in yet. Written by that worker; the supervisor clears it when the
+// worker has died.
+using ClientsAtDoorShm = ByAddressShm<uint32_t>;
+// When each address's last failed login will be forgotten, in monotonic milliseconds. Written by all workers.
+using FailedLoginsShm = ByAddressShm<int64_t>;
 
 // ---- Holding sessions ------------------------------------------------------------------------------
 

@@ -1,8 +1,7 @@
 // node_layout.h: the shared memory that describes the nodes. Part of layout.h, whose conventions apply.
 #pragma once
 
-#include "shm/seqlock.h"
-#include "shm/values.h"
+#include "shm/primitives.h"
 
 #include <array>
 #include <atomic>
@@ -264,5 +263,34 @@ enum class SynchronousDoubt : uint8_t {
     none,
     strangers, // enough synchronous standbys to acknowledge a commit match no node's application name
 };
+
+// Conditions under which a requested server restart is carried out. The request states them, and
+// they are checked when the restart is due (failover/restart_policy.h).
+struct RestartConditions {
+    uint8_t pending = 0;               // 1: only if a parameter waits for a restart
+    NodeRole role = NodeRole::unknown; // only if the node has this role; unknown = any role
+    int32_t older_than = 0;            // only if its PostgreSQL is older than this server_version_num; 0: any
+    bool operator==(const RestartConditions &) const = default;
+};
+
+// The sizes that positions in the write-ahead log depend on.
+struct WalGeometry {
+    uint64_t page_bytes = 8192;                // wal_block_size
+    uint64_t segment_bytes = 16 * 1024 * 1024; // wal_segment_size
+    bool operator==(const WalGeometry &) const = default;
+};
+
+// Returns the end of the WAL records before `lsn`. The insert position skips the header of a page that is still empty
+// (access/xlog_internal.h: XLogPageHeaderData, or XLogLongPageHeaderData at the start of a segment). After a WAL switch
+// it stays there until the next write, while a standby's replay position ends before that header.
+inline uint64_t without_page_header(uint64_t lsn, const WalGeometry &wal) {
+    // Header sizes on 64-bit servers. Elsewhere they are a few bytes smaller, which is harmless: no record ends in a
+    // header.
+    constexpr uint64_t kShortHeaderBytes = 24;
+    constexpr uint64_t kLongHeaderBytes = 40;
+    const uint64_t in_page = lsn % wal.page_bytes;
+    const uint64_t header = lsn % wal.segment_bytes < wal.page_bytes ? kLongHeaderBytes : kShortHeaderBytes;
+    return in_page <= header ? lsn - in_page : lsn;
+}
 
 } // namespace pgbalancer

@@ -7,7 +7,7 @@
 // describes the tables and names their writers.
 #pragma once
 
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "common/result.h"
 #include "shm/layout.h"
 

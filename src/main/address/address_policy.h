@@ -4,9 +4,11 @@
 // Times are microseconds of CLOCK_MONOTONIC, as in shm/watchdog_layout.h.
 #pragma once
 
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "common/result.h"
 
+#include <algorithm>
+#include <array>
 #include <chrono>
 #include <cstdint>
 #include <optional>
@@ -26,7 +28,10 @@ inline constexpr std::chrono::seconds kAddressRetry{1};
 
 // Returns true if this instance must undo what it did as the leader. A slightly late renewal of the lease is tolerated,
 // because no other machine takes the address until more than kAddressLifetime after the lease ends.
-bool is_lead_over(int64_t now_us, int64_t leads_until_us);
+inline bool is_lead_over(int64_t now_us, int64_t leads_until_us) {
+    constexpr std::chrono::microseconds kLateRenewal = std::chrono::seconds(1);
+    return leads_until_us == 0 || now_us >= leads_until_us + kLateRenewal.count();
+}
 
 struct AddressView {
     int64_t now_us = 0;
@@ -41,11 +46,33 @@ struct AddressView {
 enum class AddressStep : uint8_t { none, take, refresh, drop };
 
 // Returns the next step for the address. Must be called several times within kAddressRefresh.
-AddressStep decide_address(const AddressView &view);
+inline AddressStep decide_address(const AddressView &view) {
+    if (!view.serving || is_lead_over(view.now_us, view.leads_until_us)) {
+        return view.here ? AddressStep::drop : AddressStep::none;
+    }
+    if (view.now_us >= view.leads_until_us) {
+        return AddressStep::none;
+    }
+    const std::chrono::microseconds since_tried(view.now_us - view.tried_us);
+    if (view.here) {
+        return since_tried >= kAddressRefresh ? AddressStep::refresh : AddressStep::none;
+    }
+    const bool waits = view.now_us < view.free_from_us || (view.failed && since_tried < kAddressRetry);
+    return waits ? AddressStep::none : AddressStep::take;
+}
 
 // Returns true if the next announcement is due, after `told` earlier ones. Several follow soon after the address is
 // taken, because packets get lost and some neighbours ignore the first. Later reminders reach those that were cut off.
-bool is_announcement_due(int64_t since_taken_us, int told);
+inline bool is_announcement_due(int64_t since_taken_us, int told) {
+    using namespace std::chrono_literals;
+    // Times of the first announcements. A neighbour ignores updates for one second after it has learnt an address.
+    constexpr std::array kAnnouncements{0ms, 200ms, 1100ms, 1900ms};
+    constexpr auto kReminder = 10s;
+    const auto number = static_cast<size_t>(told);
+    const std::chrono::microseconds due =
+        number < kAnnouncements.size() ? kAnnouncements[number] : (number - kAnnouncements.size() + 1) * kReminder;
+    return since_taken_us >= due.count();
+}
 
 // An address of this machine.
 struct InterfaceAddress {
@@ -58,10 +85,29 @@ struct InterfaceAddress {
     bool is_lasting() const { return !valid_for || *valid_for > 2 * kAddressLifetime; }
 };
 
-const InterfaceAddress *find_address(const std::vector<InterfaceAddress> &all, const PeerAddress &address);
+inline const InterfaceAddress *find_address(const std::vector<InterfaceAddress> &all, const PeerAddress &address) {
+    const auto found = std::ranges::find(all, address, &InterfaceAddress::address);
+    return found == all.end() ? nullptr : &*found;
+}
+
 // Returns the device with the smallest network that contains the address, or 0 if there is none.
-int device_for(const std::vector<InterfaceAddress> &all, const PeerAddress &address);
+inline int device_for(const std::vector<InterfaceAddress> &all, const PeerAddress &address) {
+    const InterfaceAddress *best = nullptr;
+    for (const InterfaceAddress &own : all) {
+        const AddressRange network{.base = own.address, .mask = prefix_mask(own.address.family, own.prefix)};
+        if (own.address != address && network.contains(address) && (best == nullptr || own.prefix > best->prefix)) {
+            best = &own;
+        }
+    }
+    return best == nullptr ? 0 : best->device;
+}
+
 // Returns true if the machine is in any network of this address family. If not, the machine may still be booting.
-bool has_network(const std::vector<InterfaceAddress> &all, PeerAddress::Family family);
+inline bool has_network(const std::vector<InterfaceAddress> &all, PeerAddress::Family family) {
+    return std::ranges::any_of(all, [&](const InterfaceAddress &own) {
+        const bool link_local = family == PeerAddress::Family::ipv6 && own.address.bytes[0] == 0xFE;
+        return own.address.family == family && !own.address.is_loopback() && !link_local;
+    });
+}
 
 } // namespace pgbalancer

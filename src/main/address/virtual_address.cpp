@@ -2,17 +2,341 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/rights.h"
-#include "main/address/address_announcement.h"
-#include "main/address/interface_addresses.h"
-#include "main/address/leader_commands.h"
+#include "common/privileges.h"
+#include "common/shell_command.h"
+#include "main/address/network_device.h"
+#include "main/process/child_process.h"
+#include "main/process/subprocess.h"
 
 #include <algorithm>
+#include <cerrno>
+#include <chrono>
 #include <cstring>
+#include <fcntl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 namespace pgbalancer {
+
+// ---- HeldAddress ----
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr std::chrono::microseconds kLookAgain = 5s;
+// After failing to take the address, this machine counts as unfit to lead for this long.
+constexpr std::chrono::microseconds kOutOfReach = 60s;
+
+int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressLongestLife).count(); }
+
+constexpr const char *kRightsHint =
+    "pgbalancer needs CAP_NET_ADMIN and CAP_NET_RAW. Start it with its systemd unit, its init script, or setpriv "
+    "--inh-caps +net_admin,+net_raw --ambient-caps +net_admin,+net_raw. Or set if_up_cmd and if_down_cmd";
+
+// Returns the index of the device that should have the address, or 0 if there is none.
+int choose_device(const Config &config, const std::vector<InterfaceAddress> &all, const PeerAddress &address) {
+    return config.delegate_device.empty() ? device_for(all, address) : device_index(config.delegate_device);
+}
+
+std::string no_device(const Config &config) {
+    return config.delegate_device.empty()
+               ? "delegate_ip: " + config.delegate_ip + " belongs to no network of this machine: set delegate_device"
+               : "delegate_device: this machine has no network device \"" + config.delegate_device + "\"";
+}
+
+} // namespace
+
+std::optional<PeerAddress> virtual_address_in(const Config &config) {
+    const bool witness = std::ranges::any_of(
+        config.peers, [&](const PeerConfig &peer) { return peer.id == config.pgbalancer_node_id && peer.witness; });
+    return config.use_watchdog && !witness ? PeerAddress::from_text(config.delegate_ip) : std::nullopt;
+}
+
+Status check_virtual_address(const Config &config) {
+    const auto address = virtual_address_in(config);
+    if (!address || !config.if_up_cmd.empty()) {
+        return Ok{};
+    }
+    const auto all = list_addresses();
+    if (!all) {
+        return all.error();
+    }
+    if (choose_device(config, *all, *address) == 0 &&
+        (has_network(*all, address->family) || !config.delegate_device.empty())) {
+        return Error{no_device(config)};
+    }
+    return Ok{};
+}
+
+HeldAddress::HeldAddress(const PeerAddress &address, const Config &config, const WatchdogShm &watchdog)
+    : address_(address), config_(config), watchdog_(watchdog), may_set_(may_set_addresses()) {
+    if (!may_set_ && config_.if_up_cmd.empty()) {
+        fail(kRightsHint);
+    }
+    // Adopt a short-lived address left by an earlier supervisor, so that the first look() drops it before the peers
+    // learn that this machine has no address. An address from if_up_cmd is removed by if_down_cmd instead.
+    if (const auto all = list_addresses(); all && config_.if_up_cmd.empty()) {
+        if (const InterfaceAddress *own = find_address(*all, address_); own != nullptr && !own->is_lasting()) {
+            here_ = true;
+            device_ = own->device;
+            expires_us_ = latest_expiry_us();
+        }
+    }
+}
+
+bool HeldAddress::is_out_of_reach(int64_t now_us) const {
+    return !may_set_ || (failed_ && now_us - tried_us_ < kOutOfReach.count());
+}
+
+void HeldAddress::look(bool wanted) {
+    const int64_t now_us = monotonic_now_us();
+    switch (decide_address({.now_us = now_us,
+                            .serving = wanted,
+                            .leads_until_us = watchdog_.leads_until_us.load(std::memory_order_acquire),
+                            .free_from_us = watchdog_.address_free_us.load(std::memory_order_acquire),
+                            .here = here_,
+                            .tried_us = tried_us_,
+                            .failed = failed_})) {
+    case AddressStep::none:
+        if (!here_ && now_us - looked_us_ >= kLookAgain.count()) {
+            (void)look_at_devices();
+        }
+        return;
+    case AddressStep::take: take(); break;
+    case AddressStep::refresh: here_ = set(); break;
+    case AddressStep::drop:
+        drop(wanted ? "this pgbalancer is no longer the leader" : "the address is no longer needed on this machine");
+        break;
+    }
+    // Check the lease again: this process may have been paused, and then set the address after the lease ended.
+    if (here_ && monotonic_now_us() >= watchdog_.leads_until_us.load(std::memory_order_acquire)) {
+        drop("this pgbalancer is no longer the leader");
+    }
+}
+
+void HeldAddress::take() {
+    tried_us_ = monotonic_now_us();
+    const auto all = look_at_devices();
+    if (configured_) {
+        return;
+    }
+    device_ = choose_device(config_, all, address_);
+    if (device_ == 0) {
+        fail(no_device(config_));
+        return;
+    }
+    here_ = set();
+    if (here_) {
+        log_at(LogLevel::notice, "virtual address {} is now on this machine ({})", config_.delegate_ip,
+               device_name(device_));
+    }
+}
+
+// Adds the address or renews its lifetime. An address that has expired or was removed is added again.
+bool HeldAddress::set() {
+    tried_us_ = monotonic_now_us();
+    if (const auto done = set_address(address_, device_, kAddressLifetime); !done) {
+        fail(may_set_ ? done.error().message : kRightsHint);
+        return false;
+    }
+    expires_us_ = latest_expiry_us();
+    if (const auto all = list_addresses(); all && find_address(*all, address_) == nullptr) {
+        fail("the kernel accepted the address, but no device has it");
+        return false;
+    }
+    failed_ = false;
+    complaint_.clear();
+    return true;
+}
+
+void HeldAddress::drop(const char *why) {
+    here_ = false;
+    end_connections(address_);
+    if (const auto done = remove_address(address_, device_); !done) {
+        log_at(LogLevel::error, "could not remove virtual address {} from {} (the address expires within {} s): {}",
+               config_.delegate_ip, device_name(device_), kAddressLifetime.count(), done.error().message);
+        return;
+    }
+    expires_us_ = 0;
+    log_at(LogLevel::notice, "virtual address {} was removed: {}", config_.delegate_ip, why);
+}
+
+// Returns this machine's addresses, and notes whether the virtual address is configured permanently.
+std::vector<InterfaceAddress> HeldAddress::look_at_devices() {
+    looked_us_ = monotonic_now_us();
+    auto all = list_addresses();
+    if (!all) {
+        fail(all.error().message);
+        return {};
+    }
+    const InterfaceAddress *own = find_address(*all, address_);
+    const bool configured = own != nullptr && own->is_lasting();
+    if (configured && !configured_) {
+        const std::string device = device_name(own->device);
+        log_at(LogLevel::error,
+               "virtual address {} is permanently configured on {}, and will conflict when another machine becomes the "
+               "leader; remove it with: ip address delete {}/{} dev {}",
+               config_.delegate_ip, device, config_.delegate_ip, own->prefix, device);
+    } else if (configured_ && !configured) {
+        log_at(LogLevel::notice, "virtual address {} is no longer permanently configured on this machine",
+               config_.delegate_ip);
+    }
+    configured_ = configured;
+    return std::move(*all);
+}
+
+void HeldAddress::fail(const std::string &why) {
+    failed_ = true;
+    if (complaint_ != why) {
+        complaint_ = why;
+        log_at(LogLevel::error, "could not add virtual address {}: {}", config_.delegate_ip, why);
+    }
+}
+
+// ---- The leader's commands ----
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// Time limits for the commands that handle the address, and for the escalation commands.
+constexpr auto kAddressLimit = 10s;
+constexpr auto kOtherLimit = 60s;
+constexpr int kTurnMs = 100;
+
+class LeaderDuty {
+  public:
+    LeaderDuty(const LeaderCommands &commands, WatchdogShm &watchdog, int order)
+        : commands_(commands), watchdog_(watchdog), order_(order) {}
+
+    int run() {
+        bool good = true;
+        if (!is_over()) {
+            good = commands_.bring_address.empty() || bring_address();
+        }
+        const bool gained = good && !is_over();
+        if (gained) {
+            serve();
+        }
+        if (commands_.left_something()) {
+            good = remove_address() && good;
+        }
+        if (gained) {
+            run("wd_de_escalation_command", commands_.lost, kOtherLimit, true);
+        }
+        return good ? 0 : 1;
+    }
+
+  private:
+    bool is_over(int wait_ms = 0) const {
+        return is_dismissed(order_, wait_ms) ||
+               is_lead_over(monotonic_now_us(), watchdog_.leads_until_us.load(std::memory_order_acquire));
+    }
+
+    // Runs one command. Returns true if it succeeded, or if `text` is empty.
+    bool run(const char *parameter, const std::string &text, std::chrono::milliseconds limit, bool to_its_end) {
+        if (text.empty()) {
+            return true;
+        }
+        std::string last_line; // explains a failure
+        const Placeholder address{.text = "$_IP_$", .variable = "PGBALANCER_ADDRESS", .value = commands_.address};
+        const ShellCommand command = expand_placeholders(text, {&address, 1});
+        const Status ended = run_shell_command({.text = command.text,
+                                                .environment = command.environment,
+                                                .timeout = limit,
+                                                .on_line =
+                                                    [&](std::string_view line) {
+                                                        last_line = line;
+                                                        log_at(LogLevel::info, "{}: {}", parameter, line);
+                                                    },
+                                                .keep_running = [&] { return to_its_end || !is_over(); }});
+        if (!ended) {
+            log_at(LogLevel::error, "{} {}{}{}", parameter, ended.error().message, last_line.empty() ? "" : ": ",
+                   last_line);
+        }
+        return static_cast<bool>(ended);
+    }
+
+    // Returns the device that has the virtual address, or 0 if none has it.
+    int device() const {
+        const auto all = list_addresses();
+        const auto address = PeerAddress::from_text(commands_.address);
+        const InterfaceAddress *found = all && address ? find_address(*all, *address) : nullptr;
+        return found == nullptr ? 0 : found->device;
+    }
+
+    bool bring_address() {
+        const bool left = commands_.left_something() && device() != 0;
+        const UniqueFd mark(open(commands_.left_file.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
+        if (!mark) {
+            log_at(LogLevel::error,
+                   "the virtual address is not added, because the command that removes it could not be recorded: could "
+                   "not create {}: {}",
+                   commands_.left_file, strerror(errno));
+            return false;
+        }
+        if (!left && !run("if_up_cmd", commands_.bring_address, kAddressLimit, false)) {
+            return false;
+        }
+        watchdog_.address_here.store(true, std::memory_order_release);
+        const int where = device();
+        if (where != 0) {
+            log_at(LogLevel::notice, "virtual address {} is now on this machine ({})", commands_.address,
+                   device_name(where));
+        } else {
+            log_at(LogLevel::warning, "if_up_cmd succeeded, but no device of this machine has the virtual address {}",
+                   commands_.address);
+        }
+        return true;
+    }
+
+    bool remove_address() {
+        if (const auto address = PeerAddress::from_text(commands_.address)) {
+            end_connections(*address);
+        }
+        const bool removed = run("if_down_cmd", commands_.remove_address, kAddressLimit, true) || device() == 0;
+        if (removed) {
+            unlink(commands_.left_file.c_str());
+            watchdog_.address_here.store(false, std::memory_order_release);
+            log_at(LogLevel::notice, "virtual address {} was removed", commands_.address);
+        }
+        return removed;
+    }
+
+    void serve() {
+        run("arping_cmd", commands_.announce_address, kAddressLimit, false);
+        run("wd_escalation_command", commands_.gained, kOtherLimit, false);
+        while (!is_over(kTurnMs)) {
+        }
+    }
+
+    const LeaderCommands &commands_;
+    WatchdogShm &watchdog_;
+    const int order_;
+};
+
+} // namespace
+
+LeaderCommands LeaderCommands::from(const Config &config) {
+    const std::string &ip = config.delegate_ip;
+    const bool address = !ip.empty();
+    return {.bring_address = address ? config.if_up_cmd : "",
+            .remove_address = address ? config.if_down_cmd : "",
+            .announce_address = address ? config.arping_cmd : "",
+            .gained = config.wd_escalation_command,
+            .lost = config.wd_de_escalation_command,
+            .address = ip,
+            .left_file = config.work_dir + "/pgbalancer.address"};
+}
+
+bool LeaderCommands::left_something() const { return access(left_file.c_str(), F_OK) == 0; }
+
+int run_leader_commands(const LeaderCommands &commands, WatchdogShm &watchdog, int order) {
+    return LeaderDuty(commands, watchdog, order).run();
+}
+
+// ---- VirtualAddress ----
 
 using namespace std::chrono_literals;
 

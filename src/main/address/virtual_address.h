@@ -1,23 +1,102 @@
 // virtual_address.h: what the supervisor does when this pgbalancer gains or loses leadership: it manages the virtual
 // address (delegate_ip), announces it to the network, and runs the operator's commands. Supervisor only.
 //
-// Every 50 ms it reads the watchdog's state in shared memory, and publishes the state of the address there. Either the
-// supervisor sets the address itself (held_address.h), or a helper process runs if_up_cmd and if_down_cmd
-// (leader_commands.h).
+// Every 50 ms VirtualAddress reads the watchdog's state in shared memory, and publishes the state of the address there.
+// Either the supervisor sets the address itself (HeldAddress), or a helper process runs if_up_cmd and if_down_cmd
+// (LeaderCommands).
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
-#include "main/address/address_rivals.h"
-#include "main/address/held_address.h"
+#include "main/address/address_policy.h"
+#include "main/address/network_device.h"
 #include "main/address/trusted_servers.h"
-#include "main/process/attendant.h"
+#include "main/process/child_process.h"
 #include "shm/shared_state.h"
+#include "shm/watchdog_layout.h"
 
 #include <cstdint>
 #include <optional>
+#include <string>
+#include <vector>
 
 namespace pgbalancer {
+
+// ---- HeldAddress ----
+// Keeps the virtual address on this machine by renewing it regularly. Supervisor only.
+//
+// The address gets a kernel lifetime of two seconds. So even if every process here is stopped, the address is gone
+// before another machine takes it. address_policy decides when to take and drop it.
+
+class HeldAddress {
+  public:
+    // `address` is the parsed config.delegate_ip. `config` and `watchdog` must outlive this object.
+    HeldAddress(const PeerAddress &address, const Config &config, const WatchdogShm &watchdog);
+
+    // Takes, renews or drops the address as needed. If `wanted` is false, even the leader drops the address.
+    void look(bool wanted);
+
+    bool is_here() const { return here_; }
+    // Returns true if the kernel may still have the address, also after a failed renewal or removal.
+    bool may_linger(int64_t now_us) const { return now_us < expires_us_; }
+    // Returns true if an administrator has configured the address permanently on this machine. It is then left alone.
+    bool is_configured() const { return configured_; }
+    // Returns true if this process lacks the right to set addresses, or recently failed to set this one.
+    bool is_out_of_reach(int64_t now_us) const;
+
+  private:
+    void take();
+    bool set();
+    void drop(const char *why);
+    std::vector<InterfaceAddress> look_at_devices();
+    void fail(const std::string &why);
+
+    const PeerAddress address_;
+    const Config &config_;
+    const WatchdogShm &watchdog_;
+    const bool may_set_;
+    int device_ = 0; // the device that has the address, or had it last
+    bool here_ = false;
+    bool configured_ = false;
+    int64_t expires_us_ = 0; // when the kernel drops the address at the latest; 0 = it was removed
+    int64_t looked_us_ = 0;  // when the devices' addresses were last listed
+    int64_t tried_us_ = 0;   // time of the last attempt to set the address
+    bool failed_ = false;    // the last attempt failed
+    std::string complaint_;  // the failure that was last logged
+};
+
+// Returns an error for the operator if no device of this machine can take delegate_ip.
+Status check_virtual_address(const Config &config);
+// Returns the address that this instance takes as the leader; nullopt if none is configured or this is a witness.
+std::optional<PeerAddress> virtual_address_in(const Config &config);
+
+// ---- The leader's commands ----
+// Runs the operator's commands for a change of leadership: if_up_cmd, arping_cmd and
+// wd_escalation_command when this pgbalancer gains it; if_down_cmd and wd_de_escalation_command when it loses it.
+//
+// A helper process (Attendant) runs the commands in turn, and lives as long as this instance is the leader. It undoes
+// their effect when it is dismissed, when the lease ends, or when the supervisor dies. If the helper itself is killed,
+// a marker file shows the next helper that the address must still be removed.
+
+struct LeaderCommands {
+    std::string bring_address; // each command is for /bin/sh; $_IP_$ is the address; empty = no command
+    std::string remove_address;
+    std::string announce_address;
+    std::string gained;
+    std::string lost;
+    std::string address;   // delegate_ip; empty = no virtual address
+    std::string left_file; // marker file; exists from before bring_address runs until the address is removed
+
+    static LeaderCommands from(const Config &config);
+    // Returns true if the marker file exists: bring_address may have added an address that was not removed yet.
+    bool left_something() const;
+    bool any() const { return !(bring_address + announce_address + gained + lost).empty(); }
+};
+
+// The body of the helper process. `order` closes on dismissal. Returns 0 unless adding or removing the address failed.
+int run_leader_commands(const LeaderCommands &commands, WatchdogShm &watchdog, int order);
+
+// ---- VirtualAddress ----
 
 class VirtualAddress {
   public:

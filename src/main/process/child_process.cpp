@@ -1,12 +1,13 @@
 #include "main/process/child_process.h"
 
 #include "common/descriptors.h"
-#include "common/heartbeat.h"
+#include "common/event_loop.h"
 #include "common/log.h"
-#include "common/rights.h"
+#include "common/privileges.h"
+#include "common/result.h"
 #include "common/unique_fd.h"
-#include "main/process/child_watch.h"
-#include "main/process/process_title.h"
+#include "main/process/child_policy.h"
+#include "main/process/daemon.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -14,10 +15,13 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <ctime>
+#include <fcntl.h>
 #include <poll.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <unistd.h>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -102,7 +106,7 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
     HeartbeatShm *beats = spec.watch == nullptr ? nullptr : spec.watch->free_heartbeat();
     const pid_t pid = fork();
     if (pid == 0) {
-        use_heartbeat(beats);
+        heartbeat_word = beats;
         run_child(title, spec, supervisor);
     }
     const int error = errno;
@@ -114,6 +118,191 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
         spec.watch->add(pid, title_of(spec), *beats);
     }
     return pid;
+}
+
+// ---- ChildWatch ----
+
+namespace {
+
+// Returns 0 if the kernel does not report the time; the child then counts as not running.
+std::chrono::nanoseconds processor_time_of(pid_t pid) {
+    clockid_t clock = 0;
+    timespec used{};
+    if (clock_getcpuclockid(pid, &clock) != 0 || clock_gettime(clock, &used) != 0) {
+        return {};
+    }
+    return std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
+}
+
+} // namespace
+
+HeartbeatShm *ChildWatch::free_heartbeat() const {
+    std::vector<bool> taken(heartbeats_.size());
+    for (const Child &child : children_) {
+        taken[static_cast<size_t>(child.heartbeat - heartbeats_.data())] = true;
+    }
+    for (size_t i = 0; i < taken.size(); i++) {
+        if (!taken[i]) {
+            heartbeats_[i].store(0, std::memory_order_relaxed);
+            return &heartbeats_[i];
+        }
+    }
+    return nullptr;
+}
+
+void ChildWatch::add(pid_t pid, std::string name, HeartbeatShm &heartbeat) {
+    children_.push_back({.pid = pid, .name = std::move(name), .heartbeat = &heartbeat});
+}
+
+void ChildWatch::remove(pid_t pid) {
+    std::erase_if(children_, [pid](const Child &child) { return child.pid == pid; });
+}
+
+void ChildWatch::tick(std::chrono::milliseconds timeout) {
+    for (Child &child : children_) {
+        // A process that waits for a disk may survive SIGKILL for a while. It counts as silent until it is reaped.
+        if (!child.killed) {
+            look_at(child, timeout);
+        }
+    }
+}
+
+void ChildWatch::look_at(Child &child, std::chrono::milliseconds timeout) {
+    const uint32_t beat = child.heartbeat->load(std::memory_order_relaxed);
+    const auto used = processor_time_of(child.pid);
+    child.silence = add_silence(child.silence, {.beat = std::exchange(child.last_beat, beat) != beat,
+                                                .blocks = (beat & kHeartbeatBlocks) != 0,
+                                                .processor_time = used - std::exchange(child.processor_time, used)});
+    const SilenceVerdict verdict = judge_silence(child.silence, timeout);
+    const bool silent = verdict != SilenceVerdict::responds;
+    const bool was_silent = std::exchange(child.silent, silent);
+    if (verdict == SilenceVerdict::kill) {
+        log_at(LogLevel::error, "{} (PID {}) did not respond within child_response_timeout; killing the process",
+               child.name, child.pid);
+        kill(child.pid, SIGKILL); // the child has not been reaped, so its pid cannot have been reused
+        child.killed = true;
+    } else if (silent != was_silent) {
+        log_at(silent ? LogLevel::warning : LogLevel::notice, "{} (PID {}) {}", child.name, child.pid,
+               silent ? "does not respond" : "responds again");
+    }
+}
+
+bool ChildWatch::is_silent(pid_t pid) const {
+    return std::ranges::any_of(children_, [pid](const Child &child) { return child.pid == pid && child.silent; });
+}
+
+std::string ChildWatch::silent_names() const {
+    std::string names;
+    for (const Child &child : children_) {
+        if (child.silent) {
+            names += (names.empty() ? "" : ", ") + child.name;
+        }
+    }
+    return names;
+}
+
+// ---- ChildLink ----
+
+namespace {
+constexpr size_t kMaxWaiting = 10000;
+}
+
+ChildLink::ChildLink(EventLoop &loop, UniqueFd fd, Owner &owner) : loop_(loop), owner_(owner), channel_(std::move(fd)) {
+    event_.arm<&ChildLink::on_event>(loop_, channel_.fd(), EV_READ, this);
+}
+
+bool ChildLink::send(ControlType type, std::span<const std::byte> body, int fd) {
+    if (lost_ || waiting_.size() >= kMaxWaiting) {
+        return false;
+    }
+    if (waiting_.empty() && channel_.send(type, body, fd)) {
+        return true;
+    }
+    waiting_.push_back(Waiting{
+        .type = type, .body = {body.begin(), body.end()}, .fd = UniqueFd(fd < 0 ? -1 : fcntl(fd, F_DUPFD_CLOEXEC, 0))});
+    event_.arm<&ChildLink::on_event>(loop_, channel_.fd(), EV_READ | EV_WRITE, this);
+    return true;
+}
+
+void ChildLink::on_event(short what) {
+    if ((what & EV_READ) != 0) {
+        drain();
+    }
+    if (!lost_ && (what & EV_WRITE) != 0) {
+        flush();
+    }
+}
+
+void ChildLink::flush() {
+    while (!waiting_.empty()) {
+        const Waiting &next = waiting_.front();
+        if (!channel_.send(next.type, next.body, next.fd.get())) {
+            return;
+        }
+        waiting_.pop_front();
+    }
+    event_.arm<&ChildLink::on_event>(loop_, channel_.fd(), EV_READ, this);
+}
+
+void ChildLink::drain() {
+    while (!lost_) {
+        auto received = channel_.receive();
+        if (!received) {
+            lose(received.error());
+            return;
+        }
+        if (!*received) {
+            return;
+        }
+        owner_.on_message(std::move(**received));
+    }
+}
+
+void ChildLink::lose(const Error &why) {
+    lost_ = true;
+    waiting_.clear();
+    event_.disarm();
+    owner_.on_link_lost(why);
+}
+
+// ---- HelperProcess ----
+
+Status Attendant::start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep) {
+    int ends[2];
+    if (pipe2(ends, O_CLOEXEC) != 0) {
+        return system_error("could not create a pipe");
+    }
+    const UniqueFd theirs(ends[0]);
+    UniqueFd ours(ends[1]);
+    ChildSpec spec;
+    spec.role = role;
+    spec.keep = std::move(keep);
+    spec.keep.push_back(theirs.get());
+    spec.keeps_network_rights = true;
+    spec.watch = watch_;
+    spec.body = [&] { return body(theirs.get()); };
+    const Result<pid_t> pid = fork_child(title_, spec);
+    if (!pid) {
+        return pid.error();
+    }
+    pid_ = *pid;
+    order_ = std::move(ours);
+    return Ok{};
+}
+
+bool Attendant::reap(pid_t pid) {
+    if (pid != pid_ || pid == 0) {
+        return false;
+    }
+    pid_ = 0;
+    order_.reset();
+    return true;
+}
+
+bool is_dismissed(int order, int wait_ms) {
+    heartbeat();
+    pollfd closed{.fd = order, .events = 0, .revents = 0};
+    return poll(&closed, 1, wait_ms) > 0;
 }
 
 } // namespace pgbalancer

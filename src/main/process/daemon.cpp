@@ -1,16 +1,34 @@
 #include "main/process/daemon.h"
 
 #include "common/descriptors.h"
-#include "common/system_error.h"
+#include "common/files.h"
+#include "common/result.h"
+#include "common/text.h"
+#include "config.h"
+#include "failover/server_commands.h"
+#include "main/process/subprocess.h"
 
+#include <algorithm>
+#include <array>
 #include <cerrno>
+#include <charconv>
+#include <climits>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
 #include <fcntl.h>
+#include <filesystem>
+#include <string_view>
+#include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
+#include <unistd.h>
+#include <utility>
+#include <vector>
 
 namespace pgbalancer {
+
+// ---- Detaching from the terminal ----
 
 namespace {
 
@@ -101,6 +119,296 @@ Result<StartNotice> become_daemon() {
         return detached.error();
     }
     return StartNotice(std::move(writer));
+}
+
+// ---- The process title ----
+
+ProcessTitle::ProcessTitle(int argc, char **argv) {
+    if (argc < 1) {
+        return;
+    }
+    begin_ = argv[0];
+    char *end = begin_;
+    // The title can use only the strings that follow argv[0] without a gap.
+    auto extend = [&end](char *text) {
+        if (text == end) {
+            end += strlen(text) + 1;
+        }
+    };
+    for (int i = 0; i < argc; i++) {
+        extend(argv[i]);
+    }
+    for (char **variable = environ; *variable != nullptr; variable++) {
+        extend(*variable);
+        environment_.emplace_back(*variable);
+    }
+    size_ = static_cast<size_t>(end - begin_);
+    for (std::string &variable : environment_) {
+        environment_pointers_.push_back(variable.data());
+    }
+    environment_pointers_.push_back(nullptr);
+    original_environment_ = environ;
+    environ = environment_pointers_.data();
+}
+
+ProcessTitle::~ProcessTitle() {
+    if (original_environment_ != nullptr) {
+        environ = original_environment_;
+    }
+}
+
+void ProcessTitle::set(const std::string &name) {
+    if (size_ > 0) {
+        const std::string title = "pgbalancer: " + name;
+        const size_t shown = std::min(title.size(), size_ - 1);
+        memset(begin_, 0, size_);
+        memcpy(begin_, title.data(), shown);
+    }
+    prctl(PR_SET_NAME, ("pgb " + name).c_str());
+}
+
+// ---- Lock files ----
+
+namespace {
+
+struct flock whole_file() {
+    struct flock lock {};
+    lock.l_type = F_WRLCK;
+    lock.l_whence = SEEK_SET;
+    return lock;
+}
+
+bool try_lock(const UniqueFd &fd) {
+    struct flock lock = whole_file();
+    return fcntl(fd.get(), F_SETLK, &lock) == 0;
+}
+
+// Returns 0 if the first line is not a process id.
+pid_t read_pid(const UniqueFd &fd) {
+    char text[32];
+    const ssize_t n = pread(fd.get(), text, sizeof text, 0);
+    pid_t pid = 0;
+    if (n > 0 && std::from_chars(text, text + n, pid).ec != std::errc{}) {
+        pid = 0;
+    }
+    return pid;
+}
+
+// Returns true if `path` still names the open file. The former owner may have removed the file between open and lock,
+// which makes the lock worthless.
+bool still_there(const UniqueFd &fd, const std::string &path) {
+    struct stat opened {};
+    struct stat named {};
+    return fstat(fd.get(), &opened) == 0 && stat(path.c_str(), &named) == 0 && opened.st_ino == named.st_ino &&
+           opened.st_dev == named.st_dev;
+}
+
+} // namespace
+
+LockFile::LockFile(std::string path, UniqueFd fd, bool ours)
+    : path_(std::move(path)), fd_(std::move(fd)), owner_(getpid()), ours_(ours) {}
+
+Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
+    constexpr int kAttempts = 100;
+    for (int attempt = 0; attempt < kAttempts; attempt++) {
+        UniqueFd fd(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, mode));
+        if (!fd) {
+            return system_error("could not create", path);
+        }
+        if (!try_lock(fd)) {
+            return Error{"\"" + path + "\" belongs to the running process " + std::to_string(read_pid(fd))};
+        }
+        if (!still_there(fd, path)) {
+            continue;
+        }
+        struct stat info {};
+        // A file with content was left by a process that crashed, or belongs to a process that takes no lock.
+        const bool found = fstat(fd.get(), &info) == 0 && info.st_size > 0;
+        return LockFile(path, std::move(fd), !found);
+    }
+    return Error{"\"" + path + "\" was removed repeatedly while pgbalancer tried to lock it"};
+}
+
+LockFile::~LockFile() {
+    if (fd_ && ours_ && owner_ == getpid()) {
+        unlink(path_.c_str());
+    }
+}
+
+Status LockFile::write(std::string_view text) {
+    if (pwrite(fd_.get(), text.data(), text.size(), 0) != static_cast<ssize_t>(text.size()) ||
+        ftruncate(fd_.get(), static_cast<off_t>(text.size())) != 0) {
+        return system_error("could not write", path_);
+    }
+    ours_ = true;
+    return Ok{};
+}
+
+Result<std::optional<pid_t>> find_owner(const std::string &path) {
+    const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    if (!fd) {
+        if (errno == ENOENT) {
+            return std::optional<pid_t>{};
+        }
+        return system_error("could not open", path);
+    }
+    struct flock lock = whole_file();
+    if (fcntl(fd.get(), F_GETLK, &lock) != 0) {
+        return system_error("could not check the lock on", path);
+    }
+    if (lock.l_type == F_UNLCK) {
+        return std::optional<pid_t>{};
+    }
+    // l_pid is 0 when the owner is in another process id namespace.
+    return std::optional(lock.l_pid > 0 ? lock.l_pid : read_pid(fd));
+}
+
+// A directory cannot be opened for writing, so only read locks are possible. Each process takes a read lock, and then
+// checks whether another process holds one too.
+Result<UniqueFd> lock_directory(const std::string &path) {
+    UniqueFd fd(open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+    struct flock own = whole_file();
+    own.l_type = F_RDLCK;
+    struct flock other = whole_file();
+    if (fd && fcntl(fd.get(), F_SETLK, &own) == 0 && fcntl(fd.get(), F_GETLK, &other) == 0 && other.l_type != F_UNLCK) {
+        return Error{"\"" + path + "\" is locked by the running process " + std::to_string(other.l_pid)};
+    }
+    return fd;
+}
+
+void remove_abandoned(const LeftFile &left, pid_t dead) {
+    const UniqueFd fd(open(left.lock.c_str(), O_RDWR | O_CLOEXEC | O_NOFOLLOW));
+    if (!fd || !try_lock(fd) || !still_there(fd, left.lock) || read_pid(fd) != dead) {
+        return;
+    }
+    for (const std::string &companion : left.companions) {
+        unlink(companion.c_str());
+    }
+    unlink(left.lock.c_str());
+}
+
+// ---- The status file ----
+
+StatusFile::StatusFile(std::string path) : path_(std::move(path)), owner_(getpid()) {}
+
+StatusFile::~StatusFile() {
+    if (owner_ == getpid()) {
+        unlink(path_.c_str());
+    }
+}
+
+Status StatusFile::write(const std::string &text) const { return replace_file(path_, text, 0644); }
+
+} // namespace pgbalancer
+
+#ifdef HAVE_LIBSYSTEMD
+
+#include "common/clock.h"
+
+#include <systemd/sd-daemon.h>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+// ---- The service manager ----
+
+// MAINPID is sent because a daemon is not the process that systemd started.
+void notify_ready(const std::string &status) {
+    sd_notifyf(0, "READY=1\nMAINPID=%d\nSTATUS=%s", getpid(), status.c_str());
+}
+
+void notify_reloading() {
+    const auto now = std::chrono::duration_cast<std::chrono::microseconds>(monotonic_now());
+    sd_notifyf(0, "RELOADING=1\nMONOTONIC_USEC=%lld", static_cast<long long>(now.count()));
+}
+
+void notify_stopping() { sd_notify(0, "STOPPING=1"); }
+
+} // namespace pgbalancer
+
+#else
+
+namespace pgbalancer {
+
+void notify_ready(const std::string &) {}
+void notify_reloading() {}
+void notify_stopping() {}
+
+} // namespace pgbalancer
+
+#endif
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr const char *kUsualFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
+constexpr const char *kInitScript = "/etc/init.d/pgbalancer";
+
+// Runs a program with its output sent to standard error. Returns true if its exit code is 0.
+bool run_program(std::vector<std::string> words) {
+    // Leave out libpq's variables. They may hold passwords, and a service keeps its environment.
+    ShellCommand command;
+    for (char **variable = environ; *variable != nullptr; variable++) {
+        std::string_view value(*variable);
+        const std::string_view name = take_until(value, '=');
+        if (!name.starts_with("PG") || name.starts_with("PGBALANCER_")) {
+            command.environment.emplace_back(name, value);
+        }
+    }
+    Subprocess process;
+    return process.start(command, {.output = STDERR_FILENO,
+                                   .detached = false,
+                                   .inherits_environment = false,
+                                   .program = std::move(words)}) &&
+           process.wait() == 0;
+}
+
+// Looks for the systemd unit where packages, `make install` and administrators put it.
+bool has_unit() {
+    constexpr std::array kDirectories{"/etc/systemd/system/", "/usr/local/lib/systemd/system/",
+                                      "/usr/lib/systemd/system/", "/lib/systemd/system/"};
+    return std::ranges::any_of(kDirectories, [](const char *directory) {
+        return access((std::string(directory) + "pgbalancer.service").c_str(), F_OK) == 0;
+    });
+}
+
+} // namespace
+
+bool is_usual_file(const std::string &config_file) { return config_file == kUsualFile; }
+
+ServiceStarter service_starter(const std::string &config_file) {
+    if (!is_usual_file(config_file)) {
+        return ServiceStarter::nobody;
+    }
+    if (access("/run/systemd/system", F_OK) == 0 && has_unit()) {
+        return ServiceStarter::systemd;
+    }
+    return access(kInitScript, X_OK) == 0 ? ServiceStarter::init_script : ServiceStarter::nobody;
+}
+
+std::string server_program_path() {
+    std::error_code error;
+    return std::filesystem::read_symlink("/proc/self/exe", error).replace_filename(kServerProgram);
+}
+
+bool is_running(const Config &config) {
+    const auto owner = find_owner(config.pid_file_name);
+    return owner && *owner;
+}
+
+bool start_or_reload(const Config &config, ServiceStarter starter) {
+    char path[PATH_MAX]{}; // the real path, because ps shows it while the service runs
+    const char *self = readlink("/proc/self/exe", path, sizeof path - 1) > 0 ? path : "/proc/self/exe";
+    if (is_running(config)) {
+        return run_program({self, "-f", config.source_path, "reload"});
+    }
+    switch (starter) {
+    case ServiceStarter::systemd: return run_program({"systemctl", "enable", "--now", "pgbalancer"});
+    case ServiceStarter::init_script: return run_program({kInitScript, "start"});
+    case ServiceStarter::nobody: break;
+    }
+    return run_program({self, "-f", config.source_path});
 }
 
 } // namespace pgbalancer

@@ -1,10 +1,9 @@
 #include "main/process/listeners.h"
 
 #include "common/clock.h"
+#include "common/files.h"
 #include "common/log.h"
-#include "common/own_machine.h"
-#include "common/tcp_listener.h"
-#include "common/writable_directory.h"
+#include "common/network.h"
 
 #include <algorithm>
 #include <cerrno>

@@ -5,11 +5,11 @@
 // this object. Descriptors are close-on-exec and non-blocking.
 #pragma once
 
+#include "common/network.h"
 #include "common/result.h"
-#include "common/tcp_listener.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
-#include "main/process/lock_file.h"
+#include "main/process/daemon.h"
 
 #include <chrono>
 #include <string>

@@ -2,9 +2,9 @@
 
 #include "common/clock.h"
 #include "common/descriptors.h"
-#include "common/heartbeat.h"
-#include "common/system_error.h"
-#include "common/words.h"
+#include "common/event_loop.h"
+#include "common/result.h"
+#include "common/text.h"
 #include "ipc/control_channel.h"
 
 #include <algorithm>

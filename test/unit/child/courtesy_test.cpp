@@ -1,5 +1,5 @@
 // When a worker waits for its turn, and what the kernel says of its processor time.
-#include "child/worker/courtesy.h"
+#include "child/worker/workload_policy.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // OpenSSL's digests behind our types: published vectors, and base64 that takes nothing but base64.
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 
 #include "unit/test.h"
 

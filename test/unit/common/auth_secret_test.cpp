@@ -1,6 +1,5 @@
 // The notations of pool_passwd, and SASLprep.
-#include "common/auth_saslprep.h"
-#include "common/auth_secret.h"
+#include "common/passwords.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // Texts that are a number and nothing else.
-#include "common/number_text.h"
+#include "common/text.h"
 
 #include "unit/test.h"
 

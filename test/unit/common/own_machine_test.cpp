@@ -1,5 +1,5 @@
 // Which addresses are this machine's.
-#include "common/own_machine.h"
+#include "common/network.h"
 
 #include "unit/test.h"
 

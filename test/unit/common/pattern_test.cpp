@@ -1,5 +1,5 @@
 // Regular expressions match whole texts, or are refused with a reason.
-#include "common/pattern.h"
+#include "common/text.h"
 
 #include <string>
 

@@ -1,5 +1,5 @@
 // Points in time as people and programs write them.
-#include "common/timestamp.h"
+#include "common/text.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // Files in the encodings and with the line ends that editors give them.
-#include "common/typed_text.h"
+#include "common/text.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // The page headers that the insert position steps over.
-#include "common/wal_position.h"
+#include "shm/node_layout.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // Texts made to fit, and what is shown of those that come from elsewhere.
-#include "common/words.h"
+#include "common/text.h"
 
 #include "unit/test.h"
 

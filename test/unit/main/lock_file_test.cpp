@@ -1,5 +1,5 @@
 // Lock files between processes: held, released, left behind, taken over.
-#include "main/process/lock_file.h"
+#include "main/process/daemon.h"
 
 #include <csignal>
 #include <cstdlib>

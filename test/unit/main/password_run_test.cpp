@@ -1,5 +1,5 @@
 // What password_command is run as, and what counts as a password among what it prints.
-#include "main/process/password_run.h"
+#include "main/process/password_service.h"
 
 #include "pgclient/asked_password.h"
 

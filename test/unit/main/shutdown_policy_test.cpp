@@ -1,5 +1,5 @@
 // The order in which everything ends.
-#include "main/process/shutdown_policy.h"
+#include "main/process/child_policy.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // After how many ticks of the supervisor a child without a heartbeat is silent, and is killed.
-#include "main/process/silence_policy.h"
+#include "main/process/child_policy.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // When a child that ended is replaced.
-#include "main/process/spawn_policy.h"
+#include "main/process/child_policy.h"
 
 #include <csignal>
 #include <string>

@@ -4,13 +4,10 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/rights.h"
-#include "main/address/address_rivals.h"
-#include "main/address/ethernet.h"
-#include "main/address/interface_addresses.h"
-#include "main/address/leader_commands.h"
-#include "main/address/ping.h"
-#include "main/process/process_title.h"
+#include "common/privileges.h"
+#include "main/address/network_device.h"
+#include "main/address/trusted_servers.h"
+#include "main/process/daemon.h"
 
 #include <algorithm>
 #include <arpa/inet.h>

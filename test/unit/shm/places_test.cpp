@@ -1,6 +1,6 @@
 // What several processes write with the mutex held: each place and each slot has one owner, however many ask at once,
 // and whoever is killed while it holds the mutex is in nobody's way.
-#include "shm/robust_mutex.h"
+#include "shm/primitives.h"
 #include "shm/shared_state.h"
 
 #include <algorithm>

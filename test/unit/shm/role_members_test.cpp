@@ -1,5 +1,5 @@
 // Who is a member of which role, from the process that knows it to those that ask.
-#include "shm/role_members.h"
+#include "shm/catalog_layout.h"
 
 #include <memory>
 #include <string>

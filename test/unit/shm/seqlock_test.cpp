@@ -1,5 +1,5 @@
 // The seqlock between real processes: no torn value, nobody waits for a writer that was killed.
-#include "shm/seqlock.h"
+#include "shm/primitives.h"
 
 #include <boost/interprocess/anonymous_shared_memory.hpp>
 #include <csignal>

@@ -1,6 +1,6 @@
 // What is said of the other pgbalancers, from what their processes have written into shared memory.
 #include "common/clock.h"
-#include "shm/watchdog_report.h"
+#include "shm/watchdog_layout.h"
 
 #include "unit/test.h"
 

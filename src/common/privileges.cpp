@@ -1,0 +1,221 @@
+#include "common/privileges.h"
+
+#include "common/result.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
+
+#include <algorithm>
+#include <cap-ng.h>
+#include <cerrno>
+#include <initializer_list>
+#include <map>
+#include <sched.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include <utility>
+
+namespace pgbalancer {
+
+// ---- Capabilities ----
+
+namespace {
+
+constexpr auto kProcess = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED);
+constexpr auto kHandedDown = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED | CAPNG_INHERITABLE);
+constexpr std::initializer_list<unsigned> kNetwork = {CAP_NET_ADMIN, CAP_NET_RAW};
+
+void change(capng_act_t action, capng_type_t sets, std::initializer_list<unsigned> rights) {
+    for (const unsigned right : rights) {
+        capng_update(action, sets, right);
+    }
+}
+
+// If the change is refused, for example by a container's filter, the rights stay as they were. An operation that lacks
+// a right reports that itself.
+void apply(capng_select_t sets) { [[maybe_unused]] const int refused = capng_apply(sets); }
+
+// Dropping a right also removes it from the ambient set.
+void give_up(std::initializer_list<unsigned> rights) {
+    if (capng_get_caps_process() == 0) {
+        change(CAPNG_DROP, kHandedDown, rights);
+        apply(CAPNG_SELECT_CAPS);
+    }
+}
+
+bool is_permitted(unsigned right) { return capng_have_capability(CAPNG_PERMITTED, right) != 0; }
+
+} // namespace
+
+bool may_set_addresses() {
+    return capng_get_caps_process() == 0 && capng_have_capability(CAPNG_EFFECTIVE, CAP_NET_ADMIN) != 0;
+}
+
+void give_up_network_rights() { give_up(kNetwork); }
+
+void give_up_file_rights() {
+    if (geteuid() != 0) {
+        give_up({CAP_DAC_READ_SEARCH, CAP_NET_BIND_SERVICE});
+    }
+}
+
+Status become_account(uid_t user, gid_t group, bool network) {
+    if (capng_get_caps_process() != 0) {
+        return system_error("could not read the capabilities of this process");
+    }
+    // In a container, root may lack some capabilities.
+    const bool reads = is_permitted(CAP_DAC_READ_SEARCH);
+    const bool binds = is_permitted(CAP_NET_BIND_SERVICE);
+    network = network && is_permitted(CAP_NET_ADMIN) && is_permitted(CAP_NET_RAW);
+    capng_clear(CAPNG_SELECT_CAPS);
+    if (reads) {
+        capng_update(CAPNG_ADD, CAPNG_PERMITTED, CAP_DAC_READ_SEARCH);
+    }
+    if (binds) {
+        capng_update(CAPNG_ADD, kProcess, CAP_NET_BIND_SERVICE);
+    }
+    if (network) {
+        change(CAPNG_ADD, kHandedDown, kNetwork);
+    }
+    if (capng_change_id(static_cast<int>(user), static_cast<int>(group), CAPNG_INIT_SUPP_GRP) != 0) {
+        return system_error("could not switch to another account");
+    }
+    if (network && capng_get_caps_process() == 0) {
+        change(CAPNG_ADD, CAPNG_AMBIENT, kNetwork);
+        apply(CAPNG_SELECT_AMBIENT);
+    }
+    // Allow core files again, as for any process that this account starts.
+    prctl(PR_SET_DUMPABLE, 1);
+    return Ok{};
+}
+
+ReadingRight::ReadingRight() {
+    if (geteuid() != 0 && capng_get_caps_process() == 0 && is_permitted(CAP_DAC_READ_SEARCH)) {
+        capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, CAP_DAC_READ_SEARCH);
+        held_ = capng_apply(CAPNG_SELECT_CAPS) == 0;
+    }
+}
+
+ReadingRight::~ReadingRight() {
+    if (held_ && capng_get_caps_process() == 0) {
+        capng_update(CAPNG_DROP, CAPNG_EFFECTIVE, CAP_DAC_READ_SEARCH);
+        apply(CAPNG_SELECT_CAPS);
+    }
+}
+
+// ---- Private keys ----
+
+namespace {
+
+constexpr size_t kMostKeyBytes = 1 << 20;
+
+struct GuardedKey {
+    EditedFile file;
+    UniqueFd copy; // the in-memory file whose path private_key_name() returns
+    pid_t copied_by = 0;
+};
+
+std::map<std::string, GuardedKey> &guarded_keys() {
+    static std::map<std::string, GuardedKey> keys;
+    return keys;
+}
+
+void keep(const std::string &path, EditedFile file) {
+    GuardedKey &key = guarded_keys()[path];
+    if (key.copied_by != getpid()) {
+        key.copy.release(); // the parent's descriptor; its number may now belong to another file
+    }
+    if (key.file.text.view() != file.text.view()) {
+        key.copy.reset();
+    }
+    key.file = std::move(file);
+}
+
+// Only real private keys are passed to other processes, not any file that the configuration names as a key.
+bool is_private_key(std::string_view text) {
+    return text.find("PRIVATE KEY-----") != std::string_view::npos && text.find('\0') == std::string_view::npos;
+}
+
+// Returns an in-memory copy of a key, with the strict permissions that libpq requires.
+UniqueFd copy_of(std::string_view text) {
+    UniqueFd fd(memfd_create("private key", MFD_CLOEXEC));
+    const bool whole = fd && write(fd.get(), text.data(), text.size()) == static_cast<ssize_t>(text.size());
+    return whole && fchmod(fd.get(), S_IRUSR) == 0 ? std::move(fd) : UniqueFd();
+}
+
+} // namespace
+
+Result<EditedFile> read_private_key(const std::string &path) {
+    if (access(path.c_str(), R_OK) == 0 || errno != EACCES) {
+        guarded_keys().erase(path);
+        return read_edited_file(path, kMostKeyBytes);
+    }
+    if (const ReadingRight right; right) {
+        auto file = read_edited_file(path, kMostKeyBytes);
+        if (!file || !is_private_key(file->text.view())) {
+            guarded_keys().erase(path);
+            return file;
+        }
+        keep(path, std::move(*file));
+    }
+    const auto kept = guarded_keys().find(path);
+    return kept != guarded_keys().end() ? Result(kept->second.file) : read_edited_file(path, kMostKeyBytes);
+}
+
+std::string private_key_name(const std::string &path) {
+    const auto kept = guarded_keys().find(path);
+    if (kept == guarded_keys().end() || access(path.c_str(), R_OK) == 0) {
+        return path;
+    }
+    GuardedKey &key = kept->second;
+    if (key.copied_by != getpid()) {
+        key.copy.release();
+    }
+    if (!key.copy) {
+        key.copy = copy_of(key.file.text.view());
+        key.copied_by = getpid();
+    }
+    return key.copy ? "/proc/self/fd/" + std::to_string(key.copy.get()) : path;
+}
+
+// Format of each key: a line with its path, a line with owner, mode and size, and then its text.
+std::string guarded_keys_text() {
+    std::string text;
+    for (const auto &[path, key] : guarded_keys()) {
+        const std::string_view content = key.file.text.view();
+        text += path + "\n" + std::to_string(key.file.owner) + " " + std::to_string(key.file.mode) + " " +
+                std::to_string(content.size()) + "\n";
+        text += content;
+    }
+    return text;
+}
+
+void take_guarded_keys(std::string_view text) {
+    while (!text.empty()) {
+        const std::string path(take_until(text, '\n'));
+        std::string_view facts = take_until(text, '\n');
+        const auto owner = parse_number<uid_t>(take_until(facts, ' '));
+        const auto mode = parse_number<mode_t>(take_until(facts, ' '));
+        const auto size = parse_number<size_t>(facts);
+        if (!owner || !mode || !size || *size > text.size()) {
+            return;
+        }
+        keep(path, {.text = SecretText(text.substr(0, *size)), .mode = *mode, .owner = *owner});
+        text.remove_prefix(*size);
+    }
+}
+
+// ---- Processors ----
+
+int available_cpus() {
+    cpu_set_t set;
+    CPU_ZERO(&set);
+    if (sched_getaffinity(0, sizeof set, &set) == 0) {
+        return std::max(1, CPU_COUNT(&set));
+    }
+    // More than 1024 processors do not fit a cpu_set_t.
+    return static_cast<int>(std::clamp(sysconf(_SC_NPROCESSORS_ONLN), 1L, 1024L));
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,179 @@
+// catalog_layout.h: the shared memory that describes objects in the databases: when each table was changed, when a
+// catalog was changed, and who is a member of which role. Part of layout.h, whose conventions apply.
+#pragma once
+
+#include "shm/primitives.h"
+
+#include <array>
+#include <atomic>
+#include <compare>
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// ---- Tables and functions ----
+// A *mark* is the time of a table's last commit through this pgbalancer, in microseconds of the monotonic clock.
+// Workers raise the marks of the tables that a transaction has changed. A standby may serve a read if its
+// NodePosition::fresh_until_us is later than the marks of all tables that the read uses. No process takes a lock.
+
+// A hash of a database's name and a table's name without its schema. All workers compute the same keys.
+using TableKey = uint32_t;
+// The key of the mark for changes that affect all databases. Every read checks this mark.
+inline constexpr TableKey kAllDatabases = 0;
+
+// Two tables may hash to the same entry and share a mark. A shared mark can only send more reads to the primary.
+class TableMarksShm {
+  public:
+    // A mark is rounded up to the end of its millisecond. Most commits then need not write it, so the cache line stays
+    // valid in the readers' caches.
+    void raise(TableKey table, int64_t time_us) {
+        std::atomic<int64_t> &mark = marks_[table % kEntries];
+        const int64_t rounded_us = time_us | 1023;
+        int64_t before = mark.load(std::memory_order_relaxed);
+        while (before < rounded_us && !mark.compare_exchange_weak(before, rounded_us, std::memory_order_release)) {
+        }
+    }
+    // Returns 0 if the table has not been changed since the service started.
+    int64_t of(TableKey table) const { return marks_[table % kEntries].load(std::memory_order_acquire); }
+
+  private:
+    static constexpr size_t kEntries = 65536;
+
+    std::array<std::atomic<int64_t>, kEntries> marks_;
+};
+
+enum class Counted : uint8_t {
+    // Reads that ran on the primary because no standby had replayed the last change of a table. The name is empty if
+    // the cause was a mark of the whole database, or if the table's name is not ASCII.
+    held_reads,
+    probes, // probes, counted by their cause (child/state/probe.h)
+};
+inline constexpr size_t kCountedKinds = 2;
+
+// How often something has happened because of a named object of a database.
+struct NamedCount {
+    std::string database;
+    std::string name;
+    uint64_t count = 0;
+};
+
+// One worker's counts of one kind; only that worker writes. When the entries for a key are all taken, a new name
+// replaces the one with the lowest count.
+class NamedCountsShm {
+  public:
+    // Counts one occurrence. `key` is a hash of both names. Returns false if the key has no entry yet; then call add().
+    bool count(TableKey key);
+    void add(TableKey key, std::string_view database, std::string_view name);
+
+    static constexpr size_t kEntries = 256;
+    // Returns false if the entry is unused or is being written.
+    [[nodiscard]] bool read(size_t entry, NamedCount &count) const;
+
+  private:
+    static constexpr size_t kWays = 8; // entries that one key may use
+
+    struct Names {
+        FixedText<64> database;
+        FixedText<144> name;
+    };
+    static size_t first_entry(TableKey key) { return key % (kEntries / kWays) * kWays; }
+
+    std::array<TableKey, kEntries> keys_{}; // only the worker reads them
+    std::array<CounterShm, kEntries> counts_{};
+    std::array<SeqlockShm<Names>, kEntries> names_;
+};
+
+// Counters that workers raise after DDL in one database. Two databases may hash to the same entry and share it.
+struct CatalogVersionShm {
+    std::atomic<uint64_t> facts;     // the catalog facts must be read again
+    std::atomic<uint64_t> functions; // raised before `facts` if a function or trigger may have been created or replaced
+    // When a session last had DDL on functions or triggers in an open transaction (monotonic). Renewed at each tick.
+    std::atomic<int64_t> defining_ms;
+};
+inline constexpr size_t kCatalogVersions = 16384;
+
+// When any worker last found a certain digest of functions in a database on a node (child/state/function_watch.h).
+// `finding` is a hash of those three. Times are monotonic milliseconds.
+class FunctionChecksShm {
+  public:
+    void note(uint64_t finding, int64_t time_ms) {
+        entries_[finding % kEntries].store((finding & ~kTimeBits) | (static_cast<uint64_t>(time_ms) & kTimeBits),
+                                           std::memory_order_relaxed);
+    }
+    // Returns 0 if no worker has noted this finding, or if another finding has taken its entry.
+    int64_t time_of(uint64_t finding) const {
+        const uint64_t entry = entries_[finding % kEntries].load(std::memory_order_relaxed);
+        return ((entry ^ finding) & ~kTimeBits) == 0 ? static_cast<int64_t>(entry & kTimeBits) : 0;
+    }
+
+  private:
+    static constexpr size_t kEntries = 16384;
+    static constexpr uint64_t kTimeBits = (uint64_t{1} << 40) - 1;
+
+    std::array<std::atomic<uint64_t>, kEntries> entries_;
+};
+
+// ---- Role memberships ----
+// A copy of the primary's role memberships.
+//
+// Written by the health process, for pool_hba's +role and samerole. Only direct memberships are kept, as hashes of the
+// two names: one entry for each role and one for each GRANT. Indirect memberships, of which there can be many times as
+// many, are followed when a rule asks.
+
+class RoleMembers {
+  public:
+    // Adds a direct membership. The caller also adds each existing role as a member of itself.
+    void add(std::string_view member, std::string_view role);
+    // Call this after the last add() and before has().
+    void sort();
+
+    // Includes indirect memberships. As in pg_hba.conf, a superuser is a member only of the roles granted to it.
+    bool has(std::string_view member, std::string_view role) const;
+    // The memberships did not fit into shared memory, so has() knows none of them.
+    bool too_many() const { return too_many_; }
+
+  private:
+    friend class RoleMembersShm;
+    struct Grant {
+        uint64_t member;
+        uint64_t role;
+        std::strong_ordering operator<=>(const Grant &) const = default;
+    };
+
+    std::vector<Grant> grants_;
+    bool too_many_ = false;
+};
+
+class RoleMembersShm {
+  public:
+    static constexpr size_t kMost = 1'000'000; // roles and direct memberships together
+
+    // Does not initialize the entries, because pages that are never written take no memory.
+    RoleMembersShm() : version_(0), count_(0) {}
+
+    // For the health process only. Returns false if there are too many memberships; readers then see only too_many().
+    bool write(const RoleMembers &members);
+
+    // Returns 0 if nothing was ever written. A changed version means that the memberships may have changed.
+    uint64_t version() const { return version_.load(std::memory_order_acquire); }
+    bool too_many() const { return count_.load(std::memory_order_relaxed) == kTooMany; }
+    // Returns false if nothing was ever written, or if a write is in progress.
+    [[nodiscard]] bool read(RoleMembers &members, uint64_t &version) const;
+
+  private:
+    static constexpr uint32_t kTooMany = UINT32_MAX;
+
+    std::atomic<uint64_t> version_; // odd during a write, as in seqlock.h
+    std::atomic<uint32_t> count_;
+    mutable RoleMembers::Grant grants_[kMost]; // read and written through std::atomic_ref
+};
+
+// The message for the log, the health report and refused clients when the memberships do not fit.
+inline constexpr const char *kTooManyMembers =
+    "the primary has more than 1000000 roles and role memberships, the limit for +role and samerole in pool_hba";
+
+} // namespace pgbalancer

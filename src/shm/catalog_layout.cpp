@@ -1,0 +1,155 @@
+#include "shm/catalog_layout.h"
+
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <functional>
+#include <map>
+#include <span>
+#include <unordered_set>
+#include <utility>
+
+namespace pgbalancer {
+
+// ---- Tables and functions ----
+
+bool NamedCountsShm::count(TableKey key) {
+    for (size_t entry = first_entry(key); entry < first_entry(key) + kWays; entry++) {
+        if (keys_[entry] == key && counts_[entry].load(std::memory_order_relaxed) > 0) {
+            bump(counts_[entry]);
+            return true;
+        }
+    }
+    return false;
+}
+
+void NamedCountsShm::add(TableKey key, std::string_view database, std::string_view name) {
+    size_t fewest = first_entry(key);
+    for (size_t entry = fewest + 1; entry < first_entry(key) + kWays; entry++) {
+        if (counts_[entry].load(std::memory_order_relaxed) < counts_[fewest].load(std::memory_order_relaxed)) {
+            fewest = entry;
+        }
+    }
+    Names names;
+    names.database.set(database);
+    names.name.set(name);
+    keys_[fewest] = key;
+    counts_[fewest].store(1, std::memory_order_relaxed);
+    names_[fewest].write(names);
+}
+
+bool NamedCountsShm::read(size_t entry, NamedCount &count) const {
+    Names names;
+    if (!names_[entry].read(names)) {
+        return false;
+    }
+    count = {.database = std::string(names.database.view()),
+             .name = std::string(names.name.view()),
+             .count = counts_[entry].load(std::memory_order_relaxed)};
+    return true;
+}
+
+// Each millisecond of query time uses up kCatalogTimeShare milliseconds of the budget's clock. Queries may exceed the
+// budget by kCatalogCreditMs of query time, so that the workers need not wait for each other after one migration.
+bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {
+    constexpr int64_t kCatalogTimeShare = 50;
+    constexpr int64_t kCatalogCreditMs = 200;
+    std::atomic<int64_t> &paid_ms = segment().catalog_paid_ms;
+    int64_t before = paid_ms.load(std::memory_order_relaxed);
+    do {
+        if (before - now_ms > kCatalogCreditMs * kCatalogTimeShare) {
+            return false;
+        }
+    } while (!paid_ms.compare_exchange_weak(before, std::max(before, now_ms) + query_ms * kCatalogTimeShare,
+                                            std::memory_order_relaxed));
+    return true;
+}
+
+std::vector<NamedCount> SharedState::counts(Counted what) const {
+    std::map<std::pair<std::string, std::string>, uint64_t> sums;
+    for (int worker = 0; worker < worker_count(); worker++) {
+        for (size_t entry = 0; entry < NamedCountsShm::kEntries; entry++) {
+            if (NamedCount found; counts_of(worker, what).read(entry, found)) {
+                sums[{found.database, found.name}] += found.count;
+            }
+        }
+    }
+    std::vector<NamedCount> all;
+    all.reserve(sums.size());
+    for (const auto &[names, count] : sums) {
+        all.push_back({.database = names.first, .name = names.second, .count = count});
+    }
+    std::ranges::stable_sort(all, std::greater(), &NamedCount::count);
+    return all;
+}
+
+// ---- Role memberships ----
+
+namespace {
+
+uint64_t role_key(std::string_view name) { return std::hash<std::string_view>{}(name); }
+
+} // namespace
+
+void RoleMembers::add(std::string_view member, std::string_view role) {
+    grants_.push_back({.member = role_key(member), .role = role_key(role)});
+}
+
+void RoleMembers::sort() { std::ranges::sort(grants_); }
+
+bool RoleMembers::has(std::string_view member, std::string_view role) const {
+    const uint64_t wanted = role_key(role);
+    std::vector<uint64_t> to_visit{role_key(member)};
+    std::unordered_set<uint64_t> seen{to_visit.front()};
+    while (!to_visit.empty()) {
+        const std::span<const Grant> granted(std::ranges::lower_bound(grants_, to_visit.back(), {}, &Grant::member),
+                                             std::ranges::upper_bound(grants_, to_visit.back(), {}, &Grant::member));
+        to_visit.pop_back();
+        if (std::ranges::binary_search(granted, wanted, {}, &Grant::role)) {
+            return true;
+        }
+        for (const Grant &grant : granted) {
+            if (seen.insert(grant.role).second) {
+                to_visit.push_back(grant.role);
+            }
+        }
+    }
+    return false;
+}
+
+bool RoleMembersShm::write(const RoleMembers &members) {
+    const bool fits = members.grants_.size() <= kMost;
+    const uint64_t odd = version_.load(std::memory_order_relaxed) | 1;
+    version_.store(odd, std::memory_order_relaxed);
+    std::atomic_thread_fence(std::memory_order_release);
+    count_.store(fits ? static_cast<uint32_t>(members.grants_.size()) : kTooMany, std::memory_order_relaxed);
+    for (size_t i = 0; fits && i < members.grants_.size(); i++) {
+        std::atomic_ref(grants_[i].member).store(members.grants_[i].member, std::memory_order_relaxed);
+        std::atomic_ref(grants_[i].role).store(members.grants_[i].role, std::memory_order_relaxed);
+    }
+    version_.store(odd + 1, std::memory_order_release);
+    return fits;
+}
+
+bool RoleMembersShm::read(RoleMembers &members, uint64_t &version) const {
+    const uint64_t before = version_.load(std::memory_order_acquire);
+    const uint32_t count = count_.load(std::memory_order_relaxed);
+    if (before == 0 || (before & 1) != 0) {
+        return false;
+    }
+    std::vector<RoleMembers::Grant> grants(count > kMost ? 0 : count);
+    for (size_t i = 0; i < grants.size(); i++) {
+        grants[i] = {.member = std::atomic_ref(grants_[i].member).load(std::memory_order_relaxed),
+                     .role = std::atomic_ref(grants_[i].role).load(std::memory_order_relaxed)};
+    }
+    std::atomic_thread_fence(std::memory_order_acquire);
+    if (version_.load(std::memory_order_relaxed) != before) {
+        return false;
+    }
+    members.grants_ = std::move(grants);
+    members.too_many_ = count > kMost;
+    version = before;
+    return true;
+}
+
+} // namespace pgbalancer
