@@ -69,6 +69,18 @@ bool Pipe::open() {
     return true;
 }
 
+bool write_all(int fd, std::string_view text) {
+    while (!text.empty()) {
+        const ssize_t n = write(fd, text.data(), text.size());
+        if (n > 0) {
+            text.remove_prefix(static_cast<size_t>(n));
+        } else if (n == 0 || errno != EINTR) {
+            return false;
+        }
+    }
+    return true;
+}
+
 bool read_available(int fd, const std::function<void(std::string_view)> &consume) {
     std::array<char, 4096> buffer;
     for (;;) {
@@ -161,7 +173,7 @@ UniqueFd new_socket() { return UniqueFd(socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CL
 bool call_with_address(int (*call)(int, const sockaddr *, socklen_t), const UniqueFd &fd, const std::string &path) {
     const size_t slash = path.rfind('/');
     const UniqueFd directory(open(path.substr(0, slash + 1).c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
-    const std::string name = "/proc/self/fd/" + std::to_string(directory.get()) + path.substr(slash);
+    const std::string name = fmt::format("/proc/self/fd/{}{}", directory.get(), path.substr(slash));
     sockaddr_un address{};
     address.sun_family = AF_UNIX;
     if (!directory || name.size() >= sizeof address.sun_path) {

@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/files.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstring>
@@ -177,8 +178,7 @@ std::string_view take_word(std::string_view &line) {
 
 std::string name_in_hosts(std::string_view text, const PeerAddress &address) {
     while (!text.empty()) {
-        std::string_view line = text.substr(0, text.find('\n'));
-        text.remove_prefix(std::min(line.size() + 1, text.size()));
+        std::string_view line = take_until(text, '\n');
         line = line.substr(0, line.find('#'));
         const std::string_view first = take_word(line);
         const std::string_view name = take_word(line);

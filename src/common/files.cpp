@@ -1,5 +1,6 @@
 #include "common/files.h"
 
+#include "common/descriptors.h"
 #include "common/result.h"
 #include "common/text.h"
 #include "common/unique_fd.h"
@@ -16,34 +17,15 @@ namespace pgbalancer {
 
 // ---- pgbalancer's own files in work_dir ----
 
-namespace {
-
-constexpr size_t kMostBytes = 16 << 20;
-
-bool write_all(const UniqueFd &fd, std::string_view text) {
-    while (!text.empty()) {
-        const ssize_t n = write(fd.get(), text.data(), text.size());
-        if (n < 0 && errno == EINTR) {
-            continue;
-        }
-        if (n <= 0) {
-            return false;
-        }
-        text.remove_prefix(static_cast<size_t>(n));
-    }
-    return true;
-}
-
-} // namespace
-
 Result<std::optional<std::string>> read_file_text(const std::string &path) {
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
     if (!fd) {
         return errno == ENOENT ? Result(std::optional<std::string>()) : system_error("could not open", path);
     }
+    constexpr size_t kMaxBytes = 16 << 20;
     std::string text;
     char chunk[16384];
-    while (text.size() < kMostBytes) {
+    while (text.size() < kMaxBytes) {
         const ssize_t n = read(fd.get(), chunk, sizeof chunk);
         if (n == 0) {
             return std::optional(std::move(text));
@@ -53,7 +35,7 @@ Result<std::optional<std::string>> read_file_text(const std::string &path) {
         }
         text.append(chunk, n < 0 ? 0 : static_cast<size_t>(n));
     }
-    return Error{"\"" + path + "\" is too large"};
+    return make_error("\"{}\" is too large", path);
 }
 
 Status replace_file(const std::string &path, std::string_view text, mode_t mode) {
@@ -61,7 +43,7 @@ Status replace_file(const std::string &path, std::string_view text, mode_t mode)
     // Do not reuse a leftover file, which may have another owner and other permissions.
     unlink(fresh.c_str());
     const UniqueFd fd(open(fresh.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode));
-    if (!fd || !write_all(fd, text) || rename(fresh.c_str(), path.c_str()) != 0) {
+    if (!fd || !write_all(fd.get(), text) || rename(fresh.c_str(), path.c_str()) != 0) {
         const Error error = system_error("could not write", path);
         unlink(fresh.c_str());
         return error;
@@ -71,37 +53,21 @@ Status replace_file(const std::string &path, std::string_view text, mode_t mode)
 
 // ---- Files that people edit ----
 
-namespace {
-
-bool write_whole(int fd, std::string_view text) {
-    while (!text.empty()) {
-        const ssize_t n = write(fd, text.data(), text.size());
-        if (n < 0 && errno != EINTR) {
-            return false;
-        }
-        text.remove_prefix(n < 0 ? 0 : static_cast<size_t>(n));
-    }
-    return fsync(fd) == 0;
-}
-
-} // namespace
-
 Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes) {
-    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
-        return failure(strerror(errno));
+        return Error{strerror(errno)};
     }
     if (!S_ISREG(status.st_mode)) {
-        return failure("not a regular file");
+        return Error{"not a regular file"};
     }
     SecretText text;
     std::vector<char, WipingAllocator<char>> chunk(64 * 1024);
     while (text.view().size() <= most_bytes) {
         const ssize_t n = read(fd.get(), chunk.data(), chunk.size());
         if (n < 0 && errno != EINTR) {
-            return failure(strerror(errno));
+            return Error{strerror(errno)};
         }
         if (n == 0) {
             const std::string_view own = without_byte_order_mark(text.view());
@@ -116,7 +82,7 @@ Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes) 
         }
         text.append({chunk.data(), n < 0 ? 0 : static_cast<size_t>(n)});
     }
-    return failure("larger than " + std::to_string(most_bytes) + " bytes");
+    return make_error("larger than {} bytes", most_bytes);
 }
 
 Status replace_edited_file(const std::string &path, std::string_view text) {
@@ -128,7 +94,8 @@ Status replace_edited_file(const std::string &path, std::string_view text) {
     struct stat old {};
     const bool keeps_owner = stat(path.c_str(), &old) != 0 || (fchown(fd.get(), old.st_uid, old.st_gid) == 0 &&
                                                                fchmod(fd.get(), old.st_mode & 07777) == 0);
-    if (!keeps_owner || !write_whole(fd.get(), text) || rename(temporary.c_str(), path.c_str()) != 0) {
+    if (!keeps_owner || !write_all(fd.get(), text) || fsync(fd.get()) != 0 ||
+        rename(temporary.c_str(), path.c_str()) != 0) {
         const int error = errno;
         unlink(temporary.c_str());
         return Error{strerror(error)};

@@ -15,9 +15,7 @@
 
 namespace pgbalancer {
 
-namespace log_detail {
-LogLevel threshold = LogLevel::notice;
-}
+LogLevel log_detail::threshold = LogLevel::notice;
 
 namespace {
 
@@ -48,31 +46,10 @@ bool use_file(LogDestination destination, const char *path) {
     return true;
 }
 
-const char *level_name(LogLevel level) {
-    switch (level) {
-    case LogLevel::debug: return "DEBUG";
-    case LogLevel::info: return "INFO";
-    case LogLevel::notice: return "NOTICE";
-    case LogLevel::warning: return "WARNING";
-    case LogLevel::error: return "ERROR";
-    case LogLevel::log: return "LOG";
-    case LogLevel::fatal: return "FATAL";
-    }
-    return "?";
-}
-
-int syslog_priority(LogLevel level) {
-    switch (level) {
-    case LogLevel::debug: return LOG_DEBUG;
-    case LogLevel::info: return LOG_INFO;
-    case LogLevel::notice: return LOG_NOTICE;
-    case LogLevel::warning: return LOG_WARNING;
-    case LogLevel::error: return LOG_ERR;
-    case LogLevel::log: return LOG_INFO;
-    case LogLevel::fatal: return LOG_CRIT;
-    }
-    return LOG_ERR;
-}
+// Indexed by LogLevel.
+constexpr const char *kLevelNames[] = {"DEBUG", "INFO", "NOTICE", "WARNING", "ERROR", "LOG", "FATAL"};
+constexpr int kSyslogPriorities[] = {LOG_DEBUG, LOG_INFO, LOG_NOTICE, LOG_WARNING, LOG_ERR, LOG_INFO, LOG_CRIT};
+static_assert(std::size(kLevelNames) == static_cast<size_t>(LogLevel::fatal) + 1);
 
 } // namespace
 
@@ -127,7 +104,7 @@ void log_detail::write_line(LogLevel level, fmt::string_view format, fmt::format
     char line[4096];
     if (sink.destination == LogDestination::syslog) {
         const size_t used = copy_visible(text, line);
-        syslog(syslog_priority(level), "%s: %.*s", sink.role, static_cast<int>(used), line);
+        syslog(kSyslogPriorities[static_cast<size_t>(level)], "%s: %.*s", sink.role, static_cast<int>(used), line);
         return;
     }
     const int64_t now = wall_now_us();
@@ -135,13 +112,12 @@ void log_detail::write_line(LogLevel level, fmt::string_view format, fmt::format
     tm parts{};
     gmtime_r(&seconds, &parts);
     size_t used = strftime(line, sizeof line, "%Y-%m-%dT%H:%M:%S", &parts);
-    used += static_cast<size_t>(snprintf(line + used, sizeof line - used, ".%03dZ [%d] %s %s: ",
-                                         static_cast<int>(now / 1000 % 1000), getpid(), sink.role, level_name(level)));
+    used += static_cast<size_t>(snprintf(line + used, sizeof line - used,
+                                         ".%03dZ [%d] %s %s: ", static_cast<int>(now / 1000 % 1000), getpid(),
+                                         sink.role, kLevelNames[static_cast<size_t>(level)]));
     used += copy_visible(text, std::span(line).subspan(used, sizeof line - used - 1));
     line[used++] = '\n';
-    if (write(sink.fd, line, used) < 0) {
-        return; // a failure to log cannot be reported
-    }
+    (void)!write(sink.fd, line, used); // a failure to log cannot be reported
 }
 
 bool LogThrottle::allow() {

@@ -9,7 +9,6 @@
 #include <cerrno>
 #include <cstddef>
 #include <cstring>
-#include <memory>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <poll.h>
@@ -24,7 +23,7 @@ namespace {
 
 constexpr std::array<unsigned char, 12> kMappedPrefix{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF};
 
-PeerAddress make(PeerAddress::Family family, const void *bytes, size_t size) {
+PeerAddress make_address(PeerAddress::Family family, const void *bytes, size_t size) {
     PeerAddress out;
     out.family = family;
     memcpy(out.bytes.data(), bytes, size);
@@ -33,9 +32,9 @@ PeerAddress make(PeerAddress::Family family, const void *bytes, size_t size) {
 
 PeerAddress from_ipv6(const in6_addr &address) {
     if (memcmp(address.s6_addr, kMappedPrefix.data(), kMappedPrefix.size()) == 0) {
-        return make(PeerAddress::Family::ipv4, address.s6_addr + kMappedPrefix.size(), 4);
+        return make_address(PeerAddress::Family::ipv4, address.s6_addr + kMappedPrefix.size(), 4);
     }
-    return make(PeerAddress::Family::ipv6, address.s6_addr, 16);
+    return make_address(PeerAddress::Family::ipv6, address.s6_addr, 16);
 }
 
 } // namespace
@@ -50,7 +49,7 @@ std::optional<PeerAddress> PeerAddress::from_sockaddr(const sockaddr *address, s
     if (address->sa_family == AF_INET && size >= sizeof(sockaddr_in)) {
         sockaddr_in in{};
         memcpy(&in, address, sizeof in);
-        return make(Family::ipv4, &in.sin_addr, 4);
+        return make_address(Family::ipv4, &in.sin_addr, 4);
     }
     if (address->sa_family == AF_INET6 && size >= sizeof(sockaddr_in6)) {
         sockaddr_in6 in6{};
@@ -67,7 +66,7 @@ std::optional<PeerAddress> PeerAddress::from_text(std::string_view text) {
     const std::string terminated(text);
     in_addr in{};
     if (inet_pton(AF_INET, terminated.c_str(), &in) == 1) {
-        return make(Family::ipv4, &in, 4);
+        return make_address(Family::ipv4, &in, 4);
     }
     in6_addr in6{};
     if (inet_pton(AF_INET6, terminated.c_str(), &in6) == 1) {
@@ -194,7 +193,7 @@ std::string own_address_towards(const std::string &host, uint16_t port) {
     if (getaddrinfo(host.c_str(), std::to_string(port).c_str(), &wanted, &found) != 0) {
         return {};
     }
-    const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> list(found, freeaddrinfo);
+    const CHandle<addrinfo, freeaddrinfo> list(found);
     const UniqueFd fd(socket(list->ai_family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
     sockaddr_storage own{};
     socklen_t size = sizeof own;
@@ -209,7 +208,7 @@ std::string own_address_towards(const std::string &host, uint16_t port) {
 // ---- Listening TCP sockets, close-on-exec and non-blocking ----
 
 Error listen_error(const std::string &name, const std::string &why) {
-    return Error{"could not listen on " + name + ": " + why};
+    return make_error("could not listen on {}: {}", name, why);
 }
 
 namespace {
@@ -224,7 +223,7 @@ std::string address_name(const addrinfo &address) {
                     NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
         return "?";
     }
-    return address.ai_family == AF_INET6 ? "[" + std::string(host) + "]:" + service : std::string(host) + ":" + service;
+    return address.ai_family == AF_INET6 ? fmt::format("[{}]:{}", host, service) : fmt::format("{}:{}", host, service);
 }
 
 // Returns 0 or errno.
@@ -264,7 +263,7 @@ Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &ad
     if (failed != 0) {
         return listen_error(address, gai_strerror(failed));
     }
-    const std::unique_ptr<addrinfo, decltype([](addrinfo *list) { freeaddrinfo(list); })> found(raw);
+    const CHandle<addrinfo, freeaddrinfo> found(raw);
 
     std::vector<TcpListener> opened;
     bool bound = false;
@@ -281,7 +280,7 @@ Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &ad
             poll(nullptr, 0, kBindAgainMs);
             error = bind_tcp(*at, comes_later, listener.fd);
         }
-        reason = listener.name + ": " + strerror(error);
+        reason = fmt::format("{}: {}", listener.name, strerror(error));
         if (error == 0) {
             bound = true;
             opened.push_back(std::move(listener));

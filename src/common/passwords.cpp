@@ -1,6 +1,7 @@
 #include "common/passwords.h"
 
 #include "common/text.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <array>
@@ -23,12 +24,9 @@ namespace pgbalancer {
 
 namespace {
 
-template <auto Free> struct Freer {
-    template <class T> void operator()(T *p) const { Free(p); }
-};
-using Mac = std::unique_ptr<EVP_MAC, Freer<EVP_MAC_free>>;
-using MacContext = std::unique_ptr<EVP_MAC_CTX, Freer<EVP_MAC_CTX_free>>;
-using DigestContext = std::unique_ptr<EVP_MD_CTX, Freer<EVP_MD_CTX_free>>;
+using Mac = CHandle<EVP_MAC, EVP_MAC_free>;
+using MacContext = CHandle<EVP_MAC_CTX, EVP_MAC_CTX_free>;
+using DigestContext = CHandle<EVP_MD_CTX, EVP_MD_CTX_free>;
 
 const unsigned char *raw(std::string_view text) { return reinterpret_cast<const unsigned char *>(text.data()); }
 
@@ -163,21 +161,12 @@ std::optional<Key> base64_decode_key(std::string_view text) {
 void random_bytes(std::span<unsigned char> out) {
     while (!out.empty()) {
         const ssize_t n = getrandom(out.data(), out.size(), 0);
-        if (n < 0) {
-            if (errno == EINTR) {
-                continue;
-            }
-            abort();
-        }
-        out = out.subspan(static_cast<size_t>(n));
+        require(n >= 0 || errno == EINTR);
+        out = out.subspan(n < 0 ? 0 : static_cast<size_t>(n));
     }
 }
 
-uint32_t random_u32() {
-    uint32_t v = 0;
-    random_bytes({reinterpret_cast<unsigned char *>(&v), sizeof v});
-    return v;
-}
+uint32_t random_u32() { return static_cast<uint32_t>(random_u64()); }
 
 uint64_t random_u64() {
     uint64_t v = 0;
@@ -203,7 +192,7 @@ bool seems_md5(std::string_view text) {
 }
 
 // Removes and returns the text before `separator`. Returns nullopt if there is no separator.
-std::optional<std::string_view> take(std::string_view &text, char separator) {
+std::optional<std::string_view> take_field(std::string_view &text, char separator) {
     const size_t at = text.find(separator);
     if (at == std::string_view::npos) {
         return std::nullopt;
@@ -216,11 +205,10 @@ std::optional<std::string_view> take(std::string_view &text, char separator) {
 Result<Secret> parse_verifier(std::string_view rest) {
     const Error malformed{"malformed SCRAM-SHA-256 verifier: expected "
                           "SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey> (write TEXT before a clear-text "
-                          "password that begins like one)",
-                          ""};
-    const auto iterations = take(rest, ':');
-    const auto salt = take(rest, '$');
-    const auto stored = take(rest, ':');
+                          "password that begins like one)"};
+    const auto iterations = take_field(rest, ':');
+    const auto salt = take_field(rest, '$');
+    const auto stored = take_field(rest, ':');
     if (!iterations || !salt || !stored) {
         return malformed;
     }
@@ -228,7 +216,7 @@ Result<Secret> parse_verifier(std::string_view rest) {
     const char *end = iterations->data() + iterations->size();
     const auto [parsed, code] = std::from_chars(iterations->data(), end, verifier.iterations);
     if (code == std::errc::result_out_of_range || (code == std::errc() && verifier.iterations > kMaxScramIterations)) {
-        return Error{"SCRAM-SHA-256 verifier with more than " + std::to_string(kMaxScramIterations) + " iterations"};
+        return make_error("SCRAM-SHA-256 verifier with more than {} iterations", kMaxScramIterations);
     }
     const auto salt_bytes = base64_decode(*salt);
     const auto stored_key = base64_decode_key(*stored);
@@ -243,7 +231,7 @@ Result<Secret> parse_verifier(std::string_view rest) {
     return Secret(verifier);
 }
 
-Result<Secret> plain(std::string_view password) {
+Result<Secret> plain_secret(std::string_view password) {
     if (password.empty()) {
         return Error{"empty password"};
     }
@@ -254,7 +242,7 @@ Result<Secret> plain(std::string_view password) {
 
 Result<Secret> parse_secret(std::string_view text) {
     if (text.starts_with("TEXT")) {
-        return plain(text.substr(4));
+        return plain_secret(text.substr(4));
     }
     if (same_word(text.substr(0, kVerifierPrefix.size()), kVerifierPrefix)) {
         return parse_verifier(text.starts_with(kVerifierPrefix) ? text.substr(kVerifierPrefix.size()) : "");
@@ -271,12 +259,12 @@ Result<Secret> parse_secret(std::string_view text) {
         return Error{"malformed md5 hash: expected 32 lower-case hexadecimal digits (write TEXT before a clear-text "
                      "password that begins with md5)"};
     }
-    return plain(text);
+    return plain_secret(text);
 }
 
 std::string format_verifier(const ScramVerifier &verifier) {
-    return std::string(kVerifierPrefix) + std::to_string(verifier.iterations) + ":" + base64_encode(verifier.salt) +
-           "$" + base64_encode(verifier.stored_key.view()) + ":" + base64_encode(verifier.server_key.view());
+    return fmt::format("{}{}:{}${}:{}", kVerifierPrefix, verifier.iterations, base64_encode(verifier.salt),
+                       base64_encode(verifier.stored_key.view()), base64_encode(verifier.server_key.view()));
 }
 
 SecretText format_secret(const Secret &secret) {
@@ -302,12 +290,10 @@ ScramKeys derive_scram_keys(std::string_view password, std::string_view salt, in
 }
 
 ScramVerifier verifier_of(const ScramKeys &keys, std::string salt, int iterations) {
-    ScramVerifier verifier;
-    verifier.iterations = iterations;
-    verifier.salt = std::move(salt);
-    verifier.stored_key = keys.stored_key;
-    verifier.server_key = keys.server_key;
-    return verifier;
+    return {.iterations = iterations,
+            .salt = std::move(salt),
+            .stored_key = keys.stored_key,
+            .server_key = keys.server_key};
 }
 
 ScramVerifier new_verifier(std::string_view password) {
@@ -334,12 +320,10 @@ std::array<Stringprep_profile, 32> mapping_and_checks() {
     return out;
 }
 
-struct WipeAndFree {
-    void operator()(char *text) const {
-        wipe(text, strlen(text));
-        free(text);
-    }
-};
+void wipe_and_free(char *text) {
+    wipe(text, strlen(text));
+    free(text);
+}
 
 } // namespace
 
@@ -356,7 +340,7 @@ SecretText saslprep(std::string_view password) {
         mapped.front() == '\0') {
         return SecretText(password);
     }
-    const std::unique_ptr<char, WipeAndFree> normalised(stringprep_utf8_nfkc_normalize(mapped.data(), -1));
+    const CHandle<char, wipe_and_free> normalised(stringprep_utf8_nfkc_normalize(mapped.data(), -1));
     return SecretText(normalised == nullptr ? password : std::string_view(normalised.get()));
 }
 
@@ -426,6 +410,12 @@ bool is_userlist(std::string_view text) {
     return false;
 }
 
+bool is_pgpass_line(std::string_view line) {
+    take_until(line, ':');
+    const std::string_view port = take_until(line, ':');
+    return (port == "*" || parse_number<uint16_t>(port)) && std::ranges::count(line, ':') >= 2;
+}
+
 // ---- Masking passwords in other text, before it is logged or returned ----
 
 namespace {
@@ -471,10 +461,10 @@ std::string masked_statement(std::string_view sql, size_t most) {
         return std::string(shown);
     }
     const std::string lower = lower_case(sql);
-    const bool delicate = has_url_with_password(sql) || std::ranges::any_of(kWords, [&lower](auto word) {
-                              return lower.find(word) != std::string::npos;
-                          });
-    return delicate ? std::string(shown.substr(0, quote)).append(kMask) : std::string(shown);
+    const bool sensitive = has_url_with_password(sql) || std::ranges::any_of(kWords, [&lower](auto word) {
+                               return lower.find(word) != std::string::npos;
+                           });
+    return sensitive ? std::string(shown.substr(0, quote)).append(kMask) : std::string(shown);
 }
 
 } // namespace pgbalancer

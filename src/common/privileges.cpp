@@ -176,7 +176,7 @@ std::string private_key_name(const std::string &path) {
         key.copy = copy_of(key.file.text.view());
         key.copied_by = getpid();
     }
-    return key.copy ? "/proc/self/fd/" + std::to_string(key.copy.get()) : path;
+    return key.copy ? fmt::format("/proc/self/fd/{}", key.copy.get()) : path;
 }
 
 // Format of each key: a line with its path, a line with owner, mode and size, and then its text.
@@ -184,8 +184,7 @@ std::string guarded_keys_text() {
     std::string text;
     for (const auto &[path, key] : guarded_keys()) {
         const std::string_view content = key.file.text.view();
-        text += path + "\n" + std::to_string(key.file.owner) + " " + std::to_string(key.file.mode) + " " +
-                std::to_string(content.size()) + "\n";
+        text += fmt::format("{}\n{} {} {}\n", path, key.file.owner, key.file.mode, content.size());
         text += content;
     }
     return text;

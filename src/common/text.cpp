@@ -18,7 +18,7 @@ namespace {
 
 bool is_control(char c) { return static_cast<unsigned char>(c) < 0x20 || c == 0x7f; }
 
-bool is_command(std::string_view character) {
+bool is_terminal_control(std::string_view character) {
     return is_control(character[0]) ||
            (character[0] == '\xc2' && static_cast<unsigned char>(character[1]) < 0xa0); // U+0080 .. U+009F
 }
@@ -86,7 +86,7 @@ size_t copy_visible(std::string_view text, std::span<char> room) {
         const std::string_view character = text.substr(0, size);
         text.remove_prefix(size);
         const bool blank = character == "\n" || character == "\r" || character == "\t";
-        const bool plain = !blank && utf8_character_size(character) != 0 && !is_command(character);
+        const bool plain = !blank && utf8_character_size(character) != 0 && !is_terminal_control(character);
         const size_t width = plain ? size : blank ? 1 : 4 * size;
         if (width > room.size() - used) {
             break;
@@ -172,27 +172,13 @@ std::string_view take_bytes(std::string_view &text, size_t size) {
 }
 
 void append_utf8(SecretText &text, uint32_t code) {
+    constexpr std::array<uint32_t, 4> kFirstByteMarks{0x00, 0xc0, 0xe0, 0xf0}; // by the number of bytes
+    const size_t size = code < 0x80 ? 1 : code < 0x800 ? 2 : code < 0x10000 ? 3 : 4;
     std::array<char, 4> bytes{};
-    const auto tail = [&bytes](size_t at, uint32_t bits) { bytes[at] = static_cast<char>(0x80 | (bits & 0x3f)); };
-    size_t size = 1;
-    if (code < 0x80) {
-        bytes[0] = static_cast<char>(code);
-    } else if (code < 0x800) {
-        size = 2;
-        bytes[0] = static_cast<char>(0xc0 | (code >> 6));
-        tail(1, code);
-    } else if (code < 0x10000) {
-        size = 3;
-        bytes[0] = static_cast<char>(0xe0 | (code >> 12));
-        tail(1, code >> 6);
-        tail(2, code);
-    } else {
-        size = 4;
-        bytes[0] = static_cast<char>(0xf0 | (code >> 18));
-        tail(1, code >> 12);
-        tail(2, code >> 6);
-        tail(3, code);
+    for (size_t at = size - 1; at > 0; at--, code >>= 6) {
+        bytes[at] = static_cast<char>(0x80 | (code & 0x3f));
     }
+    bytes[0] = static_cast<char>(kFirstByteMarks[size - 1] | code);
     text.append({bytes.data(), size});
 }
 
@@ -344,9 +330,10 @@ bool is_offset(std::string_view text) {
 } // namespace
 
 std::string explain(TimestampFault fault, std::string_view text) {
-    return "\"" + printable(text) + "\" " +
-           (fault == TimestampFault::no_zone ? "has no time zone: end it with Z or an offset such as +01:00"
-                                             : "is not a valid time; write it like 2026-12-24T03:00:00+01:00");
+    return fmt::format("\"{}\" {}", printable(text),
+                       fault == TimestampFault::no_zone
+                           ? "has no time zone: end it with Z or an offset such as +01:00"
+                           : "is not a valid time; write it like 2026-12-24T03:00:00+01:00");
 }
 
 Result<int64_t, TimestampFault> parse_timestamp(std::string_view text) {
@@ -429,13 +416,13 @@ Result<Pattern> Pattern::compile(const std::string &expression, Case how) {
     const int flags = REG_EXTENDED | REG_NOSUB | (how == Case::ignored ? REG_ICASE : 0);
     // Compile the expression alone first, so that an unbalanced parenthesis cannot pair with those added below.
     regex_t alone;
-    if (const auto complaint = compile_into(alone, expression, flags)) {
-        return Error{*complaint};
+    if (const auto error = compile_into(alone, expression, flags)) {
+        return Error{*error};
     }
     regfree(&alone);
     auto compiled = std::make_unique<Compiled>();
-    if (const auto complaint = compile_into(compiled->regex, "^(" + expression + ")$", flags)) {
-        return Error{*complaint};
+    if (const auto error = compile_into(compiled->regex, "^(" + expression + ")$", flags)) {
+        return Error{*error};
     }
     return Pattern(std::unique_ptr<Compiled, Free>(compiled.release()));
 }

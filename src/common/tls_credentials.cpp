@@ -25,7 +25,12 @@ using PrivateKey = CHandle<EVP_PKEY, EVP_PKEY_free>;
 
 constexpr size_t kMostFileBytes = 16 << 20; // lists of authorities may be long
 
-Error file_error(const std::string &path, const std::string &what) { return Error{path + ": " + what}; }
+Error file_error(const std::string &path, const std::string &what) { return make_error("{}: {}", path, what); }
+
+// Like file_error(), with OpenSSL's reason added.
+Error openssl_error(const std::string &path, const std::string &what) {
+    return make_error("{}: {} ({})", path, what, tls_problem());
+}
 
 Result<EditedFile> read_pem(const std::string &path) {
     auto file = read_edited_file(path, kMostFileBytes);
@@ -47,7 +52,7 @@ struct Passphrase {
 };
 
 // OpenSSL's passphrase callback. Without a callback, OpenSSL would prompt on the terminal.
-int tell_passphrase(char *room, int size, int, void *given) noexcept {
+int supply_passphrase(char *room, int size, int, void *given) noexcept {
     auto &passphrase = *static_cast<Passphrase *>(given);
     passphrase.wanted = true;
     if (passphrase.text.empty() || passphrase.text.size() > static_cast<size_t>(size)) {
@@ -77,20 +82,16 @@ Status use_chain(SSL_CTX &context, const std::string &path) {
     const Bio reader = reader_of(*file);
     const Certificate own(PEM_read_bio_X509_AUX(reader.get(), nullptr, nullptr, nullptr));
     if (!own || SSL_CTX_use_certificate(&context, own.get()) != 1) {
-        return file_error(path, "could not load the certificate (" + tls_problem() + ")");
+        return openssl_error(path, "could not load the certificate");
     }
     SSL_CTX_clear_chain_certs(&context);
-    for (;;) {
-        const Certificate next(PEM_read_bio_X509(reader.get(), nullptr, nullptr, nullptr));
-        if (!next) {
-            break;
-        }
+    while (const Certificate next{PEM_read_bio_X509(reader.get(), nullptr, nullptr, nullptr)}) {
         if (SSL_CTX_add1_chain_cert(&context, next.get()) != 1) {
-            return file_error(path, "could not load the certificate chain (" + tls_problem() + ")");
+            return openssl_error(path, "could not load the certificate chain");
         }
     }
     if (!at_end()) {
-        return file_error(path, "could not load the certificate chain (" + tls_problem() + ")");
+        return openssl_error(path, "could not load the certificate chain");
     }
     ERR_clear_error();
     return Ok{};
@@ -108,19 +109,18 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     }
     Passphrase passphrase{.text = identity.passphrase};
     const Bio reader = reader_of(*file);
-    const PrivateKey key(PEM_read_bio_PrivateKey(reader.get(), nullptr, tell_passphrase, &passphrase));
+    const PrivateKey key(PEM_read_bio_PrivateKey(reader.get(), nullptr, supply_passphrase, &passphrase));
     if (!key && passphrase.wanted) {
         const std::string why = tls_problem();
         return file_error(identity.key, identity.passphrase.empty()
                                             ? "the private key is encrypted, but no passphrase was given"
-                                            : "the passphrase is wrong (" + why + ")");
+                                            : fmt::format("the passphrase is wrong ({})", why));
     }
     if (!key) {
-        return file_error(identity.key, "could not load the private key (" + tls_problem() + ")");
+        return openssl_error(identity.key, "could not load the private key");
     }
     if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1 || SSL_CTX_check_private_key(&context) != 1) {
-        return file_error(identity.key, "the private key does not match the certificate " + identity.certificate +
-                                            " (" + tls_problem() + ")");
+        return openssl_error(identity.key, "the private key does not match the certificate " + identity.certificate);
     }
     return Ok{};
 }
@@ -139,7 +139,7 @@ Result<std::vector<Handle>> read_all(const std::string &path, Read read, const s
         all.push_back(std::move(next));
     }
     if (all.empty() || !at_end()) {
-        return file_error(path, "could not load " + kind + " (" + tls_problem() + ")");
+        return openssl_error(path, "could not load " + kind);
     }
     ERR_clear_error();
     return all;
@@ -196,7 +196,7 @@ Result<TlsContext> make_tls_context() {
     ERR_clear_error();
     TlsContext context(SSL_CTX_new(TLS_method()));
     if (!context || SSL_CTX_set_min_proto_version(context.get(), TLS1_2_VERSION) != 1) {
-        return Error{"could not set up TLS (" + tls_problem() + ")"};
+        return make_error("could not set up TLS ({})", tls_problem());
     }
     SSL_CTX_set_options(context.get(), SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     return context;
@@ -238,14 +238,11 @@ bool trust_authorities(SSL_CTX &context, const std::string &authorities, const s
 }
 
 std::string certificate_date_problem(const std::string &path) {
-    constexpr size_t kMostCertificateBytes = 16 << 20;
-    const auto file = read_edited_file(path, kMostCertificateBytes);
+    const auto file = read_pem(path);
     if (!file) {
         return {};
     }
-    const std::string_view text = file->text.view();
-    const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
-    const CHandle<X509, X509_free> certificate(PEM_read_bio_X509_AUX(reader.get(), nullptr, nullptr, nullptr));
+    const Certificate certificate(PEM_read_bio_X509_AUX(reader_of(*file).get(), nullptr, nullptr, nullptr));
     ERR_clear_error();
     tm begins{};
     tm ends{};
@@ -255,7 +252,7 @@ std::string certificate_date_problem(const std::string &path) {
     }
     const int64_t now_s = time(nullptr);
     if (const int64_t ends_s = timegm(&ends); ends_s <= now_s) {
-        return path + ": the certificate expired on " + utc_time(ends_s * 1000000);
+        return fmt::format("{}: the certificate expired on {}", path, utc_time(ends_s * 1000000));
     }
     return timegm(&begins) > now_s ? path + ": the certificate is not valid yet" : std::string();
 }

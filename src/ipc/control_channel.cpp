@@ -110,15 +110,8 @@ Result<UniqueFd> seal_text(std::string_view text) {
     if (!fd) {
         return system_error("memfd_create");
     }
-    while (!text.empty()) {
-        const ssize_t n = write(fd.get(), text.data(), text.size());
-        if (n < 0) {
-            if (errno == EINTR) {
-                continue;
-            }
-            return system_error("could not write a memfd");
-        }
-        text.remove_prefix(static_cast<size_t>(n));
+    if (!write_all(fd.get(), text)) {
+        return system_error("could not write a memfd");
     }
     if (fcntl(fd.get(), F_ADD_SEALS, kSeals) != 0) {
         return system_error("could not seal a memfd");
@@ -136,13 +129,11 @@ Result<std::string> read_sealed_text(const UniqueFd &fd) {
     size_t used = 0;
     while (used < text.size()) {
         const ssize_t n = pread(fd.get(), text.data() + used, text.size() - used, static_cast<off_t>(used));
-        if (n <= 0) {
-            if (n < 0 && errno == EINTR) {
-                continue;
-            }
+        if (n > 0) {
+            used += static_cast<size_t>(n);
+        } else if (n == 0 || errno != EINTR) {
             return system_error("could not read a memfd");
         }
-        used += static_cast<size_t>(n);
     }
     return text;
 }

@@ -69,8 +69,8 @@ std::vector<std::string> open_secrets(const Config &config) {
         // A file that root owns may be readable by its group: that is how other accounts are given access.
         const mode_t others = S_IRWXO | (status.st_uid == 0 ? S_IWGRP | S_IXGRP : S_IRWXG);
         if (named && (status.st_mode & others) != 0) {
-            open.push_back(std::string(name) + ": group or others have access to \"" + *path +
-                           "\": its mode should be 0600");
+            open.push_back(
+                fmt::format("{}: group or others have access to \"{}\": its mode should be 0600", name, *path));
         }
     }
     return open;
@@ -120,19 +120,12 @@ Status learn_passphrase(Config &config) {
 
 // ---- File descriptors ----
 
-namespace {
-// Counts a worker's other descriptors: listeners, log, control channel, epoll, connections that carry a cancel request
-// to a server, and the other workers' inboxes.
-uint64_t others(const Config &config) { return 64 + static_cast<uint64_t>(config.num_init_children); }
-} // namespace
-
-uint64_t descriptors_needed(const Config &config) {
-    return static_cast<uint64_t>(config.max_client_conn) + kSessionMargin + static_cast<uint64_t>(config.max_pool) +
-           others(config);
-}
-
 Status raise_descriptor_limit(const Config &config) {
-    const uint64_t needed = descriptors_needed(config);
+    // A worker's other descriptors: spare sessions, listeners, log, control channel, epoll, connections that carry a
+    // cancel request to a server, and the other workers' inboxes.
+    const uint64_t others = kSessionMargin + 64 + static_cast<uint64_t>(config.num_init_children);
+    const uint64_t needed =
+        static_cast<uint64_t>(config.max_client_conn) + static_cast<uint64_t>(config.max_pool) + others;
     rlimit limit{};
     getrlimit(RLIMIT_NOFILE, &limit);
     limit.rlim_cur = limit.rlim_max;
@@ -141,11 +134,10 @@ Status raise_descriptor_limit(const Config &config) {
         if (setrlimit(RLIMIT_NOFILE, &raised) == 0) {
             return Ok{};
         }
-        return Error{"a worker needs " + std::to_string(needed) + " file descriptors (max_client_conn = " +
-                     std::to_string(config.max_client_conn) + ", max_pool = " + std::to_string(config.max_pool) +
-                     ", plus " + std::to_string(kSessionMargin + others(config)) + "), but the limit is " +
-                     std::to_string(limit.rlim_max) +
-                     ": raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn"};
+        return make_error(
+            "a worker needs {} file descriptors (max_client_conn = {}, max_pool = {}, plus {}), but the limit is {}: "
+            "raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn",
+            needed, config.max_client_conn, config.max_pool, others, limit.rlim_max);
     }
     setrlimit(RLIMIT_NOFILE, &limit);
     return Ok{};
@@ -156,7 +148,7 @@ Status raise_descriptor_limit(const Config &config) {
 namespace {
 
 Error account_error(const Config &config, const std::string &what) {
-    return Error{"pgbalancer_user = " + config.pgbalancer_user + ": " + what};
+    return make_error("pgbalancer_user = {}: {}", config.pgbalancer_user, what);
 }
 
 // Creates a directory for the account while still root, because the account may not write to the parent directory.
@@ -183,26 +175,20 @@ Status check_work_dir(const Config &config) {
     }
     return foreign.empty()
                ? Status(Ok{})
-               : account_error(config, "\"" + foreign + "\" is not accessible to that account; run: chown -R " +
-                                           config.pgbalancer_user + ": " + config.work_dir);
+               : account_error(config, fmt::format("\"{}\" is not accessible to that account; run: chown -R {}: {}",
+                                                   foreign, config.pgbalancer_user, config.work_dir));
 }
 
 // Fails now if this account cannot read a configured file. Otherwise some process would fail on it later.
-Status check_named_ones(const Config &config) {
+Status check_files_readable(const Config &config) {
     for (const std::string *path :
          {&config.source_path, &config.pool_passwd, &config.pool_hba_file, &config.pool_ident_file, &config.ssl_cert,
           &config.ssl_ca_cert, &config.rest_api_ssl_cert, &config.rest_api_users_file, &config.rest_api_keys_file}) {
         if (!path->empty() && access(path->c_str(), R_OK) != 0 && errno == EACCES) {
-            return account_error(config, "that account cannot read \"" + *path + "\"");
+            return account_error(config, fmt::format("that account cannot read \"{}\"", *path));
         }
     }
     return Ok{};
-}
-
-void describe_account(const passwd &account) {
-    setenv("HOME", account.pw_dir, 1);
-    setenv("USER", account.pw_name, 1);
-    setenv("LOGNAME", account.pw_name, 1);
 }
 
 } // namespace
@@ -223,7 +209,7 @@ Status become_owner_of(const std::string &owned, const Config &config) {
     }
     for (const std::string &path : paths) {
         if (access(path.c_str(), R_OK) != 0 && errno == EACCES) {
-            return Error{"the account that owns \"" + owned + "\" cannot read \"" + path + "\""};
+            return make_error("the account that owns \"{}\" cannot read \"{}\"", owned, path);
         }
     }
     return Ok{};
@@ -253,12 +239,14 @@ Status become_service_account(const Config &config, AccountFor purpose) {
         }
         (void)raise_descriptor_limit(config); // a failure is reported by a later call
     }
-    describe_account(*account);
+    setenv("HOME", account->pw_dir, 1);
+    setenv("USER", account->pw_name, 1);
+    setenv("LOGNAME", account->pw_name, 1);
     if (const Status became = become_account(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
         return account_error(config, became.error().message);
     }
     learn_private_keys(config);
-    const Status readable = check_named_ones(config);
+    const Status readable = check_files_readable(config);
     return readable && serves ? check_work_dir(config) : readable;
 }
 
@@ -286,13 +274,6 @@ void hold_signals() {
     sigprocmask(SIG_SETMASK, &all, nullptr);
 }
 
-Status make_directory(const std::string &path) {
-    if (mkdir(path.c_str(), 0750) != 0 && errno != EEXIST) {
-        return Error{"could not create work_dir \"" + path + "\": " + strerror(errno)};
-    }
-    return Ok{};
-}
-
 SharedStateSizes sizes_for(const Config &config) {
     return {.workers = static_cast<uint32_t>(config.num_init_children),
             .max_pool = static_cast<uint32_t>(config.max_pool),
@@ -304,11 +285,11 @@ SharedStateSizes sizes_for(const Config &config) {
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
-    if (Status made = make_directory(config.work_dir); !made) {
-        return made;
+    if (mkdir(config.work_dir.c_str(), 0750) != 0 && errno != EEXIST) {
+        return system_error("could not create work_dir", config.work_dir);
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
-        return Error{"could not open the log file \"" + log.file + "\": " + strerror(errno)};
+        return system_error("could not open the log file", log.file);
     }
     for (const ConfigProblem &warning : warnings) {
         log_at(LogLevel::warning, "{}", to_string(warning));
@@ -344,7 +325,7 @@ ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice
     if (!pid_file) {
         return refuse(pid_file.error().message);
     }
-    if (Status written = pid_file->write(std::to_string(getpid()) + "\n"); !written) {
+    if (Status written = pid_file->write(fmt::format("{}\n", getpid())); !written) {
         return refuse(written.error().message);
     }
     auto listeners = Listeners::open(config, kPredecessorPatience);

@@ -27,8 +27,8 @@ void learn_private_keys(const Config &config);
 // Returns a warning for each secret file that accounts other than its owner can access.
 std::vector<std::string> open_secrets(const Config &config);
 
-// Gets the passphrase of ssl_key from ssl_passphrase_command, at startup.
-// If ssl_key is encrypted, runs the command, waits for it and stores the passphrase. Fails if the command fails.
+// At startup: if ssl_key is encrypted, runs ssl_passphrase_command and stores the passphrase. Fails if the command
+// fails.
 Status learn_passphrase(Config &config);
 
 // ---- File descriptors ----
@@ -37,8 +37,6 @@ Status learn_passphrase(Config &config);
 // Session slots that a worker has beyond max_client_conn. They serve clients that are being refused with "too many
 // clients", and cancel requests, which no limit may block.
 inline constexpr uint32_t kSessionMargin = 64;
-
-uint64_t descriptors_needed(const Config &config);
 
 // Raises RLIMIT_NOFILE to the hard limit, and tries to raise a hard limit that is too low. The error names the numbers.
 Status raise_descriptor_limit(const Config &config);
@@ -55,8 +53,6 @@ Status become_service_account(const Config &config, AccountFor purpose);
 Status become_owner_of(const std::string &owned, const Config &config);
 
 // ---- Running the service ----
-
-class ProcessTitle;
 
 struct ServiceEnd {
     int exit_code = 0;

@@ -91,7 +91,7 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         state.segment().node_count.store(sizes.nodes, std::memory_order_relaxed);
         return state;
     } catch (const boost::interprocess::interprocess_exception &e) {
-        return Error{"could not map " + std::to_string(layout.total) + " bytes of shared memory: " + e.what()};
+        return make_error("could not map {} bytes of shared memory: {}", layout.total, e.what());
     }
 }
 
@@ -124,10 +124,6 @@ std::vector<Schedule> SharedState::schedules() const {
     std::ranges::stable_sort(schedules, {}, &Schedule::at_us);
     return schedules;
 }
-
-void SharedState::publish_schedule(const Schedule &schedule) { schedule_place(schedule).write(schedule); }
-
-void SharedState::withdraw_schedule(const Schedule &schedule) { schedule_place(schedule).write({}); }
 
 SharedState::Leases SharedState::leases(int node) const {
     Leases leases;
@@ -198,29 +194,21 @@ void SharedState::note_server_reload() {
 }
 
 uint64_t SharedState::answers(int node) const {
-    uint64_t total = 0;
+    uint64_t sum = 0;
     for (int i = 0; i < worker_count(); i++) {
         for (const CounterShm &count : node_counters(i, node).durations.counts) {
-            total += count.load(std::memory_order_relaxed);
+            sum += count.load(std::memory_order_relaxed);
         }
     }
-    return total;
+    return sum;
 }
 
-uint64_t SharedState::logging_in_total() const {
-    uint64_t total = 0;
+uint64_t SharedState::total(CounterShm WorkerCountersShm::*counter) const {
+    uint64_t sum = 0;
     for (int i = 0; i < worker_count(); i++) {
-        total += worker(i).counters.logging_in.load(std::memory_order_relaxed);
+        sum += (worker(i).counters.*counter).load(std::memory_order_relaxed);
     }
-    return total;
-}
-
-uint64_t SharedState::clients_total() const {
-    uint64_t total = 0;
-    for (int i = 0; i < worker_count(); i++) {
-        total += worker(i).counters.clients.load(std::memory_order_relaxed);
-    }
-    return total;
+    return sum;
 }
 
 uint32_t SharedState::begin_worker(int index) {

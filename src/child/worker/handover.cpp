@@ -7,7 +7,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cinttypes>
 #include <cstring>
 #include <functional>
 #include <sys/eventfd.h>
@@ -290,10 +289,6 @@ void Handover::close_later(UniqueFd sent) {
     }
 }
 
-void Handover::close_sent() { sent_.clear(); }
-
-void Handover::on_mail(short) { receive(); }
-
 void Handover::receive() {
     while (inbox_.fd() >= 0) {
         auto message = inbox_.receive();
@@ -305,28 +300,26 @@ void Handover::receive() {
         if (!*message) {
             return;
         }
-        if ((*message)->fd) {
-            descriptors_.note_opened((*message)->fd.get());
-        }
-        if ((*message)->type == ControlType::open_connection) {
-            open_connection(worker_, **message);
-            continue;
-        }
-        if (const auto tls =
-                (*message)->type == ControlType::tls_client ? (*message)->body_as<TlsClientBody>() : std::nullopt) {
-            worker_.take_tls_client(std::move((*message)->fd), *tls);
-            continue;
-        }
-        if ((*message)->type == ControlType::client) {
-            worker_.take_client(std::move((*message)->fd));
-            continue;
-        }
-        const std::vector<std::byte> &body = (*message)->body;
-        if ((*message)->type != ControlType::session || !(*message)->fd ||
-            !worker_.take_over(std::move((*message)->fd), {reinterpret_cast<const char *>(body.data()), body.size()})) {
-            log_at(LogLevel::error, "lost a client connection during handover from another worker: the session state "
-                                    "is missing or invalid");
-        }
+        handle(**message);
+    }
+}
+
+void Handover::handle(ControlMessage &message) {
+    if (message.fd) {
+        descriptors_.note_opened(message.fd.get());
+    }
+    const std::string_view state(reinterpret_cast<const char *>(message.body.data()), message.body.size());
+    if (message.type == ControlType::open_connection) {
+        open_connection(worker_, message);
+    } else if (const auto tls =
+                   message.type == ControlType::tls_client ? message.body_as<TlsClientBody>() : std::nullopt) {
+        worker_.take_tls_client(std::move(message.fd), *tls);
+    } else if (message.type == ControlType::client) {
+        worker_.take_client(std::move(message.fd));
+    } else if (message.type != ControlType::session || !message.fd ||
+               !worker_.take_over(std::move(message.fd), state)) {
+        log_at(LogLevel::error, "lost a client connection during handover from another worker: the session state "
+                                "is missing or invalid");
     }
 }
 
@@ -460,12 +453,6 @@ void open_connection(ServingWorker &worker, const ControlMessage &message) {
 
 // ---- DescriptorWatch ----
 
-namespace {
-
-constexpr uint64_t kSpareDescriptors = 8;
-
-} // namespace
-
 void DescriptorWatch::look() {
     if (rlimit limit{}; getrlimit(RLIMIT_NOFILE, &limit) == 0) {
         limit_ = limit.rlim_cur;
@@ -485,10 +472,6 @@ void DescriptorWatch::note_opened(int fd) {
         begin_shortage("few are left");
     }
 }
-
-void DescriptorWatch::note_failure(int error) { begin_shortage(strerror(error)); }
-
-bool DescriptorWatch::is_near_limit(int fd) const { return static_cast<uint64_t>(fd) + kSpareDescriptors >= limit_; }
 
 void DescriptorWatch::begin_shortage(const char *why) {
     published_.lacks_descriptors.store(1, std::memory_order_relaxed);

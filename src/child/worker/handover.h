@@ -17,6 +17,7 @@
 #include "shm/layout.h"
 
 #include <cstdint>
+#include <cstring>
 #include <optional>
 #include <string>
 #include <vector>
@@ -32,7 +33,7 @@ class ServingWorker;
 // and asks that worker to open one.
 //
 // A server may refuse a login that it accepted before: the password or the rules have changed, a limit is reached, or
-// the worker lacks the key for SCRAM. A client must not run into such a refusal because it was moved. Part of Handover.
+// the worker lacks the key for SCRAM. A client must not run into such a refusal because it was moved.
 //
 // After a password change, only the worker where a client logs in with the new password learns it. That worker sends
 // the secret to the other workers, whose open sessions need it for new server connections.
@@ -87,10 +88,12 @@ class DescriptorWatch {
     // Checks a new descriptor. The kernel assigns the lowest free number, so a high number shows that few are left.
     void note_opened(int fd);
     // Starts a shortage. `error` is the errno of a call that failed to open a descriptor.
-    void note_failure(int error);
+    void note_failure(int error) { begin_shortage(strerror(error)); }
 
   private:
-    bool is_near_limit(int fd) const;
+    static constexpr uint64_t kSpareDescriptors = 8;
+
+    bool is_near_limit(int fd) const { return static_cast<uint64_t>(fd) + kSpareDescriptors >= limit_; }
     void begin_shortage(const char *why);
 
     WorkloadShm &published_;
@@ -142,8 +145,9 @@ class Handover {
     bool send(Session &session);
     bool send_unencrypted(Session &session, int to);
     void close_later(UniqueFd sent);
-    void on_mail(short what);
-    void close_sent();
+    void on_mail(short) { receive(); }
+    void handle(ControlMessage &message);
+    void close_sent() { sent_.clear(); }
 
     ServingWorker &worker_;
     DescriptorWatch &descriptors_;

@@ -311,8 +311,6 @@ void Acceptor::pause(std::chrono::microseconds time) {
 }
 
 // Accepts one client per event. Usually only one is waiting, and another accept() would cost as much as the next poll.
-void Acceptor::Listener::on_ready(short) { acceptor->accept_one(fd); }
-
 void Acceptor::accept_one(int listener) {
     sockaddr_storage storage{};
     socklen_t size = sizeof storage;

@@ -35,7 +35,7 @@ class Acceptor {
         Acceptor *acceptor;
         int fd;
         IoEvent io;
-        void on_ready(short what);
+        void on_ready(short) { acceptor->accept_one(fd); }
     };
     void accept_one(int fd);
     void pause(std::chrono::microseconds time);

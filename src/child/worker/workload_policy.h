@@ -9,7 +9,8 @@
 //   less often and finds more to do each time.
 // If the servers share this machine and all processors are taken, more connections do not finish the work sooner.
 // Clients then stay together, even if some wait a moment for a connection.
-// Pure; each worker decides for itself at every tick.
+// Each worker decides for itself at every tick. The file also measures a worker's processor time, and chooses its
+// scheduling policy. Everything except ProcessorClock is pure.
 #pragma once
 
 #include "common/unique_fd.h"

@@ -1,5 +1,5 @@
-// descriptors.h: file descriptors between processes: pipes, private sockets, passing a descriptor over a socket, and
-// closing inherited ones. Any process. Nothing here blocks.
+// descriptors.h: file descriptors between processes: pipes, private sockets, wakeups, passing a descriptor over a
+// socket, and closing inherited ones. Any process. Nothing here waits for another process.
 #pragma once
 
 #include "common/result.h"
@@ -30,6 +30,8 @@ struct Pipe {
     [[nodiscard]] bool open();
 };
 
+// Writes the whole text to a file. Returns false, with errno set, on failure.
+[[nodiscard]] bool write_all(int fd, std::string_view text);
 // Passes all available input of a non-blocking descriptor to `consume`, and wipes its buffer afterwards. Returns false
 // at end of file or on an error.
 bool read_available(int fd, const std::function<void(std::string_view)> &consume);
@@ -74,7 +76,7 @@ inline void ring(int bell) {
     const uint64_t once = 1;
     (void)!::write(bell, &once, sizeof once);
 }
-// The woken process calls this to reset the bell. Until then the bell stays readable.
+// The woken process calls this to reset the wakeup. Until then the descriptor stays readable.
 inline void answer_bell(int bell) {
     uint64_t times = 0;
     (void)!::read(bell, &times, sizeof times);

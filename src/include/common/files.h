@@ -43,8 +43,8 @@ Status replace_edited_file(const std::string &path, std::string_view text);
 std::string_view without_byte_order_mark(std::string_view text);
 
 // Checks whether this process can create files in a directory. Uses the effective account, which root may have switched
-// temporarily. Honours access control lists, which glibc's eaccess() ignores.
-// If the result is false, errno gives the reason.
+// temporarily. Honours access control lists, which glibc's eaccess() ignores. If the result is false, errno
+// gives the reason.
 inline bool is_writable_directory(const std::string &path) {
     return faccessat(AT_FDCWD, path.c_str(), W_OK | X_OK, AT_EACCESS) == 0;
 }

@@ -5,9 +5,7 @@
 #pragma once
 
 #include "common/result.h"
-#include "common/text.h"
 
-#include <algorithm>
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -176,11 +174,7 @@ bool is_userlist_comment(std::string_view line);
 
 // Recognises a line of libpq's password file, which users easily mistake for pool_passwd. Such a line is
 // host:port:database:user:password, where the port is a number or *.
-inline bool is_pgpass_line(std::string_view line) {
-    take_until(line, ':');
-    const std::string_view port = take_until(line, ':');
-    return (port == "*" || parse_number<uint16_t>(port)) && std::ranges::count(line, ':') >= 2;
-}
+bool is_pgpass_line(std::string_view line);
 
 // ---- Masking passwords in other text, before it is logged or returned ----
 

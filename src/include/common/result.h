@@ -48,10 +48,10 @@ struct Ok {};
 using Status = Result<Ok>;
 
 // Builds an Error from errno after a failed system call. Call it before errno can change.
-inline Error system_error(const char *what) { return Error{std::string(what) + ": " + strerror(errno)}; }
+inline Error system_error(const char *what) { return make_error("{}: {}", what, strerror(errno)); }
 
 inline Error system_error(const char *what, const std::string &path) {
-    return Error{std::string(what) + " \"" + path + "\": " + strerror(errno)};
+    return make_error("{} \"{}\": {}", what, path, strerror(errno));
 }
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
 // shared_state.h: the only interface to the memory that the processes share.
 //
 // The supervisor creates the SharedState before its first fork, and every child uses the same object at the same
-// address. The segment is anonymous and disappears with the last process. A function takes a lock (robust_mutex.h) only
+// address. The segment is anonymous and disappears with the last process. A function takes a lock (RobustMutexShm) only
 // if its comment says so; no other function blocks, and only a few allocate. The caller must pass valid indices:
 // workers 0..workers-1, slots 0..max_pool-1, sessions 0..sessions_per_worker-1, nodes 0..node_count()-1. layout.h
 // describes the tables and names their writers.
@@ -52,9 +52,6 @@ class SharedState {
     [[nodiscard]] bool read_node(int index, NodeSnapshot &snapshot) const {
         return node(index).snapshot.read(snapshot);
     }
-    [[nodiscard]] bool read_observation(int index, NodeObservation &observation) const {
-        return node(index).observation.read(observation);
-    }
     // How often an operator has detached the node, and attached it again.
     uint64_t detaches(int index) const { return node(index).detaches.load(std::memory_order_relaxed); }
     uint64_t attaches(int index) const { return node(index).attaches.load(std::memory_order_relaxed); }
@@ -70,23 +67,21 @@ class SharedState {
     }
     // Called by the supervisor to publish its decisions about the nodes. node_count() becomes nodes.size().
     void publish_nodes(std::span<const NodeSnapshot> nodes, int primary);
-    // Called by the health process.
+
+    // The health process publishes what it has learnt of the nodes, and any process reads it.
+    [[nodiscard]] bool read_observation(int index, NodeObservation &observation) const {
+        return node(index).observation.read(observation);
+    }
     void publish_observation(int index, const NodeObservation &observation) {
         node(index).observation.write(observation);
     }
-
     [[nodiscard]] bool read_logins(int index, NodeLogins &logins) const { return node(index).logins.read(logins); }
-    // Called by the health process.
     void publish_logins(int index, const NodeLogins &logins) { node(index).logins.write(logins); }
-
     [[nodiscard]] bool read_details(int index, NodeDetails &details) const { return node(index).details.read(details); }
-    // Called by the health process.
     void publish_details(int index, const NodeDetails &details) { node(index).details.write(details); }
     [[nodiscard]] bool read_answers(int index, NodeAnswers &answers) const { return node(index).answers.read(answers); }
     void publish_answers(int index, const NodeAnswers &answers) { node(index).answers.write(answers); }
-
     [[nodiscard]] bool read_timelines(TimelineHistory &history) const { return segment().timelines.read(history); }
-    // Called by the health process.
     void publish_timelines(const TimelineHistory &history) { segment().timelines.write(history); }
 
     // -- Replication positions. A process that caches them reads them again when this generation changes.
@@ -139,9 +134,9 @@ class SharedState {
     // The number of queries and batches that this node has answered, summed over all workers.
     uint64_t answers(int node) const;
     // Clients of all workers together.
-    uint64_t clients_total() const;
+    uint64_t clients_total() const { return total(&WorkerCountersShm::clients); }
     // Clients of all workers that have not authenticated yet.
-    uint64_t logging_in_total() const;
+    uint64_t logging_in_total() const { return total(&WorkerCountersShm::logging_in); }
     // The supervisor calls these before forking a worker and after reaping it. begin_worker returns the generation.
     uint32_t begin_worker(int index);
     void clear_worker(int index);
@@ -174,7 +169,7 @@ class SharedState {
     void set_cancel_key(int worker, uint32_t session, uint64_t key);
     std::optional<CancelOwner> find_cancel_key(uint64_t key) const;
 
-    // -- Clients that have logged in (client_table.cpp). An entry is valid while its session has a cancel key.
+    // -- Clients that have logged in. An entry is valid while its session has a cancel key.
     ClientShm &client(int worker, uint32_t session) const {
         return table<ClientShm>(layout_.clients)[static_cast<uint64_t>(worker) * sizes_.sessions_per_worker + session];
     }
@@ -203,7 +198,7 @@ class SharedState {
     // The number of clients in this slot, summed over all live workers.
     uint32_t places_taken(int slot) const;
 
-    // -- Clients that have not logged in yet, and failed logins. See door_layout.h and child/login/door.h.
+    // -- Clients that have not logged in yet, and failed logins. See "Login limits" in layout.h.
     AddressCells cells_of(const PeerAddress &address) const;
     ClientsAtDoorShm &clients_at_door(int worker) const {
         return table<ClientsAtDoorShm>(layout_.clients_at_door)[worker];
@@ -297,8 +292,8 @@ class SharedState {
     // -- Scheduled operations. schedules() returns them with the earliest first.
     std::vector<Schedule> schedules() const;
     // Called by the supervisor. Replaces any scheduled switchover, or any scheduled restart of the same node.
-    void publish_schedule(const Schedule &schedule);
-    void withdraw_schedule(const Schedule &schedule);
+    void publish_schedule(const Schedule &schedule) { schedule_place(schedule).write(schedule); }
+    void withdraw_schedule(const Schedule &schedule) { schedule_place(schedule).write({}); }
 
     // -- History. The supervisor appends events, which assigns their numbers. Any process may read an event by number.
     uint64_t append_event(Event event);
@@ -349,6 +344,7 @@ class SharedState {
         return {table<ClientPlacesShm>(layout_.client_places) + static_cast<uint64_t>(worker) * sizes_.limit_slots(),
                 sizes_.limit_slots()};
     }
+    uint64_t total(CounterShm WorkerCountersShm::*counter) const; // the sum over all workers
     int slot_for(uint64_t key) const;
     bool add_place(int worker, int slot, uint32_t limit) const;
     std::atomic<uint32_t> &own_places(int worker, int slot) const;

@@ -6,15 +6,14 @@
 #include <array>
 #include <cerrno>
 #include <chrono>
-#include <cstdio>
 #include <cstring>
+#include <fmt/format.h>
 #include <ifaddrs.h>
 #include <libmnl/libmnl.h>
 #include <linux/if_addr.h>
 #include <linux/inet_diag.h>
 #include <linux/rtnetlink.h>
 #include <linux/sock_diag.h>
-#include <memory>
 #include <net/if.h>
 #include <net/if_arp.h>
 #include <netinet/icmp6.h>
@@ -33,53 +32,55 @@ namespace {
 // Sends requests to the kernel (netlink(7)).
 class Netlink {
   public:
-    explicit Netlink(int protocol); // for example NETLINK_ROUTE
+    // `protocol` is for example NETLINK_ROUTE.
+    explicit Netlink(int protocol) : socket_(mnl_socket_open2(protocol, SOCK_CLOEXEC | SOCK_NONBLOCK)) {
+        if (!socket_ || mnl_socket_bind(socket_.get(), 0, MNL_SOCKET_AUTOPID) < 0) {
+            error_ = errno;
+        }
+    }
 
     // Sends a request and passes every message of the answer to `take`. Returns 0 on success, otherwise an errno value.
-    int ask(const nlmsghdr *question, mnl_cb_t take, void *taker);
+    int call(const nlmsghdr *question, mnl_cb_t take, void *taker) {
+        if (error_ != 0) {
+            return error_;
+        }
+        if (mnl_socket_sendto(socket_.get(), question, question->nlmsg_len) < 0) {
+            return errno;
+        }
+        std::array<char, 32768> buffer; // the kernel sends no larger packets
+        for (;;) {
+            const ssize_t size = mnl_socket_recvfrom(socket_.get(), buffer.data(), buffer.size());
+            if (size < 0 && errno == EINTR) {
+                continue;
+            }
+            const int more = size < 0 ? MNL_CB_ERROR
+                                      : mnl_cb_run(buffer.data(), static_cast<size_t>(size), question->nlmsg_seq,
+                                                   mnl_socket_get_portid(socket_.get()), take, taker);
+            if (more <= MNL_CB_STOP) {
+                return more == MNL_CB_STOP ? 0 : errno;
+            }
+        }
+    }
+
     // Sends a batch of consecutive messages and ignores their results.
-    void tell(const void *messages, size_t size);
+    void send_batch(const void *messages, size_t size) {
+        if (error_ == 0) {
+            (void)mnl_socket_sendto(socket_.get(), messages, size);
+        }
+    }
 
   private:
-    struct Close {
-        void operator()(mnl_socket *socket) const { mnl_socket_close(socket); }
-    };
-    std::unique_ptr<mnl_socket, Close> socket_; // null if it could not be opened; error_ has the errno
+    CHandle<mnl_socket, mnl_socket_close> socket_; // null if it could not be opened; error_ has the errno
     int error_ = 0;
 };
 
-Netlink::Netlink(int protocol) : socket_(mnl_socket_open2(protocol, SOCK_CLOEXEC | SOCK_NONBLOCK)) {
-    if (!socket_ || mnl_socket_bind(socket_.get(), 0, MNL_SOCKET_AUTOPID) < 0) {
-        error_ = errno;
-    }
-}
-
-int Netlink::ask(const nlmsghdr *question, mnl_cb_t take, void *taker) {
-    if (error_ != 0) {
-        return error_;
-    }
-    if (mnl_socket_sendto(socket_.get(), question, question->nlmsg_len) < 0) {
-        return errno;
-    }
-    std::array<char, 32768> buffer; // the kernel sends no larger packets
-    for (;;) {
-        const ssize_t size = mnl_socket_recvfrom(socket_.get(), buffer.data(), buffer.size());
-        if (size < 0 && errno == EINTR) {
-            continue;
-        }
-        const int more = size < 0 ? MNL_CB_ERROR
-                                  : mnl_cb_run(buffer.data(), static_cast<size_t>(size), question->nlmsg_seq,
-                                               mnl_socket_get_portid(socket_.get()), take, taker);
-        if (more <= MNL_CB_STOP) {
-            return more == MNL_CB_STOP ? 0 : errno;
-        }
-    }
-}
-
-void Netlink::tell(const void *messages, size_t size) {
-    if (error_ == 0) {
-        (void)mnl_socket_sendto(socket_.get(), messages, size);
-    }
+// Writes the header of a netlink request at `at`.
+nlmsghdr *begin_request(char *at, uint16_t type, unsigned flags) {
+    nlmsghdr *const request = mnl_nlmsg_put_header(at);
+    request->nlmsg_type = type;
+    request->nlmsg_flags = static_cast<uint16_t>(NLM_F_REQUEST | flags);
+    request->nlmsg_seq = 1;
+    return request;
 }
 
 } // namespace
@@ -128,10 +129,7 @@ int take_address(const nlmsghdr *message, void *taker) noexcept {
 
 nlmsghdr *begin_change(Buffer &buffer, uint16_t type, unsigned flags, const InterfaceAddress &wanted) {
     const PeerAddress &address = wanted.address;
-    nlmsghdr *const question = mnl_nlmsg_put_header(buffer.data());
-    question->nlmsg_type = type;
-    question->nlmsg_flags = static_cast<uint16_t>(NLM_F_REQUEST | NLM_F_ACK | flags);
-    question->nlmsg_seq = 1;
+    nlmsghdr *const question = begin_request(buffer.data(), type, NLM_F_ACK | flags);
     auto *const header = static_cast<ifaddrmsg *>(mnl_nlmsg_put_extra_header(question, sizeof(ifaddrmsg)));
     header->ifa_family = static_cast<uint8_t>(family_of(address));
     header->ifa_prefixlen = static_cast<uint8_t>(wanted.prefix);
@@ -153,17 +151,20 @@ Result<std::vector<InterfaceAddress>> list_addresses() {
     for (int tries = 0; error == EINTR && tries < 3; tries++) {
         all.clear();
         alignas(nlmsghdr) Buffer buffer;
-        nlmsghdr *const question = mnl_nlmsg_put_header(buffer.data());
-        question->nlmsg_type = RTM_GETADDR;
-        question->nlmsg_flags = NLM_F_REQUEST | NLM_F_DUMP;
-        question->nlmsg_seq = 1;
+        nlmsghdr *const question = begin_request(buffer.data(), RTM_GETADDR, NLM_F_DUMP);
         mnl_nlmsg_put_extra_header(question, sizeof(ifaddrmsg)); // zeroed: list every address family
-        error = Netlink(NETLINK_ROUTE).ask(question, &take_address, &all);
+        error = Netlink(NETLINK_ROUTE).call(question, &take_address, &all);
     }
     if (error != 0) {
-        return Error{std::string("could not list this machine's addresses: ") + strerror(error)};
+        return make_error("could not list this machine's addresses: {}", strerror(error));
     }
     return all;
+}
+
+std::optional<InterfaceAddress> find_own_address(const PeerAddress &address) {
+    const auto all = list_addresses();
+    const InterfaceAddress *found = all ? find_address(*all, address) : nullptr;
+    return found == nullptr ? std::nullopt : std::optional(*found);
 }
 
 Status set_address(const PeerAddress &address, int device, std::chrono::seconds lifetime) {
@@ -181,13 +182,13 @@ Status set_address(const InterfaceAddress &wanted, std::chrono::seconds lifetime
                               .cstamp = 0,
                               .tstamp = 0};
     mnl_attr_put(question, IFA_CACHEINFO, sizeof times, &times);
-    return changed(Netlink(NETLINK_ROUTE).ask(question, nullptr, nullptr));
+    return changed(Netlink(NETLINK_ROUTE).call(question, nullptr, nullptr));
 }
 
 Status remove_address(const PeerAddress &address, int device) {
     alignas(nlmsghdr) Buffer buffer;
     const InterfaceAddress unwanted{.address = address, .prefix = address.width(), .device = device};
-    const int error = Netlink(NETLINK_ROUTE).ask(begin_change(buffer, RTM_DELADDR, 0, unwanted), nullptr, nullptr);
+    const int error = Netlink(NETLINK_ROUTE).call(begin_change(buffer, RTM_DELADDR, 0, unwanted), nullptr, nullptr);
     return changed(error == EADDRNOTAVAIL || error == ENODEV ? 0 : error);
 }
 
@@ -246,10 +247,7 @@ int take_socket(const nlmsghdr *message, void *taker) noexcept {
 
 // Writes a netlink request at `at`, and returns the position after it.
 char *put_message(char *at, uint16_t type, uint16_t flags, const inet_diag_req_v2 &asked) {
-    nlmsghdr *const message = mnl_nlmsg_put_header(at);
-    message->nlmsg_type = type;
-    message->nlmsg_flags = static_cast<uint16_t>(NLM_F_REQUEST | flags);
-    message->nlmsg_seq = 1;
+    nlmsghdr *const message = begin_request(at, type, flags);
     memcpy(mnl_nlmsg_put_extra_header(message, sizeof asked), &asked, sizeof asked);
     return at + message->nlmsg_len;
 }
@@ -262,13 +260,13 @@ void end_connections(const PeerAddress &address) {
     alignas(nlmsghdr) std::array<char, 16384> messages;
     for (const uint8_t family : {AF_INET, AF_INET6}) {
         put_message(messages.data(), SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, tcp_sockets(family));
-        (void)kernel.ask(reinterpret_cast<const nlmsghdr *>(messages.data()), &take_socket, &search);
+        (void)kernel.call(reinterpret_cast<const nlmsghdr *>(messages.data()), &take_socket, &search);
     }
     char *end = messages.data();
     for (const inet_diag_req_v2 &socket : search.found) {
         end = put_message(end, SOCK_DESTROY, 0, socket);
         if (end + 256 > messages.data() + messages.size() || &socket == &search.found.back()) {
-            kernel.tell(messages.data(), static_cast<size_t>(end - messages.data()));
+            kernel.send_batch(messages.data(), static_cast<size_t>(end - messages.data()));
             end = messages.data();
         }
     }
@@ -306,16 +304,7 @@ Result<std::optional<HardwareAddress>> hardware_address(int device) {
     return std::optional(own);
 }
 
-std::string text_of(const HardwareAddress &address) {
-    std::string text;
-    for (const unsigned char byte : address) {
-        char digits[4];
-        snprintf(digits, sizeof digits, "%02x:", byte);
-        text += digits;
-    }
-    text.pop_back();
-    return text;
-}
+std::string text_of(const HardwareAddress &address) { return fmt::format("{:02x}", fmt::join(address, ":")); }
 
 UniqueFd open_arp(int device) {
     UniqueFd fd(socket(AF_PACKET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
@@ -416,7 +405,7 @@ bool is_own(const HardwareAddress &address) {
     if (getifaddrs(&first) != 0) {
         return true; // when in doubt, report no rival
     }
-    const std::unique_ptr<ifaddrs, decltype([](ifaddrs *list) { freeifaddrs(list); })> list(first);
+    const CHandle<ifaddrs, freeifaddrs> list(first);
     for (const ifaddrs *device = first; device != nullptr; device = device->ifa_next) {
         if (device->ifa_addr != nullptr && device->ifa_addr->sa_family == AF_PACKET) {
             sockaddr_ll own{};

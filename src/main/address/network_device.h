@@ -26,6 +26,8 @@ namespace pgbalancer {
 // No socket is left open that a child could inherit. Changes need CAP_NET_ADMIN.
 
 Result<std::vector<InterfaceAddress>> list_addresses();
+// Returns nullopt if no device has the address, or if the addresses cannot be listed.
+std::optional<InterfaceAddress> find_own_address(const PeerAddress &address);
 
 // Adds the address without a network prefix, or renews its lifetime. Outgoing connections never use it as their source.
 Status set_address(const PeerAddress &address, int device, std::chrono::seconds lifetime);
@@ -41,8 +43,7 @@ int device_index(const std::string &name); // returns 0 if there is no such devi
 // Resets the TCP connections to an address of this machine, just before the address is removed.
 //
 // Otherwise a client that waits for an answer would wait forever, because this machine can no longer use the address.
-// Needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY such as Debian's; does nothing without them. Never
-// waits.
+// Needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY such as Debian's; does nothing without them.
 void end_connections(const PeerAddress &address);
 
 // ---- ARP (RFC 826) and announcements ----
@@ -65,17 +66,17 @@ struct ArpMessage {
 UniqueFd open_arp(int device);
 bool send_arp(const UniqueFd &fd, int device, const ArpMessage &message); // broadcasts the message
 
-// Announces to the network that an address is now on this machine: by gratuitous ARP (RFC 5227,
-// section 2.3), or by an unsolicited neighbour advertisement (RFC 4861, section 7.2.6).
+// Announces on `device` that an address is now on this machine: by gratuitous ARP (RFC 5227, section 2.3), or by an
+// unsolicited neighbour advertisement (RFC 4861, section 7.2.6).
 //
-// Otherwise neighbours would send to the former machine until their caches expire. Needs CAP_NET_RAW; never waits.
-// Announces the address on `device`. Succeeds without sending anything if the device is not Ethernet.
+// Otherwise neighbours would send to the former machine until their caches expire.
+// Succeeds without sending anything if the device is not Ethernet.
 Status announce_address(const PeerAddress &address, int device);
 
 // Detects another machine that also has the virtual address, for example because it was configured by
 // hand or by earlier software. That machine would receive some of the clients.
 //
-// Uses an ARP probe (RFC 5227, section 2.1.1), so it works only for IPv4. Needs CAP_NET_RAW; never waits.
+// Uses an ARP probe (RFC 5227, section 2.1.1), so it works only for IPv4.
 class AddressRivals {
   public:
     // Sends the probe. Call it when the address has just been added to `device`.

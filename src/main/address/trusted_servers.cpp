@@ -9,7 +9,6 @@
 #include <array>
 #include <chrono>
 #include <cstdlib>
-#include <memory>
 #include <netdb.h>
 #include <netinet/icmp6.h>
 #include <netinet/in.h>
@@ -90,15 +89,11 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr std::chrono::microseconds kPause = 500ms;
+constexpr int kPauseMs = 500; // between two rounds
 // This machine is cut off after this many rounds without any reply: three seconds, so single lost packets do not count.
 constexpr int kSilentRounds = 6;
 constexpr int kRoundsPerLookup = 60;
 constexpr std::chrono::microseconds kRestart = 1s;
-
-struct FreeAddresses {
-    void operator()(addrinfo *list) const { freeaddrinfo(list); }
-};
 
 // One server to ping. Its name is looked up again regularly, because its address may change.
 class TrustedServer {
@@ -126,7 +121,7 @@ class TrustedServer {
         if (getaddrinfo(name_.c_str(), nullptr, &hints, &found) != 0) {
             return;
         }
-        const std::unique_ptr<addrinfo, FreeAddresses> list(found);
+        const CHandle<addrinfo, freeaddrinfo> list(found);
         for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
             if (auto opened = Ping::open(one->ai_addr, one->ai_addrlen)) {
                 ping_.emplace(std::move(*opened));
@@ -148,39 +143,27 @@ bool run_ping_program(const std::string &server, int order) {
                                    .keep_running = [order] { return !is_dismissed(order); }}));
 }
 
-// Decides whether this machine is cut off. Counts unanswered rounds, not time, because this process may be paused.
-class Judge {
-  public:
-    explicit Judge(WatchdogShm &watchdog) : watchdog_(watchdog) {}
-
-    void hear(bool answered) {
-        silent_ = answered ? 0 : silent_ + 1;
-        const bool cut_off = silent_ >= kSilentRounds;
-        if (watchdog_.cut_off.exchange(cut_off) != cut_off) {
+// The body of the ping process. `order` closes when the process is dismissed.
+int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int order) {
+    setenv("RES_OPTIONS", "timeout:1 attempts:1", 0); // keep name lookups short: the next round retries soon
+    // Count unanswered rounds, not time, because this process may be paused.
+    int silent_rounds = 0;
+    const auto end_round = [&](bool answered) {
+        silent_rounds = answered ? 0 : silent_rounds + 1;
+        const bool cut_off = silent_rounds >= kSilentRounds;
+        if (watchdog.cut_off.exchange(cut_off) != cut_off) {
             log_at(cut_off ? LogLevel::error : LogLevel::notice, "{}",
                    cut_off ? "none of trusted_servers answers: this machine counts as cut off, and leaves the "
                              "leadership to another pgbalancer if one can take it"
                            : "trusted_servers answer again");
         }
-    }
-
-  private:
-    WatchdogShm &watchdog_;
-    int silent_ = 0;
-};
-
-} // namespace
-
-int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int order) {
-    setenv("RES_OPTIONS", "timeout:1 attempts:1", 0); // keep name lookups short: the next round retries soon
-    Judge judge(watchdog);
-    constexpr int kPauseMs = std::chrono::duration_cast<std::chrono::milliseconds>(kPause).count();
+    };
     if (Ping::is_allowed()) {
         std::vector<TrustedServer> asked(servers.begin(), servers.end());
         do {
             std::ranges::for_each(asked, &TrustedServer::ask);
             is_dismissed(order, kPauseMs);
-            judge.hear(std::ranges::count_if(asked, &TrustedServer::has_answered) > 0);
+            end_round(std::ranges::count_if(asked, &TrustedServer::has_answered) > 0);
         } while (!is_dismissed(order));
         return 0;
     }
@@ -191,11 +174,13 @@ int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &wa
         }
     }
     while (!is_dismissed(order, kPauseMs)) {
-        judge.hear(
+        end_round(
             std::ranges::any_of(servers, [&](const std::string &server) { return run_ping_program(server, order); }));
     }
     return 0;
 }
+
+} // namespace
 
 void TrustedServers::ask(const std::vector<std::string> &servers, int64_t now_us) {
     if (process_.running()) {

@@ -59,7 +59,4 @@ class TrustedServers {
     int64_t started_us_ = 0;
 };
 
-// The body of the ping process. `order` closes when the process is dismissed.
-int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int order);
-
 } // namespace pgbalancer

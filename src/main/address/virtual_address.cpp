@@ -18,9 +18,9 @@
 
 namespace pgbalancer {
 
-// ---- HeldAddress ----
-
 using namespace std::chrono_literals;
+
+// ---- HeldAddress ----
 
 namespace {
 
@@ -41,8 +41,9 @@ int choose_device(const Config &config, const std::vector<InterfaceAddress> &all
 
 std::string no_device(const Config &config) {
     return config.delegate_device.empty()
-               ? "delegate_ip: " + config.delegate_ip + " belongs to no network of this machine: set delegate_device"
-               : "delegate_device: this machine has no network device \"" + config.delegate_device + "\"";
+               ? fmt::format("delegate_ip: {} belongs to no network of this machine: set delegate_device",
+                             config.delegate_ip)
+               : fmt::format("delegate_device: this machine has no network device \"{}\"", config.delegate_device);
 }
 
 } // namespace
@@ -76,12 +77,10 @@ HeldAddress::HeldAddress(const PeerAddress &address, const Config &config, const
     }
     // Adopt a short-lived address left by an earlier supervisor, so that the first look() drops it before the peers
     // learn that this machine has no address. An address from if_up_cmd is removed by if_down_cmd instead.
-    if (const auto all = list_addresses(); all && config_.if_up_cmd.empty()) {
-        if (const InterfaceAddress *own = find_address(*all, address_); own != nullptr && !own->is_lasting()) {
-            here_ = true;
-            device_ = own->device;
-            expires_us_ = latest_expiry_us();
-        }
+    if (const auto own = find_own_address(address_); own && !own->is_lasting() && config_.if_up_cmd.empty()) {
+        here_ = true;
+        device_ = own->device;
+        expires_us_ = latest_expiry_us();
     }
 }
 
@@ -198,23 +197,20 @@ void HeldAddress::fail(const std::string &why) {
 
 namespace {
 
-using namespace std::chrono_literals;
-
 // Time limits for the commands that handle the address, and for the escalation commands.
 constexpr auto kAddressLimit = 10s;
 constexpr auto kOtherLimit = 60s;
 constexpr int kTurnMs = 100;
 
+// The body of the helper process. `order` closes on dismissal. run() returns 0 unless adding or removing the address
+// failed.
 class LeaderDuty {
   public:
     LeaderDuty(const LeaderCommands &commands, WatchdogShm &watchdog, int order)
         : commands_(commands), watchdog_(watchdog), order_(order) {}
 
     int run() {
-        bool good = true;
-        if (!is_over()) {
-            good = commands_.bring_address.empty() || bring_address();
-        }
+        bool good = is_over() || commands_.bring_address.empty() || bring_address();
         const bool gained = good && !is_over();
         if (gained) {
             serve();
@@ -260,10 +256,9 @@ class LeaderDuty {
 
     // Returns the device that has the virtual address, or 0 if none has it.
     int device() const {
-        const auto all = list_addresses();
         const auto address = PeerAddress::from_text(commands_.address);
-        const InterfaceAddress *found = all && address ? find_address(*all, *address) : nullptr;
-        return found == nullptr ? 0 : found->device;
+        const auto own = address ? find_own_address(*address) : std::nullopt;
+        return own ? own->device : 0;
     }
 
     bool bring_address() {
@@ -330,15 +325,7 @@ LeaderCommands LeaderCommands::from(const Config &config) {
             .left_file = config.work_dir + "/pgbalancer.address"};
 }
 
-bool LeaderCommands::left_something() const { return access(left_file.c_str(), F_OK) == 0; }
-
-int run_leader_commands(const LeaderCommands &commands, WatchdogShm &watchdog, int order) {
-    return LeaderDuty(commands, watchdog, order).run();
-}
-
 // ---- VirtualAddress ----
-
-using namespace std::chrono_literals;
 
 namespace {
 
@@ -408,8 +395,6 @@ void VirtualAddress::look() {
                                   std::memory_order_release);
 }
 
-// ---- Commands ----
-
 // Returns true if the leader's commands should be in effect: this instance leads, and has or may take the address.
 bool VirtualAddress::is_due(int64_t now_us) const {
     const bool may_have =
@@ -418,11 +403,6 @@ bool VirtualAddress::is_due(int64_t now_us) const {
     const int64_t leads_until_us = watchdog_.leads_until_us.load(std::memory_order_acquire);
     const bool leads = commands_.running() ? !is_lead_over(now_us, leads_until_us) : now_us < leads_until_us;
     return may_have && leads && now_us < ends_us_;
-}
-
-bool VirtualAddress::has_address() const {
-    const auto all = list_addresses();
-    return all && find_address(*all, *address_) != nullptr;
 }
 
 void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
@@ -437,9 +417,9 @@ void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
         return;
     }
     // Do not limit the lifetime of an address that existed before if_up_cmd ran.
-    limits_ = by_command() && address_ && may_set_addresses() && (left_ || !has_address());
-    const Status started = commands_.start("leader's commands",
-                                           [&](int order) { return run_leader_commands(commands, watchdog_, order); });
+    limits_ = by_command() && address_ && may_set_addresses() && (left_ || !find_own_address(*address_));
+    const Status started =
+        commands_.start("leader's commands", [&](int order) { return LeaderDuty(commands, watchdog_, order).run(); });
     if (!started) {
         log_at(LogLevel::error, "could not start the process that runs the leader's commands: {}",
                started.error().message);
@@ -466,9 +446,8 @@ void VirtualAddress::limit_life(int64_t now_us) {
         return;
     }
     limited_us_ = now_us;
-    const auto all = list_addresses();
-    if (const InterfaceAddress *own = all ? find_address(*all, *address_) : nullptr; own != nullptr) {
-        brought_ = *own;
+    if (const auto own = find_own_address(*address_)) {
+        brought_ = own;
     }
     if (brought_) {
         (void)set_address(*brought_, kAddressLifetime); // on failure, the address keeps its previous lifetime
@@ -496,8 +475,6 @@ bool VirtualAddress::reap(pid_t pid, int wait_status) {
     return true;
 }
 
-// ---- Announcements ----
-
 void VirtualAddress::tell_neighbours(bool present, int64_t now_us) {
     if (present != (appeared_us_ != 0)) {
         appeared_us_ = present ? now_us : 0;
@@ -509,13 +486,12 @@ void VirtualAddress::tell_neighbours(bool present, int64_t now_us) {
     if (!present || !is_announcement_due(now_us - appeared_us_, told_)) {
         return;
     }
-    const auto all = list_addresses();
-    const InterfaceAddress *own = all && address_ ? find_address(*all, *address_) : nullptr;
-    if (own != nullptr && told_ == 0) {
+    const auto own = address_ ? find_own_address(*address_) : std::nullopt;
+    if (own && told_ == 0) {
         rivals_.ask(*address_, own->device, now_us);
     }
     told_++;
-    const bool by_itself = own != nullptr && parts_.config.arping_cmd.empty();
+    const bool by_itself = own && parts_.config.arping_cmd.empty();
     const Status done = by_itself ? announce_address(*address_, own->device) : Status(Ok{});
     if (!done && !unheard_) {
         log_at(LogLevel::warning,

@@ -89,12 +89,9 @@ struct LeaderCommands {
 
     static LeaderCommands from(const Config &config);
     // Returns true if the marker file exists: bring_address may have added an address that was not removed yet.
-    bool left_something() const;
+    bool left_something() const { return access(left_file.c_str(), F_OK) == 0; }
     bool any() const { return !(bring_address + announce_address + gained + lost).empty(); }
 };
-
-// The body of the helper process. `order` closes on dismissal. Returns 0 unless adding or removing the address failed.
-int run_leader_commands(const LeaderCommands &commands, WatchdogShm &watchdog, int order);
 
 // ---- VirtualAddress ----
 
@@ -125,7 +122,6 @@ class VirtualAddress {
   private:
     void look();
     bool is_due(int64_t now_us) const;
-    bool has_address() const;
     void run_commands(bool wanted, int64_t now_us);
     void limit_life(int64_t now_us);
     void tell_neighbours(bool present, int64_t now_us);

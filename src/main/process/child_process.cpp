@@ -67,7 +67,7 @@ bool supervisor_died(const UniqueFd &supervisor, pid_t pid, bool ordered) {
 }
 
 std::string title_of(const ChildSpec &spec) {
-    return spec.number < 0 ? spec.role : spec.role + " " + std::to_string(spec.number);
+    return spec.number < 0 ? spec.role : fmt::format("{} {}", spec.role, spec.number);
 }
 
 [[noreturn]] void run_child(ProcessTitle &title, const ChildSpec &spec, pid_t supervisor) {
@@ -112,7 +112,7 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
     const int error = errno;
     sigprocmask(SIG_SETMASK, &before, nullptr);
     if (pid < 0) {
-        return Error{std::string("could not fork: ") + strerror(error)};
+        return make_error("could not fork: {}", strerror(error));
     }
     if (beats != nullptr) {
         spec.watch->add(pid, title_of(spec), *beats);
@@ -203,15 +203,12 @@ std::string ChildWatch::silent_names() const {
 
 // ---- ChildLink ----
 
-namespace {
-constexpr size_t kMaxWaiting = 10000;
-}
-
 ChildLink::ChildLink(EventLoop &loop, UniqueFd fd, Owner &owner) : loop_(loop), owner_(owner), channel_(std::move(fd)) {
     event_.arm<&ChildLink::on_event>(loop_, channel_.fd(), EV_READ, this);
 }
 
 bool ChildLink::send(ControlType type, std::span<const std::byte> body, int fd) {
+    constexpr size_t kMaxWaiting = 10000;
     if (lost_ || waiting_.size() >= kMaxWaiting) {
         return false;
     }
@@ -248,7 +245,10 @@ void ChildLink::drain() {
     while (!lost_) {
         auto received = channel_.receive();
         if (!received) {
-            lose(received.error());
+            lost_ = true;
+            waiting_.clear();
+            event_.disarm();
+            owner_.on_link_lost(received.error());
             return;
         }
         if (!*received) {
@@ -258,35 +258,25 @@ void ChildLink::drain() {
     }
 }
 
-void ChildLink::lose(const Error &why) {
-    lost_ = true;
-    waiting_.clear();
-    event_.disarm();
-    owner_.on_link_lost(why);
-}
-
 // ---- HelperProcess ----
 
 Status Attendant::start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep) {
-    int ends[2];
-    if (pipe2(ends, O_CLOEXEC) != 0) {
+    Pipe pipe;
+    if (!pipe.open()) {
         return system_error("could not create a pipe");
     }
-    const UniqueFd theirs(ends[0]);
-    UniqueFd ours(ends[1]);
-    ChildSpec spec;
-    spec.role = role;
-    spec.keep = std::move(keep);
-    spec.keep.push_back(theirs.get());
-    spec.keeps_network_rights = true;
-    spec.watch = watch_;
-    spec.body = [&] { return body(theirs.get()); };
-    const Result<pid_t> pid = fork_child(title_, spec);
+    keep.push_back(pipe.read_end.get());
+    const Result<pid_t> pid = fork_child(title_, {.role = role,
+                                                  .keep = std::move(keep),
+                                                  .body = [&] { return body(pipe.read_end.get()); },
+                                                  .left_files = {},
+                                                  .keeps_network_rights = true,
+                                                  .watch = watch_});
     if (!pid) {
         return pid.error();
     }
     pid_ = *pid;
-    order_ = std::move(ours);
+    order_ = std::move(pipe.write_end);
     return Ok{};
 }
 

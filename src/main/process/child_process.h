@@ -24,7 +24,6 @@
 namespace pgbalancer {
 
 class ChildWatch;
-class ProcessTitle;
 
 struct ChildSpec {
     std::string role;          // name in log lines and in the process title
@@ -117,7 +116,6 @@ class ChildLink {
 
     void on_event(short what);
     void flush();
-    void lose(const Error &why);
 
     EventLoop &loop_;
     Owner &owner_;
@@ -158,9 +156,6 @@ class Inbox {
 //
 // The dismissal is the only message, so a pipe is enough. When the pipe closes, the process finishes its current work,
 // undoes what must not remain, and exits. The pipe also closes when the supervisor dies.
-
-class ChildWatch;
-class ProcessTitle;
 
 class Attendant {
   public:

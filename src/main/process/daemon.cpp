@@ -1,5 +1,6 @@
 #include "main/process/daemon.h"
 
+#include "common/clock.h"
 #include "common/descriptors.h"
 #include "common/files.h"
 #include "common/result.h"
@@ -25,6 +26,10 @@
 #include <unistd.h>
 #include <utility>
 #include <vector>
+
+#ifdef HAVE_LIBSYSTEMD
+#include <systemd/sd-daemon.h>
+#endif
 
 namespace pgbalancer {
 
@@ -55,6 +60,12 @@ namespace {
     exit(static_cast<unsigned char>(notice[0]));
 }
 
+void notify_systemd([[maybe_unused]] const std::string &state) {
+#ifdef HAVE_LIBSYSTEMD
+    sd_notify(0, state.c_str());
+#endif
+}
+
 // Redirects the standard streams to /dev/null. Otherwise a reader of the output would wait until the service ends.
 Status detach_standard_streams() {
     const UniqueFd null(open("/dev/null", O_RDWR | O_CLOEXEC));
@@ -81,12 +92,11 @@ void StartNotice::tell(int exit_code, std::string_view message) {
 }
 
 Result<StartNotice> become_daemon() {
-    int ends[2];
-    if (pipe2(ends, O_CLOEXEC) != 0) {
+    Pipe pipe;
+    if (!pipe.open()) {
         return system_error("pipe");
     }
-    UniqueFd reader(ends[0]);
-    UniqueFd writer(ends[1]);
+    auto &[reader, writer] = pipe;
     fflush(nullptr);
     const pid_t intermediate = fork();
     if (intermediate < 0) {
@@ -205,9 +215,6 @@ bool still_there(const UniqueFd &fd, const std::string &path) {
 
 } // namespace
 
-LockFile::LockFile(std::string path, UniqueFd fd, bool ours)
-    : path_(std::move(path)), fd_(std::move(fd)), owner_(getpid()), ours_(ours) {}
-
 Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
     constexpr int kAttempts = 100;
     for (int attempt = 0; attempt < kAttempts; attempt++) {
@@ -216,7 +223,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
             return system_error("could not create", path);
         }
         if (!try_lock(fd)) {
-            return Error{"\"" + path + "\" belongs to the running process " + std::to_string(read_pid(fd))};
+            return make_error("\"{}\" belongs to the running process {}", path, read_pid(fd));
         }
         if (!still_there(fd, path)) {
             continue;
@@ -226,7 +233,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
         const bool found = fstat(fd.get(), &info) == 0 && info.st_size > 0;
         return LockFile(path, std::move(fd), !found);
     }
-    return Error{"\"" + path + "\" was removed repeatedly while pgbalancer tried to lock it"};
+    return make_error("\"{}\" was removed repeatedly while pgbalancer tried to lock it", path);
 }
 
 LockFile::~LockFile() {
@@ -271,7 +278,7 @@ Result<UniqueFd> lock_directory(const std::string &path) {
     own.l_type = F_RDLCK;
     struct flock other = whole_file();
     if (fd && fcntl(fd.get(), F_SETLK, &own) == 0 && fcntl(fd.get(), F_GETLK, &other) == 0 && other.l_type != F_UNLCK) {
-        return Error{"\"" + path + "\" is locked by the running process " + std::to_string(other.l_pid)};
+        return make_error("\"{}\" is locked by the running process {}", path, other.l_pid);
     }
     return fd;
 }
@@ -287,58 +294,14 @@ void remove_abandoned(const LeftFile &left, pid_t dead) {
     unlink(left.lock.c_str());
 }
 
-// ---- The status file ----
-
-StatusFile::StatusFile(std::string path) : path_(std::move(path)), owner_(getpid()) {}
-
-StatusFile::~StatusFile() {
-    if (owner_ == getpid()) {
-        unlink(path_.c_str());
-    }
-}
-
-Status StatusFile::write(const std::string &text) const { return replace_file(path_, text, 0644); }
-
-} // namespace pgbalancer
-
-#ifdef HAVE_LIBSYSTEMD
-
-#include "common/clock.h"
-
-#include <systemd/sd-daemon.h>
-#include <unistd.h>
-
-namespace pgbalancer {
-
 // ---- The service manager ----
 
 // MAINPID is sent because a daemon is not the process that systemd started.
 void notify_ready(const std::string &status) {
-    sd_notifyf(0, "READY=1\nMAINPID=%d\nSTATUS=%s", getpid(), status.c_str());
+    notify_systemd(fmt::format("READY=1\nMAINPID={}\nSTATUS={}", getpid(), status));
 }
-
-void notify_reloading() {
-    const auto now = std::chrono::duration_cast<std::chrono::microseconds>(monotonic_now());
-    sd_notifyf(0, "RELOADING=1\nMONOTONIC_USEC=%lld", static_cast<long long>(now.count()));
-}
-
-void notify_stopping() { sd_notify(0, "STOPPING=1"); }
-
-} // namespace pgbalancer
-
-#else
-
-namespace pgbalancer {
-
-void notify_ready(const std::string &) {}
-void notify_reloading() {}
-void notify_stopping() {}
-
-} // namespace pgbalancer
-
-#endif
-
-namespace pgbalancer {
+void notify_reloading() { notify_systemd(fmt::format("RELOADING=1\nMONOTONIC_USEC={}", monotonic_now_us())); }
+void notify_stopping() { notify_systemd("STOPPING=1"); }
 
 namespace {
 

@@ -2,6 +2,7 @@
 // the status file, and the service manager.
 #pragma once
 
+#include "common/files.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
@@ -34,7 +35,7 @@ class StartNotice {
 Result<StartNotice> become_daemon();
 
 // ---- The process title ----
-// Sets the name that ps and /proc show for a process, such as "pgbalancer: worker 0".
+// The name that ps and /proc show for a process, such as "pgbalancer: worker 0".
 //
 // Linux shows the memory that holds argv and, directly after it, the environment. The object is created in main(), and
 // copies the environment elsewhere to free that memory.
@@ -83,7 +84,8 @@ class LockFile {
     const std::string &path() const { return path_; }
 
   private:
-    LockFile(std::string path, UniqueFd fd, bool ours);
+    LockFile(std::string path, UniqueFd fd, bool ours)
+        : path_(std::move(path)), fd_(std::move(fd)), owner_(getpid()), ours_(ours) {}
 
     std::string path_;
     UniqueFd fd_;
@@ -107,25 +109,32 @@ struct LeftFile {
 // Removes the files of a process known to be dead, unless another process has taken them over.
 void remove_abandoned(const LeftFile &left, pid_t dead);
 
-// ---- The status file ----
-// What `pgbalancer status` shows, kept in a file of work_dir by the supervisor. Replaced whole, so a
-// reader never sees half of it; removed when the service ends.
+// ---- Files that exist while the service runs ----
 
-class StatusFile {
+// Removes a file on destruction, but only in the process that created this object, and not in its forked children.
+class OwnedFile {
   public:
-    static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.status"; }
-
-    explicit StatusFile(std::string path);
-    StatusFile(const StatusFile &) = delete;
-    StatusFile &operator=(const StatusFile &) = delete;
-    ~StatusFile();
-
-    Status write(const std::string &text) const;
+    explicit OwnedFile(std::string path) : path_(std::move(path)), owner_(getpid()) {}
+    OwnedFile(OwnedFile &&other) noexcept : path_(std::move(other.path_)), owner_(std::exchange(other.owner_, 0)) {}
+    ~OwnedFile() {
+        if (owner_ == getpid()) {
+            unlink(path_.c_str());
+        }
+    }
     const std::string &path() const { return path_; }
 
   private:
     std::string path_;
     pid_t owner_;
+};
+
+// The file in work_dir where the supervisor keeps what `pgbalancer status` shows.
+class StatusFile : public OwnedFile {
+  public:
+    using OwnedFile::OwnedFile;
+    static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.status"; }
+    // Replaces the file whole, so that a reader never sees half of it.
+    Status write(const std::string &text) const { return replace_file(path(), text, 0644); }
 };
 
 // ---- The service manager ----
@@ -136,8 +145,8 @@ void notify_ready(const std::string &status);
 void notify_reloading();
 void notify_stopping();
 
-// The functions below start pgbalancer after `pgbalancer init`. They block.
-//
+// ---- Starting the service after `pgbalancer init`; these functions block ----
+
 // Returns true if this is the default configuration file, which the systemd unit and the init script use.
 bool is_usual_file(const std::string &config_file);
 

@@ -31,29 +31,21 @@ bool is_alive(const sockaddr_un &address) {
            (connect(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0 || errno == EAGAIN);
 }
 
-Status set_permissions(const Config &config, const std::string &path) {
-    if (!config.unix_socket_group.empty()) {
-        errno = 0;
-        const group *entry = getgrnam(config.unix_socket_group.c_str());
+// `group_name` may be empty.
+Status set_permissions(const std::string &path, const std::string &group_name, mode_t mode) {
+    if (!group_name.empty()) {
+        const group *entry = getgrnam(group_name.c_str());
         if (entry == nullptr) {
-            return listen_error(path, "unix_socket_group \"" + config.unix_socket_group + "\" does not exist");
+            return listen_error(path, fmt::format("unix_socket_group \"{}\" does not exist", group_name));
         }
         if (chown(path.c_str(), static_cast<uid_t>(-1), entry->gr_gid) != 0) {
-            return listen_error(path, "could not change the socket's group to \"" + config.unix_socket_group +
-                                          "\": " + strerror(errno));
+            return listen_error(path, system_error("could not change the socket's group to", group_name).message);
         }
     }
-    if (chmod(path.c_str(), config.unix_socket_permissions) != 0) {
-        return listen_error(path, std::string("could not set the socket's permissions: ") + strerror(errno));
+    if (chmod(path.c_str(), mode) != 0) {
+        return listen_error(path, system_error("could not set the socket's permissions").message);
     }
     return Ok{};
-}
-
-// Lets every account connect to the socket. The REST API checks the connecting account itself.
-Status open_to_all(const std::string &path) {
-    return chmod(path.c_str(), 0777) == 0
-               ? Status(Ok{})
-               : Status(listen_error(path, std::string("could not set the socket's permissions: ") + strerror(errno)));
 }
 
 } // namespace
@@ -61,19 +53,6 @@ Status open_to_all(const std::string &path) {
 bool does_without(const Config &config, const std::string &directory) {
     return !is_writable_directory(directory) &&
            std::ranges::any_of(config.unix_socket_directories, is_writable_directory);
-}
-
-Listeners::UnixSocket::UnixSocket(LockFile lock_file, std::string socket_path)
-    : lock(std::move(lock_file)), path(std::move(socket_path)), owner(getpid()) {}
-
-Listeners::UnixSocket::UnixSocket(UnixSocket &&other) noexcept
-    : lock(std::move(other.lock)), path(std::move(other.path)), owner(other.owner),
-      bound(std::exchange(other.bound, false)) {}
-
-Listeners::UnixSocket::~UnixSocket() {
-    if (bound && owner == getpid()) {
-        unlink(path.c_str());
-    }
 }
 
 Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds patience) {
@@ -105,7 +84,7 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
         const auto deadline = monotonic_now() + patience;
         const Status opened = listeners.open_tcp(config.rest_api_port, config.rest_api_hostname, deadline);
         if (!opened) {
-            return Error{"REST API: " + opened.error().message};
+            return make_error("REST API: {}", opened.error().message);
         }
         // A socket conflict is not fatal: another pgbalancer may use the same port on another address.
         for (const std::string &directory : config.unix_socket_directories) {
@@ -123,7 +102,7 @@ Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::mi
     if (self != nullptr) {
         const std::string address = is_own_address(self->hostname) ? self->hostname : "*";
         if (Status opened = listeners.open_tcp(self->wd_port, address, monotonic_now() + patience); !opened) {
-            return Error{"watchdog: " + opened.error().message};
+            return make_error("watchdog: {}", opened.error().message);
         }
     }
     return listeners;
@@ -150,11 +129,11 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
                             std::chrono::nanoseconds deadline) {
     const bool sql = service == Service::sql;
     const uint16_t port = sql ? config.port : config.rest_api_port;
-    const std::string path = directory + (sql ? "/.s.PGSQL." : "/.s.PGBALANCER.") + std::to_string(port);
+    const std::string path = fmt::format("{}/.s.{}.{}", directory, sql ? "PGSQL" : "PGBALANCER", port);
     sockaddr_un address{};
     address.sun_family = AF_UNIX;
     if (path.size() >= sizeof address.sun_path) {
-        return listen_error(path, "the path is longer than " + std::to_string(sizeof address.sun_path - 1) + " bytes");
+        return listen_error(path, fmt::format("the path is longer than {} bytes", sizeof address.sun_path - 1));
     }
     memcpy(address.sun_path, path.c_str(), path.size() + 1);
     auto lock = LockFile::acquire(path + ".lock", 0600);
@@ -162,29 +141,29 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
         return listen_error(path, lock.error().message);
     }
     while (is_alive(address)) {
-        if (monotonic_now() < deadline) {
-            poll(nullptr, 0, kConnectAgainMs);
-            continue;
+        if (monotonic_now() >= deadline) {
+            return listen_error(path, "another server is already listening on this socket");
         }
-        return listen_error(path, "another server is already listening on this socket");
+        poll(nullptr, 0, kConnectAgainMs);
     }
-    const std::string content = std::to_string(getpid()) + "\n" + config.source_path + "\n" +
-                                std::to_string(wall_now_us() / 1000000) + "\n" + std::to_string(port) + "\n" +
-                                directory + "\n";
+    const std::string content =
+        fmt::format("{}\n{}\n{}\n{}\n{}\n", getpid(), config.source_path, wall_now_us() / 1000000, port, directory);
     if (Status written = lock->write(content); !written) {
         return listen_error(path, written.error().message);
     }
-    UnixSocket unix_socket(std::move(*lock), path);
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {
-        return listen_error(path, std::string("could not remove the old socket: ") + strerror(errno));
+        return listen_error(path, system_error("could not remove the old socket").message);
     }
     UniqueFd fd(socket(AF_UNIX, kSocketType, 0));
     if (!fd || bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) != 0) {
         return listen_error(path, strerror(errno));
     }
-    unix_socket.bound = true;
+    UnixSocket unix_socket{.lock = std::move(*lock), .file = OwnedFile(path)};
     // Setting the permissions after bind() is safe: no client can connect before listen().
-    if (Status set = sql ? set_permissions(config, path) : open_to_all(path); !set) {
+    // Every account may connect to the REST API, which checks the connecting account itself.
+    if (Status set = sql ? set_permissions(path, config.unix_socket_group, config.unix_socket_permissions)
+                         : set_permissions(path, "", 0777);
+        !set) {
         return set;
     }
     if (listen(fd.get(), kBacklog) != 0) {
@@ -224,7 +203,7 @@ void Listeners::close() {
 std::vector<LeftFile> Listeners::left_files() const {
     std::vector<LeftFile> files;
     for (const UnixSocket &unix_socket : unix_sockets_) {
-        files.push_back({.lock = unix_socket.lock.path(), .companions = {unix_socket.path}});
+        files.push_back({.lock = unix_socket.lock.path(), .companions = {unix_socket.file.path()}});
     }
     return files;
 }

@@ -47,14 +47,7 @@ class Listeners {
     // A socket in the file system. The socket file is removed before its lock file.
     struct UnixSocket {
         LockFile lock;
-        std::string path;
-        pid_t owner;
-        bool bound = false;
-
-        UnixSocket(LockFile lock_file, std::string socket_path);
-        UnixSocket(UnixSocket &&other) noexcept;
-        UnixSocket &operator=(UnixSocket &&) = delete;
-        ~UnixSocket();
+        OwnedFile file;
     };
     using Socket = TcpListener; // also used for Unix-domain sockets, whose name is their path
 

@@ -8,12 +8,14 @@
 #include "common/privileges.h"
 #include "common/result.h"
 #include "common/text.h"
+#include "main/process/subprocess.h"
 #include "pgclient/asked_password.h"
 
 #include <algorithm>
 #include <array>
 #include <chrono>
 #include <fcntl.h>
+#include <functional>
 #include <map>
 #include <memory>
 #include <sys/socket.h>
@@ -59,6 +61,49 @@ Result<SecretText> printed_password(std::string_view output) {
     }
     return SecretText(output);
 }
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr int kMostWaiting = 4096;
+constexpr size_t kMostRuns = 16;
+constexpr size_t kLargestQuestion = 65536;
+// For this long after a failed run, a request without a usable cached password is refused without a new run. For this
+// long after a successful run, the password is given out again even if a server has refused it.
+constexpr auto kPause = 1s;
+constexpr auto kLongestRun = 60s; // time limit of the command if connect_timeout is 0
+constexpr auto kRestart = 1s;
+
+// One run of password_command, for one login. Destroying the run kills the command's process group.
+class PasswordRun {
+  public:
+    // Receives the result. It is the run's last callback, and must not destroy the run.
+    using Callback = std::function<void(Result<SecretText>)>;
+    PasswordRun(EventLoop &loop, Callback on_end) : loop_(loop), on_end_(std::move(on_end)) {}
+
+    Status start(const ShellCommand &command, std::chrono::milliseconds timeout);
+    // Returns the lines that the command has written to standard error. Lines that contain `password` are hidden.
+    std::vector<std::string> error_lines(std::string_view password) const;
+
+  private:
+    void on_output(short what);
+    void on_errors(short what);
+    void on_exit_event(short) { check_exit(); }
+    void check_exit();
+    void on_timeout() { finish(Error{"did not finish in time"}); }
+    void finish(Result<SecretText> password);
+
+    EventLoop &loop_;
+    Callback on_end_;
+    UniqueFd output_, errors_;
+    Subprocess process_;
+    SecretText output_text_;
+    SecretText error_text_; // standard error, which may contain secrets
+    IoEvent output_event_, errors_event_, exit_event_;
+    TimerEvent exit_poll_; // replaces exit_event_ if the kernel has no pidfd
+    TimerEvent timeout_;
+};
 
 Status PasswordRun::start(const ShellCommand &command, std::chrono::milliseconds timeout) {
     Pipe output;
@@ -119,44 +164,22 @@ std::vector<std::string> PasswordRun::error_lines(std::string_view password) con
     std::vector<std::string> lines;
     std::string_view rest = error_text_.view();
     while (!rest.empty()) {
-        const size_t end = std::min(rest.find('\n'), rest.size());
-        const std::string_view line = trimmed(rest.substr(0, end));
         // Drop a last line that was truncated: it may hold part of a secret, which the search below would miss.
-        const bool cut = end == rest.size() && error_text_.view().size() == kMaxErrorBytes;
+        const bool cut = rest.find('\n') == std::string_view::npos && error_text_.view().size() == kMaxErrorBytes;
+        const std::string_view line = trimmed(take_until(rest, '\n'));
         if (!line.empty() && !cut) {
             const bool shows = !password.empty() && line.find(password) != std::string_view::npos;
             lines.push_back(shows ? "(line hidden, because it contains the password)" : printable(line));
         }
-        rest.remove_prefix(std::min(end + 1, rest.size()));
     }
     return lines;
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr int kMostWaiting = 4096;
-constexpr size_t kMostRuns = 16;
-constexpr size_t kLargestQuestion = 65536;
-// For this long after a failed run, a request without a usable cached password is refused without a new run. For this
-// long after a successful run, the password is given out again even if a server has refused it.
-constexpr auto kPause = 1s;
-constexpr auto kLongestRun = 60s; // time limit of the command if connect_timeout is 0
-constexpr auto kRestart = 1s;
-
 // A connection from a process that needs a password for a server login. It carries one request and one answer.
 class Asker {
   public:
-    class Owner {
-      public:
-        virtual void on_question(Asker &asker, const PasswordQuestion &question) = 0;
-
-      protected:
-        ~Owner() = default;
-    };
-
-    Asker(EventLoop &loop, UniqueFd fd, Owner &owner) : fd_(std::move(fd)), owner_(owner) {
+    using Callback = std::function<void(Asker &, const PasswordQuestion &)>;
+    Asker(EventLoop &loop, UniqueFd fd, Callback on_request) : fd_(std::move(fd)), on_request_(std::move(on_request)) {
         event_.arm<&Asker::on_io>(loop, fd_.get(), EV_READ, this);
     }
     bool gone() const { return !fd_; }
@@ -178,7 +201,7 @@ class Asker {
             return;
         }
         has_asked_ = true;
-        owner_.on_question(*this, *question);
+        on_request_(*this, *question);
     }
     void leave() {
         event_.disarm();
@@ -186,7 +209,7 @@ class Asker {
     }
 
     UniqueFd fd_;
-    Owner &owner_;
+    Callback on_request_;
     bool has_asked_ = false;
     IoEvent event_;
 };
@@ -204,7 +227,8 @@ struct Issue {
     std::vector<Asker *> askers;
 };
 
-class Desk final : private Asker::Owner {
+// The password process.
+class Desk {
   public:
     Desk(const Config &config, int listener, int order)
         : config_(config), listener_(listener), last_number_(random_u32()) {
@@ -228,17 +252,17 @@ class Desk final : private Asker::Owner {
     void on_newcomer(short) {
         bool stranger = false;
         if (UniqueFd fd = accept_privately(listener_, stranger)) {
-            askers_.push_back(std::make_unique<Asker>(loop_, std::move(fd), static_cast<Asker::Owner &>(*this)));
+            askers_.push_back(std::make_unique<Asker>(loop_, std::move(fd), std::bind_front(&Desk::on_question, this)));
         } else if (stranger) {
             log_at(LogLevel::warning, "refused a password request from another operating system account");
         }
     }
 
-    void on_question(Asker &asker, const PasswordQuestion &question) override {
+    void on_question(Asker &asker, const PasswordQuestion &question) {
         ShellCommand command = password_command_for(config_.password_command, question);
         Issue &issue = issues_[command.environment];
         issue.command = std::move(command);
-        issue.whom = "user \"" + question.user + "\" at " + question.host + ":" + std::to_string(question.port);
+        issue.whom = fmt::format("user \"{}\" at {}:{}", question.user, question.host, question.port);
         const auto now = monotonic_now();
         const auto age = now - issue.printed;
         const bool refused = question.refused == issue.password.number && age >= kPause;
@@ -321,12 +345,6 @@ class Desk final : private Asker::Owner {
 
 } // namespace
 
-PasswordDesk::~PasswordDesk() {
-    if (owner_ == getpid()) {
-        unlink(path_.c_str());
-    }
-}
-
 void PasswordDesk::serve(const Config &config) {
     const bool same = config.password_command == config_.password_command &&
                       config.password_command_lifetime == config_.password_command_lifetime &&
@@ -347,22 +365,20 @@ void PasswordDesk::start() {
         return;
     }
     if (!listener_) {
-        path_ = password_socket(config_.work_dir);
-        auto listener = listen_privately(path_, kMostWaiting);
+        const std::string path = password_socket(config_.work_dir);
+        auto listener = listen_privately(path, kMostWaiting);
         if (!listener) {
             log_at(LogLevel::error, "cannot run password_command: {}", listener.error().message);
             return;
         }
         listener_ = std::move(*listener);
-        owner_ = getpid();
+        socket_file_.emplace(path);
     }
-    const Status started = process_.start("passwords",
-                                          [this](int order) {
-                                              give_up_network_rights();
-                                              return Desk(config_, listener_.get(), order).run();
-                                          },
-                                          {listener_.get()});
-    if (!started) {
+    const auto body = [this](int order) {
+        give_up_network_rights();
+        return Desk(config_, listener_.get(), order).run();
+    };
+    if (const Status started = process_.start("passwords", body, {listener_.get()}); !started) {
         log_at(LogLevel::error, "cannot run password_command: {}", started.error().message);
         again_.arm<&PasswordDesk::start>(loop_, kRestart, this);
     }

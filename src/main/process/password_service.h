@@ -12,14 +12,11 @@
 #include "common/unique_fd.h"
 #include "config/config.h"
 #include "main/process/child_process.h"
-#include "main/process/subprocess.h"
 
-#include <chrono>
-#include <functional>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <sys/types.h>
-#include <vector>
 
 namespace pgbalancer {
 
@@ -30,41 +27,10 @@ ShellCommand password_command_for(std::string_view command, const PasswordQuesti
 // Extracts the password from the command's output, which must be one line, with or without a line ending.
 Result<SecretText> printed_password(std::string_view output);
 
-// Destroying a run kills the command's process group.
-class PasswordRun {
-  public:
-    // Receives the result. It is the run's last callback, and must not destroy the run.
-    using Callback = std::function<void(Result<SecretText>)>;
-    PasswordRun(EventLoop &loop, Callback on_end) : loop_(loop), on_end_(std::move(on_end)) {}
-
-    Status start(const ShellCommand &command, std::chrono::milliseconds timeout);
-    // Returns the lines that the command has written to standard error. Lines that contain `password` are hidden.
-    std::vector<std::string> error_lines(std::string_view password) const;
-
-  private:
-    void on_output(short what);
-    void on_errors(short what);
-    void on_exit_event(short) { check_exit(); }
-    void check_exit();
-    void on_timeout() { finish(Error{"did not finish in time"}); }
-    void finish(Result<SecretText> password);
-
-    EventLoop &loop_;
-    Callback on_end_;
-    UniqueFd output_, errors_;
-    Subprocess process_;
-    SecretText output_text_;
-    SecretText error_text_; // standard error, which may contain secrets
-    IoEvent output_event_, errors_event_, exit_event_;
-    TimerEvent exit_poll_; // replaces exit_event_ if the kernel has no pidfd
-    TimerEvent timeout_;
-};
-
 // The supervisor's side: keeps the password process running while password_command is set.
 class PasswordDesk {
   public:
     PasswordDesk(EventLoop &loop, ProcessTitle &title, ChildWatch &watch) : loop_(loop), process_(title, &watch) {}
-    ~PasswordDesk();
 
     // Applies a configuration. If that restarts the password process, unanswered requests are sent again to the new
     // one.
@@ -78,8 +44,7 @@ class PasswordDesk {
     EventLoop &loop_;
     Attendant process_;
     Config config_;
-    std::string path_;
-    pid_t owner_ = 0;   // the process that created the socket file
+    std::optional<OwnedFile> socket_file_;
     UniqueFd listener_; // stays open, so that requests sent during a restart reach the next process
     TimerEvent again_;
 };
