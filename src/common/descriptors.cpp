@@ -1,8 +1,5 @@
 #include "common/descriptors.h"
 
-#include "common/result.h"
-#include "common/unique_fd.h"
-
 #include <algorithm>
 #include <array>
 #include <cerrno>
@@ -14,7 +11,6 @@
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
-#include <unistd.h>
 #include <vector>
 
 namespace pgbalancer {
@@ -34,6 +30,22 @@ std::vector<int> open_descriptors() {
         }
     }
     return open;
+}
+
+UniqueFd new_socket() { return UniqueFd(socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)); }
+
+// Calls bind() or connect(). A socket address must be short, so the directory is named through /proc/self/fd.
+bool call_with_address(int (*call)(int, const sockaddr *, socklen_t), const UniqueFd &fd, const std::string &path) {
+    const size_t slash = path.rfind('/');
+    const UniqueFd directory(open(path.substr(0, slash + 1).c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
+    const std::string name = fmt::format("/proc/self/fd/{}{}", directory.get(), path.substr(slash));
+    sockaddr_un address{};
+    address.sun_family = AF_UNIX;
+    if (!directory || name.size() >= sizeof address.sun_path) {
+        return false;
+    }
+    name.copy(address.sun_path, sizeof address.sun_path - 1);
+    return call(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0;
 }
 
 } // namespace
@@ -164,26 +176,6 @@ std::optional<UniqueFd> take_descriptor(int socket) {
         }
     }
 }
-
-namespace {
-
-UniqueFd new_socket() { return UniqueFd(socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)); }
-
-// Calls bind() or connect(). A socket address must be short, so the directory is named through /proc/self/fd.
-bool call_with_address(int (*call)(int, const sockaddr *, socklen_t), const UniqueFd &fd, const std::string &path) {
-    const size_t slash = path.rfind('/');
-    const UniqueFd directory(open(path.substr(0, slash + 1).c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
-    const std::string name = fmt::format("/proc/self/fd/{}{}", directory.get(), path.substr(slash));
-    sockaddr_un address{};
-    address.sun_family = AF_UNIX;
-    if (!directory || name.size() >= sizeof address.sun_path) {
-        return false;
-    }
-    name.copy(address.sun_path, sizeof address.sun_path - 1);
-    return call(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0;
-}
-
-} // namespace
 
 Result<UniqueFd> listen_privately(const std::string &path, int backlog) {
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {

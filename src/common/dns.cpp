@@ -12,7 +12,6 @@
 #include <netinet/in.h>
 #include <sys/stat.h>
 #include <tuple>
-#include <utility>
 
 namespace pgbalancer {
 

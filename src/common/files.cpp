@@ -1,7 +1,6 @@
 #include "common/files.h"
 
 #include "common/descriptors.h"
-#include "common/result.h"
 #include "common/text.h"
 #include "common/unique_fd.h"
 
@@ -9,9 +8,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <fcntl.h>
 #include <sys/stat.h>
-#include <unistd.h>
 
 namespace pgbalancer {
 

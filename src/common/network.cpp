@@ -2,9 +2,7 @@
 
 #include "common/clock.h"
 #include "common/text.h"
-#include "common/unique_fd.h"
 
-#include <algorithm>
 #include <arpa/inet.h>
 #include <cerrno>
 #include <cstddef>
@@ -12,12 +10,9 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <poll.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 namespace pgbalancer {
-
-// ---- Addresses ----
 
 namespace {
 
@@ -37,7 +32,49 @@ PeerAddress from_ipv6(const in6_addr &address) {
     return make_address(PeerAddress::Family::ipv6, address.s6_addr, 16);
 }
 
+// A socket can be bound only to a local address.
+template <class Address> bool can_bind(Address address, int family) {
+    const UniqueFd fd(socket(family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
+    return fd && bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0;
+}
+
+constexpr int kBacklog = 65535; // the kernel takes the smaller of this and net.core.somaxconn
+constexpr int kBindAgainMs = 20;
+
+std::string address_name(const addrinfo &address) {
+    char host[NI_MAXHOST];
+    char service[NI_MAXSERV];
+    if (getnameinfo(address.ai_addr, address.ai_addrlen, host, sizeof host, service, sizeof service,
+                    NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
+        return "?";
+    }
+    return address.ai_family == AF_INET6 ? fmt::format("[{}]:{}", host, service) : fmt::format("{}:{}", host, service);
+}
+
+// Returns 0 or errno.
+int bind_tcp(const addrinfo &address, bool comes_later, UniqueFd &out) {
+    UniqueFd fd(socket(address.ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    const int on = 1;
+    const bool is_ipv6 = address.ai_family == AF_INET6;
+    if (comes_later) {
+        (void)setsockopt(fd.get(), is_ipv6 ? IPPROTO_IPV6 : IPPROTO_IP, is_ipv6 ? IPV6_FREEBIND : IP_FREEBIND, &on,
+                         sizeof on);
+    }
+    if (!fd || setsockopt(fd.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
+        // Otherwise [::] would take the IPv4 port as well.
+        (is_ipv6 && setsockopt(fd.get(), IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on) != 0) ||
+        bind(fd.get(), address.ai_addr, address.ai_addrlen) != 0 || listen(fd.get(), kBacklog) != 0) {
+        return errno;
+    }
+    out = std::move(fd);
+    return 0;
+}
+
+bool is_absent_protocol(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
+
 } // namespace
+
+// ---- Addresses ----
 
 std::optional<PeerAddress> PeerAddress::from_sockaddr(const sockaddr *address, socklen_t size) {
     if (address == nullptr || size < offsetof(sockaddr, sa_data)) {
@@ -151,16 +188,6 @@ bool AddressRange::contains(const PeerAddress &address) const {
 
 // ---- This machine's addresses ----
 
-namespace {
-
-// A socket can be bound only to a local address.
-template <class Address> bool can_bind(Address address, int family) {
-    const UniqueFd fd(socket(family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
-    return fd && bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0;
-}
-
-} // namespace
-
 bool names_own_machine(std::string_view host) {
     return host == "localhost" || host == "::1" || host.starts_with("127.") || host.starts_with('/');
 }
@@ -210,44 +237,6 @@ std::string own_address_towards(const std::string &host, uint16_t port) {
 Error listen_error(const std::string &name, const std::string &why) {
     return make_error("could not listen on {}: {}", name, why);
 }
-
-namespace {
-
-constexpr int kBacklog = 65535; // the kernel takes the smaller of this and net.core.somaxconn
-constexpr int kBindAgainMs = 20;
-
-std::string address_name(const addrinfo &address) {
-    char host[NI_MAXHOST];
-    char service[NI_MAXSERV];
-    if (getnameinfo(address.ai_addr, address.ai_addrlen, host, sizeof host, service, sizeof service,
-                    NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
-        return "?";
-    }
-    return address.ai_family == AF_INET6 ? fmt::format("[{}]:{}", host, service) : fmt::format("{}:{}", host, service);
-}
-
-// Returns 0 or errno.
-int bind_tcp(const addrinfo &address, bool comes_later, UniqueFd &out) {
-    UniqueFd fd(socket(address.ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-    const int on = 1;
-    const bool is_ipv6 = address.ai_family == AF_INET6;
-    if (comes_later) {
-        (void)setsockopt(fd.get(), is_ipv6 ? IPPROTO_IPV6 : IPPROTO_IP, is_ipv6 ? IPV6_FREEBIND : IP_FREEBIND, &on,
-                         sizeof on);
-    }
-    if (!fd || setsockopt(fd.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
-        // Otherwise [::] would take the IPv4 port as well.
-        (is_ipv6 && setsockopt(fd.get(), IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on) != 0) ||
-        bind(fd.get(), address.ai_addr, address.ai_addrlen) != 0 || listen(fd.get(), kBacklog) != 0) {
-        return errno;
-    }
-    out = std::move(fd);
-    return 0;
-}
-
-bool is_absent_protocol(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAIL; }
-
-} // namespace
 
 Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &address,
                                             std::chrono::milliseconds patience, const std::vector<std::string> &have,

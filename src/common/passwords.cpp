@@ -4,13 +4,11 @@
 #include "common/unique_fd.h"
 
 #include <algorithm>
-#include <array>
 #include <cerrno>
 #include <charconv>
 #include <climits>
 #include <cstdlib>
 #include <cstring>
-#include <memory>
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/params.h>
@@ -19,8 +17,6 @@
 #include <utility>
 
 namespace pgbalancer {
-
-// ---- Secret values and digests ----
 
 namespace {
 
@@ -36,7 +32,77 @@ void require(bool ok) {
     }
 }
 
+constexpr size_t kMaxPreparedBytes = 1024;
+
+// libidn's profile without its normalising step: PostgreSQL checks the characters as they were before that.
+std::array<Stringprep_profile, 32> mapping_and_checks() {
+    std::array<Stringprep_profile, 32> out{}; // ends with a zero operation
+    size_t used = 0;
+    for (const Stringprep_profile *step = stringprep_saslprep; step->operation != 0 && used < out.size() - 1; step++) {
+        if (step->operation != STRINGPREP_NFKC) {
+            out[used++] = *step;
+        }
+    }
+    return out;
+}
+
+void wipe_and_free(char *text) {
+    wipe(text, strlen(text));
+    free(text);
+}
+
+// Removes a double-quoted text from the start of `line`, and returns it without the quotes.
+std::optional<SecretText> take_quoted(std::string_view &line) {
+    if (!line.starts_with('"')) {
+        return std::nullopt;
+    }
+    line.remove_prefix(1);
+    SecretText text;
+    for (;;) {
+        const size_t quote = line.find('"');
+        if (quote == std::string_view::npos) {
+            return std::nullopt;
+        }
+        const bool doubled = line.substr(quote + 1).starts_with('"');
+        text.append(line.substr(0, quote + (doubled ? 1 : 0)));
+        line.remove_prefix(quote + (doubled ? 2 : 1));
+        if (!doubled) {
+            return text;
+        }
+    }
+}
+
+bool is_hash(std::string_view secret) {
+    const auto read = parse_secret(secret);
+    return !secret.starts_with("TEXT") && read && !std::holds_alternative<PlainSecret>(*read);
+}
+
+// scheme://user:password@host
+bool has_url_with_password(std::string_view text) {
+    constexpr std::string_view kAfterScheme = "://";
+    for (size_t at = 0; (at = text.find(kAfterScheme)) != std::string_view::npos;) {
+        text.remove_prefix(at + kAfterScheme.size());
+        const std::string_view authority = text.substr(0, text.find_first_of("/ "));
+        const size_t end_of_user = authority.rfind('@');
+        if (end_of_user != std::string_view::npos && authority.find(':') < end_of_user) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// Returns the position of the first quote or dollar quote. A parameter such as $1 is not a quote.
+size_t first_quote(std::string_view sql) {
+    size_t at = sql.find_first_of("'$");
+    while (at < sql.size() - 1 && sql[at] == '$' && sql[at + 1] >= '0' && sql[at + 1] <= '9') {
+        at = sql.find_first_of("'$", at + 1);
+    }
+    return at;
+}
+
 } // namespace
+
+// ---- Secret values and digests ----
 
 void wipe(void *data, size_t size) noexcept { OPENSSL_cleanse(data, size); }
 
@@ -304,29 +370,6 @@ ScramVerifier new_verifier(std::string_view password) {
     return verifier_of(keys, std::move(salt), kDefaultScramIterations);
 }
 
-namespace {
-
-constexpr size_t kMaxPreparedBytes = 1024;
-
-// libidn's profile without its normalising step: PostgreSQL checks the characters as they were before that.
-std::array<Stringprep_profile, 32> mapping_and_checks() {
-    std::array<Stringprep_profile, 32> out{}; // ends with a zero operation
-    size_t used = 0;
-    for (const Stringprep_profile *step = stringprep_saslprep; step->operation != 0 && used < out.size() - 1; step++) {
-        if (step->operation != STRINGPREP_NFKC) {
-            out[used++] = *step;
-        }
-    }
-    return out;
-}
-
-void wipe_and_free(char *text) {
-    wipe(text, strlen(text));
-    free(text);
-}
-
-} // namespace
-
 SecretText saslprep(std::string_view password) {
     const bool ascii = std::all_of(password.begin(), password.end(), [](char c) { return (c & 0x80) == 0; });
     if (ascii || password.size() > kMaxPreparedBytes || password.find('\0') != std::string_view::npos) {
@@ -345,36 +388,6 @@ SecretText saslprep(std::string_view password) {
 }
 
 // ---- Other programs' password files ----
-
-namespace {
-
-// Removes a double-quoted text from the start of `line`, and returns it without the quotes.
-std::optional<SecretText> take_quoted(std::string_view &line) {
-    if (!line.starts_with('"')) {
-        return std::nullopt;
-    }
-    line.remove_prefix(1);
-    SecretText text;
-    for (;;) {
-        const size_t quote = line.find('"');
-        if (quote == std::string_view::npos) {
-            return std::nullopt;
-        }
-        const bool doubled = line.substr(quote + 1).starts_with('"');
-        text.append(line.substr(0, quote + (doubled ? 1 : 0)));
-        line.remove_prefix(quote + (doubled ? 2 : 1));
-        if (!doubled) {
-            return text;
-        }
-    }
-}
-
-bool is_hash(std::string_view secret) {
-    const auto read = parse_secret(secret);
-    return !secret.starts_with("TEXT") && read && !std::holds_alternative<PlainSecret>(*read);
-}
-
-} // namespace
 
 std::optional<UserlistEntry> parse_userlist_line(std::string_view line) {
     line = trimmed(line);
@@ -417,33 +430,6 @@ bool is_pgpass_line(std::string_view line) {
 }
 
 // ---- Masking passwords in other text, before it is logged or returned ----
-
-namespace {
-
-// scheme://user:password@host
-bool has_url_with_password(std::string_view text) {
-    constexpr std::string_view kAfterScheme = "://";
-    for (size_t at = 0; (at = text.find(kAfterScheme)) != std::string_view::npos;) {
-        text.remove_prefix(at + kAfterScheme.size());
-        const std::string_view authority = text.substr(0, text.find_first_of("/ "));
-        const size_t end_of_user = authority.rfind('@');
-        if (end_of_user != std::string_view::npos && authority.find(':') < end_of_user) {
-            return true;
-        }
-    }
-    return false;
-}
-
-// Returns the position of the first quote or dollar quote. A parameter such as $1 is not a quote.
-size_t first_quote(std::string_view sql) {
-    size_t at = sql.find_first_of("'$");
-    while (at < sql.size() - 1 && sql[at] == '$' && sql[at + 1] >= '0' && sql[at + 1] <= '9') {
-        at = sql.find_first_of("'$", at + 1);
-    }
-    return at;
-}
-
-} // namespace
 
 bool holds_password(std::string_view text) {
     constexpr std::array<std::string_view, 4> kAssignments{"password=", "passwd=", "secret=", "secrets="};

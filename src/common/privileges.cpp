@@ -1,6 +1,5 @@
 #include "common/privileges.h"
 
-#include "common/result.h"
 #include "common/text.h"
 #include "common/unique_fd.h"
 
@@ -17,8 +16,6 @@
 #include <utility>
 
 namespace pgbalancer {
-
-// ---- Capabilities ----
 
 namespace {
 
@@ -46,7 +43,45 @@ void give_up(std::initializer_list<unsigned> rights) {
 
 bool is_permitted(unsigned right) { return capng_have_capability(CAPNG_PERMITTED, right) != 0; }
 
+constexpr size_t kMostKeyBytes = 1 << 20;
+
+struct GuardedKey {
+    EditedFile file;
+    UniqueFd copy; // the in-memory file whose path private_key_name() returns
+    pid_t copied_by = 0;
+};
+
+std::map<std::string, GuardedKey> &guarded_keys() {
+    static std::map<std::string, GuardedKey> keys;
+    return keys;
+}
+
+void keep(const std::string &path, EditedFile file) {
+    GuardedKey &key = guarded_keys()[path];
+    if (key.copied_by != getpid()) {
+        key.copy.release(); // the parent's descriptor; its number may now belong to another file
+    }
+    if (key.file.text.view() != file.text.view()) {
+        key.copy.reset();
+    }
+    key.file = std::move(file);
+}
+
+// Only real private keys are passed to other processes, not any file that the configuration names as a key.
+bool is_private_key(std::string_view text) {
+    return text.find("PRIVATE KEY-----") != std::string_view::npos && text.find('\0') == std::string_view::npos;
+}
+
+// Returns an in-memory copy of a key, with the strict permissions that libpq requires.
+UniqueFd copy_of(std::string_view text) {
+    UniqueFd fd(memfd_create("private key", MFD_CLOEXEC));
+    const bool whole = fd && write(fd.get(), text.data(), text.size()) == static_cast<ssize_t>(text.size());
+    return whole && fchmod(fd.get(), S_IRUSR) == 0 ? std::move(fd) : UniqueFd();
+}
+
 } // namespace
+
+// ---- Capabilities ----
 
 bool may_set_addresses() {
     return capng_get_caps_process() == 0 && capng_have_capability(CAPNG_EFFECTIVE, CAP_NET_ADMIN) != 0;
@@ -105,46 +140,6 @@ ReadingRight::~ReadingRight() {
 }
 
 // ---- Private keys ----
-
-namespace {
-
-constexpr size_t kMostKeyBytes = 1 << 20;
-
-struct GuardedKey {
-    EditedFile file;
-    UniqueFd copy; // the in-memory file whose path private_key_name() returns
-    pid_t copied_by = 0;
-};
-
-std::map<std::string, GuardedKey> &guarded_keys() {
-    static std::map<std::string, GuardedKey> keys;
-    return keys;
-}
-
-void keep(const std::string &path, EditedFile file) {
-    GuardedKey &key = guarded_keys()[path];
-    if (key.copied_by != getpid()) {
-        key.copy.release(); // the parent's descriptor; its number may now belong to another file
-    }
-    if (key.file.text.view() != file.text.view()) {
-        key.copy.reset();
-    }
-    key.file = std::move(file);
-}
-
-// Only real private keys are passed to other processes, not any file that the configuration names as a key.
-bool is_private_key(std::string_view text) {
-    return text.find("PRIVATE KEY-----") != std::string_view::npos && text.find('\0') == std::string_view::npos;
-}
-
-// Returns an in-memory copy of a key, with the strict permissions that libpq requires.
-UniqueFd copy_of(std::string_view text) {
-    UniqueFd fd(memfd_create("private key", MFD_CLOEXEC));
-    const bool whole = fd && write(fd.get(), text.data(), text.size()) == static_cast<ssize_t>(text.size());
-    return whole && fchmod(fd.get(), S_IRUSR) == 0 ? std::move(fd) : UniqueFd();
-}
-
-} // namespace
 
 Result<EditedFile> read_private_key(const std::string &path) {
     if (access(path.c_str(), R_OK) == 0 || errno != EACCES) {

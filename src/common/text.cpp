@@ -4,15 +4,10 @@
 
 #include <algorithm>
 #include <array>
-#include <charconv>
-#include <cstdint>
 #include <ctime>
-#include <optional>
 #include <regex.h>
 
 namespace pgbalancer {
-
-// ---- Words and characters ----
 
 namespace {
 
@@ -23,7 +18,46 @@ bool is_terminal_control(std::string_view character) {
            (character[0] == '\xc2' && static_cast<unsigned char>(character[1]) < 0xa0); // U+0080 .. U+009F
 }
 
+bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+// Checks the exact layout, because strptime() also accepts fewer digits and blanks between them.
+bool has_shape(std::string_view text, std::string_view shape) {
+    if (text.size() < shape.size()) {
+        return false;
+    }
+    for (size_t i = 0; i < shape.size(); i++) {
+        const bool fits = shape[i] == '0'   ? is_digit(text[i])
+                          : shape[i] == 'T' ? text[i] == 'T' || text[i] == ' '
+                                            : text[i] == shape[i];
+        if (!fits) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool is_utc(std::string_view zone) { return same_word(zone, "Z") || same_word(zone, "UTC") || same_word(zone, "GMT"); }
+
+// A sign and two or four digits, perhaps with a colon.
+bool is_offset(std::string_view text) {
+    return text.find_first_of("+-") == 0 && ((text.size() == 3 && has_shape(text.substr(1), "00")) ||
+                                             (text.size() == 5 && has_shape(text.substr(1), "0000")) ||
+                                             (text.size() == 6 && has_shape(text.substr(1), "00:00")));
+}
+
+std::optional<std::string> compile_into(regex_t &regex, const std::string &expression, int flags) {
+    const int error = regcomp(&regex, expression.c_str(), flags);
+    if (error == 0) {
+        return std::nullopt;
+    }
+    char text[128];
+    regerror(error, &regex, text, sizeof text);
+    return text;
+}
+
 } // namespace
+
+// ---- Words and characters ----
 
 size_t utf8_character_size(std::string_view text) {
     const auto first = static_cast<unsigned char>(text[0]);
@@ -298,37 +332,6 @@ bool begins_with_typographic_quote(std::string_view text) {
 
 // ---- Points in time (RFC 3339, ISO 8601) ----
 
-namespace {
-
-bool is_digit(char c) { return c >= '0' && c <= '9'; }
-
-// Checks the exact layout, because strptime() also accepts fewer digits and blanks between them.
-bool has_shape(std::string_view text, std::string_view shape) {
-    if (text.size() < shape.size()) {
-        return false;
-    }
-    for (size_t i = 0; i < shape.size(); i++) {
-        const bool fits = shape[i] == '0'   ? is_digit(text[i])
-                          : shape[i] == 'T' ? text[i] == 'T' || text[i] == ' '
-                                            : text[i] == shape[i];
-        if (!fits) {
-            return false;
-        }
-    }
-    return true;
-}
-
-bool is_utc(std::string_view zone) { return same_word(zone, "Z") || same_word(zone, "UTC") || same_word(zone, "GMT"); }
-
-// A sign and two or four digits, perhaps with a colon.
-bool is_offset(std::string_view text) {
-    return text.find_first_of("+-") == 0 && ((text.size() == 3 && has_shape(text.substr(1), "00")) ||
-                                             (text.size() == 5 && has_shape(text.substr(1), "0000")) ||
-                                             (text.size() == 6 && has_shape(text.substr(1), "00:00")));
-}
-
-} // namespace
-
 std::string explain(TimestampFault fault, std::string_view text) {
     return fmt::format("\"{}\" {}", printable(text),
                        fault == TimestampFault::no_zone
@@ -397,20 +400,6 @@ void Pattern::Free::operator()(Compiled *compiled) const {
     regfree(&compiled->regex);
     delete compiled;
 }
-
-namespace {
-
-std::optional<std::string> compile_into(regex_t &regex, const std::string &expression, int flags) {
-    const int error = regcomp(&regex, expression.c_str(), flags);
-    if (error == 0) {
-        return std::nullopt;
-    }
-    char text[128];
-    regerror(error, &regex, text, sizeof text);
-    return text;
-}
-
-} // namespace
 
 Result<Pattern> Pattern::compile(const std::string &expression, Case how) {
     const int flags = REG_EXTENDED | REG_NOSUB | (how == Case::ignored ? REG_ICASE : 0);

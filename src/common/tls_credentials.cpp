@@ -3,7 +3,6 @@
 #include "common/files.h"
 #include "common/privileges.h"
 #include "common/text.h"
-#include "common/unique_fd.h"
 
 #include <cstdlib>
 #include <cstring>

@@ -1,7 +1,6 @@
 #include "ipc/control_channel.h"
 
 #include "common/descriptors.h"
-#include "common/result.h"
 
 #include <array>
 #include <cerrno>

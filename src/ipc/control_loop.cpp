@@ -1,6 +1,5 @@
 #include "ipc/control_loop.h"
 
-#include "common/event_loop.h"
 #include "common/log.h"
 #include "common/privileges.h"
 #include "config/config_text.h"

@@ -4,12 +4,10 @@
 #include "common/descriptors.h"
 #include "common/log.h"
 #include "common/privileges.h"
-#include "common/result.h"
 #include "common/shell_command.h"
 #include "config/log_options.h"
 #include "main/address/virtual_address.h"
 #include "main/process/child_policy.h"
-#include "main/process/daemon.h"
 #include "main/process/listeners.h"
 #include "main/process/subprocess.h"
 #include "main/requests/control_socket.h"
@@ -31,9 +29,62 @@
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include <vector>
 
 namespace pgbalancer {
+
+namespace {
+
+// Both PEM formats of an encrypted key have the word ENCRYPTED before the key data.
+bool is_encrypted(const std::string &path) {
+    const auto file = read_private_key(path);
+    return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
+}
+
+Error account_error(const Config &config, const std::string &what) {
+    return make_error("pgbalancer_user = {}: {}", config.pgbalancer_user, what);
+}
+
+// Creates a directory for the account while still root, because the account may not write to the parent directory.
+Status make_directory_for(const passwd &account, const std::string &path) {
+    if (mkdir(path.c_str(), 0750) == 0) {
+        return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
+                   ? Status(Ok{})
+                   : system_error("could not change the owner of", path);
+    }
+    return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
+}
+
+// Fails if this account cannot access everything in work_dir, such as a node state left by an earlier start as root.
+// Changing the owner is left to the operator, who knows whether the directory holds anything else.
+Status check_work_dir(const Config &config) {
+    std::error_code error;
+    std::string foreign = access(config.work_dir.c_str(), R_OK | W_OK | X_OK) != 0 ? config.work_dir : "";
+    std::filesystem::recursive_directory_iterator entries(config.work_dir, error);
+    for (; foreign.empty() && !error && entries != std::filesystem::end(entries); entries.increment(error)) {
+        const int wanted = entries->is_directory(error) ? R_OK | W_OK | X_OK : R_OK | W_OK;
+        if (!entries->is_symlink(error) && access(entries->path().c_str(), wanted) != 0 && errno == EACCES) {
+            foreign = entries->path();
+        }
+    }
+    return foreign.empty()
+               ? Status(Ok{})
+               : account_error(config, fmt::format("\"{}\" is not accessible to that account; run: chown -R {}: {}",
+                                                   foreign, config.pgbalancer_user, config.work_dir));
+}
+
+// Fails now if this account cannot read a configured file. Otherwise some process would fail on it later.
+Status check_files_readable(const Config &config) {
+    for (const std::string *path :
+         {&config.source_path, &config.pool_passwd, &config.pool_hba_file, &config.pool_ident_file, &config.ssl_cert,
+          &config.ssl_ca_cert, &config.rest_api_ssl_cert, &config.rest_api_users_file, &config.rest_api_keys_file}) {
+        if (!path->empty() && access(path->c_str(), R_OK) != 0 && errno == EACCES) {
+            return account_error(config, fmt::format("that account cannot read \"{}\"", *path));
+        }
+    }
+    return Ok{};
+}
+
+} // namespace
 
 // ---- Files that the configuration names ----
 
@@ -75,16 +126,6 @@ std::vector<std::string> open_secrets(const Config &config) {
     }
     return open;
 }
-
-namespace {
-
-// Both PEM formats of an encrypted key have the word ENCRYPTED before the key data.
-bool is_encrypted(const std::string &path) {
-    const auto file = read_private_key(path);
-    return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
-}
-
-} // namespace
 
 Status learn_passphrase(Config &config) {
     if (config.ssl == ClientEncryption::off || config.ssl_passphrase_command.empty() || !is_encrypted(config.ssl_key)) {
@@ -144,54 +185,6 @@ Status raise_descriptor_limit(const Config &config) {
 }
 
 // ---- The account ----
-
-namespace {
-
-Error account_error(const Config &config, const std::string &what) {
-    return make_error("pgbalancer_user = {}: {}", config.pgbalancer_user, what);
-}
-
-// Creates a directory for the account while still root, because the account may not write to the parent directory.
-Status make_directory_for(const passwd &account, const std::string &path) {
-    if (mkdir(path.c_str(), 0750) == 0) {
-        return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
-                   ? Status(Ok{})
-                   : system_error("could not change the owner of", path);
-    }
-    return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
-}
-
-// Fails if this account cannot access everything in work_dir, such as a node state left by an earlier start as root.
-// Changing the owner is left to the operator, who knows whether the directory holds anything else.
-Status check_work_dir(const Config &config) {
-    std::error_code error;
-    std::string foreign = access(config.work_dir.c_str(), R_OK | W_OK | X_OK) != 0 ? config.work_dir : "";
-    std::filesystem::recursive_directory_iterator entries(config.work_dir, error);
-    for (; foreign.empty() && !error && entries != std::filesystem::end(entries); entries.increment(error)) {
-        const int wanted = entries->is_directory(error) ? R_OK | W_OK | X_OK : R_OK | W_OK;
-        if (!entries->is_symlink(error) && access(entries->path().c_str(), wanted) != 0 && errno == EACCES) {
-            foreign = entries->path();
-        }
-    }
-    return foreign.empty()
-               ? Status(Ok{})
-               : account_error(config, fmt::format("\"{}\" is not accessible to that account; run: chown -R {}: {}",
-                                                   foreign, config.pgbalancer_user, config.work_dir));
-}
-
-// Fails now if this account cannot read a configured file. Otherwise some process would fail on it later.
-Status check_files_readable(const Config &config) {
-    for (const std::string *path :
-         {&config.source_path, &config.pool_passwd, &config.pool_hba_file, &config.pool_ident_file, &config.ssl_cert,
-          &config.ssl_ca_cert, &config.rest_api_ssl_cert, &config.rest_api_users_file, &config.rest_api_keys_file}) {
-        if (!path->empty() && access(path->c_str(), R_OK) != 0 && errno == EACCES) {
-            return account_error(config, fmt::format("that account cannot read \"{}\"", *path));
-        }
-    }
-    return Ok{};
-}
-
-} // namespace
 
 Status become_owner_of(const std::string &owned, const Config &config) {
     struct stat status {};

@@ -1,13 +1,10 @@
 #include "child/worker/handover.h"
 
 #include "child/session/serving_worker.h"
-#include "common/log.h"
 #include "common/network.h"
-#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 #include <functional>
 #include <sys/eventfd.h>
 #include <sys/resource.h>
@@ -23,6 +20,33 @@ constexpr int64_t kFreshMs = 300; // three ticks; a worker that publishes nothin
 
 uint32_t thousandths(uint64_t part_ns, uint64_t whole_ns) {
     return whole_ns == 0 ? 0 : static_cast<uint32_t>(std::min<uint64_t>(part_ns * 1000 / whole_ns, 1000));
+}
+
+constexpr int64_t kAskAgainMs = 5000;
+
+size_t digest_of_secret(const Secret &secret) {
+    const auto *verifier = std::get_if<ScramVerifier>(&secret);
+    return verifier != nullptr ? std::hash<std::string_view>{}(verifier->stored_key.view())
+                               : std::hash<std::string_view>{}(format_secret(secret).view());
+}
+
+void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body) {
+    auto secret = parse_secret({body.secret, strnlen(body.secret, sizeof body.secret)});
+    if (body.secret[0] == '\0' || !secret) {
+        return;
+    }
+    const auto *verifier = std::get_if<ScramVerifier>(&*secret);
+    if (verifier != nullptr && body.has_client_key) {
+        Key key;
+        std::ranges::copy(body.client_key, key.bytes.begin());
+        worker.keys().remember_client_key(*verifier, key);
+    }
+    // auth_query returns only hashes, so a plain password is one that a client has proven at login.
+    if (std::holds_alternative<PlainSecret>(*secret)) {
+        worker.proven().learn(database, user, std::move(*secret));
+    } else if (worker.auth_query().is_on() && worker.passwords().find(user) == nullptr) {
+        worker.auth_query().learn(database, user, std::move(*secret));
+    }
 }
 
 } // namespace
@@ -324,37 +348,6 @@ void Handover::handle(ControlMessage &message) {
 }
 
 // ---- ServedAccounts ----
-
-namespace {
-
-constexpr int64_t kAskAgainMs = 5000;
-
-size_t digest_of_secret(const Secret &secret) {
-    const auto *verifier = std::get_if<ScramVerifier>(&secret);
-    return verifier != nullptr ? std::hash<std::string_view>{}(verifier->stored_key.view())
-                               : std::hash<std::string_view>{}(format_secret(secret).view());
-}
-
-void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body) {
-    auto secret = parse_secret({body.secret, strnlen(body.secret, sizeof body.secret)});
-    if (body.secret[0] == '\0' || !secret) {
-        return;
-    }
-    const auto *verifier = std::get_if<ScramVerifier>(&*secret);
-    if (verifier != nullptr && body.has_client_key) {
-        Key key;
-        std::ranges::copy(body.client_key, key.bytes.begin());
-        worker.keys().remember_client_key(*verifier, key);
-    }
-    // auth_query returns only hashes, so a plain password is one that a client has proven at login.
-    if (std::holds_alternative<PlainSecret>(*secret)) {
-        worker.proven().learn(database, user, std::move(*secret));
-    } else if (worker.auth_query().is_on() && worker.passwords().find(user) == nullptr) {
-        worker.auth_query().learn(database, user, std::move(*secret));
-    }
-}
-
-} // namespace
 
 void ServedAccounts::look(int worker) {
     there_ = worker;

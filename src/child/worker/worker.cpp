@@ -27,6 +27,8 @@ constexpr std::chrono::milliseconds kTick{100};
 constexpr int64_t kCancelTimeMs = 1000;
 constexpr const char *kOrdered = "terminating connection due to administrator command";
 
+constexpr std::chrono::milliseconds kNoDescriptorTime{100};
+
 } // namespace
 
 int run_worker(WorkerContext context) {
@@ -255,12 +257,6 @@ void WorkerProcess::drain() {
 }
 
 // ---- Acceptor ----
-
-namespace {
-
-constexpr std::chrono::milliseconds kNoDescriptorTime{100};
-
-} // namespace
 
 Acceptor::Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
                    const std::vector<int> &listeners)

@@ -1,11 +1,7 @@
 #include "main/address/network_device.h"
 
-#include "common/result.h"
-
 #include <algorithm>
-#include <array>
 #include <cerrno>
-#include <chrono>
 #include <cstring>
 #include <fmt/format.h>
 #include <ifaddrs.h>
@@ -21,11 +17,8 @@
 #include <netinet/tcp.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
-#include <vector>
 
 namespace pgbalancer {
-
-// ---- Netlink ----
 
 namespace {
 
@@ -83,7 +76,39 @@ nlmsghdr *begin_request(char *at, uint16_t type, unsigned flags) {
     return request;
 }
 
+sockaddr_ll everybody_at(int device) {
+    sockaddr_ll place{};
+    place.sll_family = AF_PACKET;
+    place.sll_protocol = htons(ETHERTYPE_ARP);
+    place.sll_ifindex = device;
+    place.sll_halen = ETH_ALEN;
+    memset(place.sll_addr, 0xFF, ETH_ALEN);
+    return place;
+}
+
+constexpr std::chrono::microseconds kAnswersCome{1000000};
+
+bool is_own(const HardwareAddress &address) {
+    ifaddrs *first = nullptr;
+    if (getifaddrs(&first) != 0) {
+        return true; // when in doubt, report no rival
+    }
+    const CHandle<ifaddrs, freeifaddrs> list(first);
+    for (const ifaddrs *device = first; device != nullptr; device = device->ifa_next) {
+        if (device->ifa_addr != nullptr && device->ifa_addr->sa_family == AF_PACKET) {
+            sockaddr_ll own{};
+            memcpy(&own, device->ifa_addr, sizeof own);
+            if (memcmp(own.sll_addr, address.data(), address.size()) == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 } // namespace
+
+// ---- Netlink ----
 
 // ---- Addresses of devices (rtnetlink(7)) ----
 
@@ -274,20 +299,6 @@ void end_connections(const PeerAddress &address) {
 
 // ---- ARP (RFC 826) and announcements ----
 
-namespace {
-
-sockaddr_ll everybody_at(int device) {
-    sockaddr_ll place{};
-    place.sll_family = AF_PACKET;
-    place.sll_protocol = htons(ETHERTYPE_ARP);
-    place.sll_ifindex = device;
-    place.sll_halen = ETH_ALEN;
-    memset(place.sll_addr, 0xFF, ETH_ALEN);
-    return place;
-}
-
-} // namespace
-
 Result<std::optional<HardwareAddress>> hardware_address(int device) {
     const UniqueFd fd(socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0));
     ifreq asked{};
@@ -395,30 +406,6 @@ Status announce_address(const PeerAddress &address, int device) {
     return address.family == PeerAddress::Family::ipv4 ? announce_by_arp(address, device, **own)
                                                        : announce_by_advertisement(address, device, **own);
 }
-
-namespace {
-
-constexpr std::chrono::microseconds kAnswersCome{1000000};
-
-bool is_own(const HardwareAddress &address) {
-    ifaddrs *first = nullptr;
-    if (getifaddrs(&first) != 0) {
-        return true; // when in doubt, report no rival
-    }
-    const CHandle<ifaddrs, freeifaddrs> list(first);
-    for (const ifaddrs *device = first; device != nullptr; device = device->ifa_next) {
-        if (device->ifa_addr != nullptr && device->ifa_addr->sa_family == AF_PACKET) {
-            sockaddr_ll own{};
-            memcpy(&own, device->ifa_addr, sizeof own);
-            if (memcmp(own.sll_addr, address.data(), address.size()) == 0) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
-} // namespace
 
 void AddressRivals::ask(const PeerAddress &address, int device, int64_t now_us) {
     fd_.reset();

@@ -2,7 +2,6 @@
 
 #include "common/event_loop.h"
 #include "common/log.h"
-#include "common/result.h"
 #include "main/process/subprocess.h"
 
 #include <algorithm>

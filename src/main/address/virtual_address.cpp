@@ -4,8 +4,6 @@
 #include "common/log.h"
 #include "common/privileges.h"
 #include "common/shell_command.h"
-#include "main/address/network_device.h"
-#include "main/process/child_process.h"
 #include "main/process/subprocess.h"
 
 #include <algorithm>
@@ -19,8 +17,6 @@
 namespace pgbalancer {
 
 using namespace std::chrono_literals;
-
-// ---- HeldAddress ----
 
 namespace {
 
@@ -46,7 +42,15 @@ std::string no_device(const Config &config) {
                : fmt::format("delegate_device: this machine has no network device \"{}\"", config.delegate_device);
 }
 
+constexpr std::chrono::microseconds kLook = 50ms;
+constexpr std::chrono::microseconds kFarewell = 5s;
+constexpr std::chrono::microseconds kCommandsRetry = 1s;
+// After the address commands have failed, this machine counts as unfit to lead for this long.
+constexpr std::chrono::microseconds kUnfit = 60s;
+
 } // namespace
+
+// ---- HeldAddress ----
 
 std::optional<PeerAddress> virtual_address_in(const Config &config) {
     const bool witness = std::ranges::any_of(
@@ -326,16 +330,6 @@ LeaderCommands LeaderCommands::from(const Config &config) {
 }
 
 // ---- VirtualAddress ----
-
-namespace {
-
-constexpr std::chrono::microseconds kLook = 50ms;
-constexpr std::chrono::microseconds kFarewell = 5s;
-constexpr std::chrono::microseconds kCommandsRetry = 1s;
-// After the address commands have failed, this machine counts as unfit to lead for this long.
-constexpr std::chrono::microseconds kUnfit = 60s;
-
-} // namespace
 
 VirtualAddress::VirtualAddress(Parts parts)
     : parts_(parts), watchdog_(parts.shared.watchdog()), address_(virtual_address_in(parts.config)),

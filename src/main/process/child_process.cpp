@@ -1,13 +1,9 @@
 #include "main/process/child_process.h"
 
 #include "common/descriptors.h"
-#include "common/event_loop.h"
 #include "common/log.h"
 #include "common/privileges.h"
-#include "common/result.h"
-#include "common/unique_fd.h"
 #include "main/process/child_policy.h"
-#include "main/process/daemon.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -93,6 +89,16 @@ std::string title_of(const ChildSpec &spec) {
     exit(code);
 }
 
+// Returns 0 if the kernel does not report the time; the child then counts as not running.
+std::chrono::nanoseconds processor_time_of(pid_t pid) {
+    clockid_t clock = 0;
+    timespec used{};
+    if (clock_getcpuclockid(pid, &clock) != 0 || clock_gettime(clock, &used) != 0) {
+        return {};
+    }
+    return std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
+}
+
 } // namespace
 
 Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
@@ -121,20 +127,6 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
 }
 
 // ---- ChildWatch ----
-
-namespace {
-
-// Returns 0 if the kernel does not report the time; the child then counts as not running.
-std::chrono::nanoseconds processor_time_of(pid_t pid) {
-    clockid_t clock = 0;
-    timespec used{};
-    if (clock_getcpuclockid(pid, &clock) != 0 || clock_gettime(clock, &used) != 0) {
-        return {};
-    }
-    return std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
-}
-
-} // namespace
 
 HeartbeatShm *ChildWatch::free_heartbeat() const {
     std::vector<bool> taken(heartbeats_.size());

@@ -2,8 +2,6 @@
 
 #include "common/clock.h"
 #include "common/descriptors.h"
-#include "common/files.h"
-#include "common/result.h"
 #include "common/text.h"
 #include "config.h"
 #include "failover/server_commands.h"
@@ -19,21 +17,17 @@
 #include <cstring>
 #include <fcntl.h>
 #include <filesystem>
-#include <string_view>
 #include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 #include <utility>
-#include <vector>
 
 #ifdef HAVE_LIBSYSTEMD
 #include <systemd/sd-daemon.h>
 #endif
 
 namespace pgbalancer {
-
-// ---- Detaching from the terminal ----
 
 namespace {
 
@@ -80,7 +74,72 @@ Status detach_standard_streams() {
     return Ok{};
 }
 
+struct flock whole_file() {
+    struct flock lock {};
+    lock.l_type = F_WRLCK;
+    lock.l_whence = SEEK_SET;
+    return lock;
+}
+
+bool try_lock(const UniqueFd &fd) {
+    struct flock lock = whole_file();
+    return fcntl(fd.get(), F_SETLK, &lock) == 0;
+}
+
+// Returns 0 if the first line is not a process id.
+pid_t read_pid(const UniqueFd &fd) {
+    char text[32];
+    const ssize_t n = pread(fd.get(), text, sizeof text, 0);
+    pid_t pid = 0;
+    if (n > 0 && std::from_chars(text, text + n, pid).ec != std::errc{}) {
+        pid = 0;
+    }
+    return pid;
+}
+
+// Returns true if `path` still names the open file. The former owner may have removed the file between open and lock,
+// which makes the lock worthless.
+bool still_there(const UniqueFd &fd, const std::string &path) {
+    struct stat opened {};
+    struct stat named {};
+    return fstat(fd.get(), &opened) == 0 && stat(path.c_str(), &named) == 0 && opened.st_ino == named.st_ino &&
+           opened.st_dev == named.st_dev;
+}
+
+constexpr const char *kUsualFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
+constexpr const char *kInitScript = "/etc/init.d/pgbalancer";
+
+// Runs a program with its output sent to standard error. Returns true if its exit code is 0.
+bool run_program(std::vector<std::string> words) {
+    // Leave out libpq's variables. They may hold passwords, and a service keeps its environment.
+    ShellCommand command;
+    for (char **variable = environ; *variable != nullptr; variable++) {
+        std::string_view value(*variable);
+        const std::string_view name = take_until(value, '=');
+        if (!name.starts_with("PG") || name.starts_with("PGBALANCER_")) {
+            command.environment.emplace_back(name, value);
+        }
+    }
+    Subprocess process;
+    return process.start(command, {.output = STDERR_FILENO,
+                                   .detached = false,
+                                   .inherits_environment = false,
+                                   .program = std::move(words)}) &&
+           process.wait() == 0;
+}
+
+// Looks for the systemd unit where packages, `make install` and administrators put it.
+bool has_unit() {
+    constexpr std::array kDirectories{"/etc/systemd/system/", "/usr/local/lib/systemd/system/",
+                                      "/usr/lib/systemd/system/", "/lib/systemd/system/"};
+    return std::ranges::any_of(kDirectories, [](const char *directory) {
+        return access((std::string(directory) + "pgbalancer.service").c_str(), F_OK) == 0;
+    });
+}
+
 } // namespace
+
+// ---- Detaching from the terminal ----
 
 void StartNotice::tell(int exit_code, std::string_view message) {
     if (pipe_) {
@@ -179,42 +238,6 @@ void ProcessTitle::set(const std::string &name) {
 
 // ---- Lock files ----
 
-namespace {
-
-struct flock whole_file() {
-    struct flock lock {};
-    lock.l_type = F_WRLCK;
-    lock.l_whence = SEEK_SET;
-    return lock;
-}
-
-bool try_lock(const UniqueFd &fd) {
-    struct flock lock = whole_file();
-    return fcntl(fd.get(), F_SETLK, &lock) == 0;
-}
-
-// Returns 0 if the first line is not a process id.
-pid_t read_pid(const UniqueFd &fd) {
-    char text[32];
-    const ssize_t n = pread(fd.get(), text, sizeof text, 0);
-    pid_t pid = 0;
-    if (n > 0 && std::from_chars(text, text + n, pid).ec != std::errc{}) {
-        pid = 0;
-    }
-    return pid;
-}
-
-// Returns true if `path` still names the open file. The former owner may have removed the file between open and lock,
-// which makes the lock worthless.
-bool still_there(const UniqueFd &fd, const std::string &path) {
-    struct stat opened {};
-    struct stat named {};
-    return fstat(fd.get(), &opened) == 0 && stat(path.c_str(), &named) == 0 && opened.st_ino == named.st_ino &&
-           opened.st_dev == named.st_dev;
-}
-
-} // namespace
-
 Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
     constexpr int kAttempts = 100;
     for (int attempt = 0; attempt < kAttempts; attempt++) {
@@ -302,41 +325,6 @@ void notify_ready(const std::string &status) {
 }
 void notify_reloading() { notify_systemd(fmt::format("RELOADING=1\nMONOTONIC_USEC={}", monotonic_now_us())); }
 void notify_stopping() { notify_systemd("STOPPING=1"); }
-
-namespace {
-
-constexpr const char *kUsualFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
-constexpr const char *kInitScript = "/etc/init.d/pgbalancer";
-
-// Runs a program with its output sent to standard error. Returns true if its exit code is 0.
-bool run_program(std::vector<std::string> words) {
-    // Leave out libpq's variables. They may hold passwords, and a service keeps its environment.
-    ShellCommand command;
-    for (char **variable = environ; *variable != nullptr; variable++) {
-        std::string_view value(*variable);
-        const std::string_view name = take_until(value, '=');
-        if (!name.starts_with("PG") || name.starts_with("PGBALANCER_")) {
-            command.environment.emplace_back(name, value);
-        }
-    }
-    Subprocess process;
-    return process.start(command, {.output = STDERR_FILENO,
-                                   .detached = false,
-                                   .inherits_environment = false,
-                                   .program = std::move(words)}) &&
-           process.wait() == 0;
-}
-
-// Looks for the systemd unit where packages, `make install` and administrators put it.
-bool has_unit() {
-    constexpr std::array kDirectories{"/etc/systemd/system/", "/usr/local/lib/systemd/system/",
-                                      "/usr/lib/systemd/system/", "/lib/systemd/system/"};
-    return std::ranges::any_of(kDirectories, [](const char *directory) {
-        return access((std::string(directory) + "pgbalancer.service").c_str(), F_OK) == 0;
-    });
-}
-
-} // namespace
 
 bool is_usual_file(const std::string &config_file) { return config_file == kUsualFile; }
 

@@ -3,7 +3,6 @@
 #include "common/clock.h"
 #include "common/files.h"
 #include "common/log.h"
-#include "common/network.h"
 
 #include <algorithm>
 #include <cerrno>

@@ -2,11 +2,8 @@
 
 #include "common/clock.h"
 #include "common/descriptors.h"
-#include "common/event_loop.h"
 #include "common/log.h"
-#include "common/passwords.h"
 #include "common/privileges.h"
-#include "common/result.h"
 #include "common/text.h"
 #include "main/process/subprocess.h"
 #include "pgclient/asked_password.h"

@@ -3,7 +3,6 @@
 #include "common/clock.h"
 #include "common/descriptors.h"
 #include "common/event_loop.h"
-#include "common/result.h"
 #include "common/text.h"
 #include "ipc/control_channel.h"
 
