@@ -18,7 +18,7 @@ namespace pgbalancer {
 namespace {
 
 // The kernel's default maximum. It bounds the loop below, which would take minutes in a process without a limit.
-constexpr rlim_t kMostDescriptors = 1 << 20;
+constexpr rlim_t kMaxDescriptors = 1 << 20;
 
 std::vector<int> open_descriptors() {
     std::vector<int> open;
@@ -62,9 +62,9 @@ void close_descriptors(int first, int last) {
         }
     }
     if (open.empty()) {
-        rlimit limit{.rlim_cur = kMostDescriptors, .rlim_max = kMostDescriptors};
+        rlimit limit{.rlim_cur = kMaxDescriptors, .rlim_max = kMaxDescriptors};
         getrlimit(RLIMIT_NOFILE, &limit);
-        const int end = static_cast<int>(std::min(limit.rlim_cur, kMostDescriptors));
+        const int end = static_cast<int>(std::min(limit.rlim_cur, kMaxDescriptors));
         for (int fd = first; fd < end && fd <= last; fd++) {
             close(fd);
         }
@@ -202,7 +202,7 @@ Result<UniqueFd> connect_privately(const std::string &path) {
     return fd;
 }
 
-bool is_our_own(int fd) {
+bool is_peer_own_account(int fd) {
     ucred peer{};
     socklen_t size = sizeof peer;
     return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && (peer.uid == 0 || peer.uid == geteuid());
@@ -210,7 +210,7 @@ bool is_our_own(int fd) {
 
 UniqueFd accept_privately(int listener, bool &refused) {
     UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_CLOEXEC | SOCK_NONBLOCK));
-    refused = fd && !is_our_own(fd.get());
+    refused = fd && !is_peer_own_account(fd.get());
     return refused ? UniqueFd() : std::move(fd);
 }
 

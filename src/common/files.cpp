@@ -50,7 +50,7 @@ Status replace_file(const std::string &path, std::string_view text, mode_t mode)
 
 // ---- Files that people edit ----
 
-Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes) {
+Result<EditedFile> read_edited_file(const std::string &path, size_t max_bytes) {
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
@@ -61,7 +61,7 @@ Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes) 
     }
     SecretText text;
     std::vector<char, WipingAllocator<char>> chunk(64 * 1024);
-    while (text.view().size() <= most_bytes) {
+    while (text.view().size() <= max_bytes) {
         const ssize_t n = read(fd.get(), chunk.data(), chunk.size());
         if (n < 0 && errno != EINTR) {
             return Error{strerror(errno)};
@@ -79,7 +79,7 @@ Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes) 
         }
         text.append({chunk.data(), n < 0 ? 0 : static_cast<size_t>(n)});
     }
-    return make_error("larger than {} bytes", most_bytes);
+    return make_error("larger than {} bytes", max_bytes);
 }
 
 Status replace_edited_file(const std::string &path, std::string_view text) {

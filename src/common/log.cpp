@@ -123,12 +123,12 @@ void log_detail::write_line(LogLevel level, fmt::string_view format, fmt::format
 bool LogThrottle::allow() {
     const int64_t now = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now()).count();
     if (now < next_ms_) {
-        swallowed_++;
+        dropped_++;
         return false;
     }
     next_ms_ = now + interval_ms_;
-    reported_ = swallowed_;
-    swallowed_ = 0;
+    reported_ = dropped_;
+    dropped_ = 0;
     return true;
 }
 

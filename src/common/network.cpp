@@ -52,11 +52,11 @@ std::string address_name(const addrinfo &address) {
 }
 
 // Returns 0 or errno.
-int bind_tcp(const addrinfo &address, bool comes_later, UniqueFd &out) {
+int bind_tcp(const addrinfo &address, bool free_bind, UniqueFd &out) {
     UniqueFd fd(socket(address.ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
     const int on = 1;
     const bool is_ipv6 = address.ai_family == AF_INET6;
-    if (comes_later) {
+    if (free_bind) {
         (void)setsockopt(fd.get(), is_ipv6 ? IPPROTO_IPV6 : IPPROTO_IP, is_ipv6 ? IPV6_FREEBIND : IP_FREEBIND, &on,
                          sizeof on);
     }
@@ -239,9 +239,9 @@ Error listen_error(const std::string &name, const std::string &why) {
 }
 
 Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &address,
-                                            std::chrono::milliseconds patience, const std::vector<std::string> &have,
-                                            bool comes_later) {
-    const auto deadline = monotonic_now() + patience;
+                                            std::chrono::milliseconds retry_time, const std::vector<std::string> &have,
+                                            bool free_bind) {
+    const auto deadline = monotonic_now() + retry_time;
     const bool any = address == "*";
     addrinfo hints{};
     hints.ai_family = AF_UNSPEC;
@@ -264,10 +264,10 @@ Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &ad
             bound = true;
             continue;
         }
-        int error = bind_tcp(*at, comes_later, listener.fd);
+        int error = bind_tcp(*at, free_bind, listener.fd);
         while (error == EADDRINUSE && monotonic_now() < deadline) {
             poll(nullptr, 0, kBindAgainMs);
-            error = bind_tcp(*at, comes_later, listener.fd);
+            error = bind_tcp(*at, free_bind, listener.fd);
         }
         reason = fmt::format("{}: {}", listener.name, strerror(error));
         if (error == 0) {

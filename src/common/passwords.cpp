@@ -439,9 +439,9 @@ bool holds_password(std::string_view text) {
            std::ranges::any_of(kAssignments, [&packed](auto word) { return packed.find(word) != std::string::npos; });
 }
 
-std::string masked_statement(std::string_view sql, size_t most) {
+std::string masked_statement(std::string_view sql, size_t max_bytes) {
     constexpr std::array<std::string_view, 4> kWords{"passw", "passphrase", "secret", "crypt"};
-    const std::string_view shown = sql.substr(0, most);
+    const std::string_view shown = sql.substr(0, max_bytes);
     const size_t quote = first_quote(shown);
     if (quote == std::string_view::npos) {
         return std::string(shown);

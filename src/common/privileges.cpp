@@ -20,7 +20,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr auto kProcess = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED);
-constexpr auto kHandedDown = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED | CAPNG_INHERITABLE);
+constexpr auto kInherited = static_cast<capng_type_t>(CAPNG_EFFECTIVE | CAPNG_PERMITTED | CAPNG_INHERITABLE);
 constexpr std::initializer_list<unsigned> kNetwork = {CAP_NET_ADMIN, CAP_NET_RAW};
 
 void change(capng_act_t action, capng_type_t sets, std::initializer_list<unsigned> rights) {
@@ -34,30 +34,30 @@ void change(capng_act_t action, capng_type_t sets, std::initializer_list<unsigne
 void apply(capng_select_t sets) { [[maybe_unused]] const int refused = capng_apply(sets); }
 
 // Dropping a right also removes it from the ambient set.
-void give_up(std::initializer_list<unsigned> rights) {
+void drop_capabilities(std::initializer_list<unsigned> rights) {
     if (capng_get_caps_process() == 0) {
-        change(CAPNG_DROP, kHandedDown, rights);
+        change(CAPNG_DROP, kInherited, rights);
         apply(CAPNG_SELECT_CAPS);
     }
 }
 
 bool is_permitted(unsigned right) { return capng_have_capability(CAPNG_PERMITTED, right) != 0; }
 
-constexpr size_t kMostKeyBytes = 1 << 20;
+constexpr size_t kMaxKeyBytes = 1 << 20;
 
-struct GuardedKey {
+struct RootKey {
     EditedFile file;
     UniqueFd copy; // the in-memory file whose path private_key_name() returns
     pid_t copied_by = 0;
 };
 
-std::map<std::string, GuardedKey> &guarded_keys() {
-    static std::map<std::string, GuardedKey> keys;
+std::map<std::string, RootKey> &root_keys() {
+    static std::map<std::string, RootKey> keys;
     return keys;
 }
 
 void keep(const std::string &path, EditedFile file) {
-    GuardedKey &key = guarded_keys()[path];
+    RootKey &key = root_keys()[path];
     if (key.copied_by != getpid()) {
         key.copy.release(); // the parent's descriptor; its number may now belong to another file
     }
@@ -87,11 +87,11 @@ bool may_set_addresses() {
     return capng_get_caps_process() == 0 && capng_have_capability(CAPNG_EFFECTIVE, CAP_NET_ADMIN) != 0;
 }
 
-void give_up_network_rights() { give_up(kNetwork); }
+void drop_network_capabilities() { drop_capabilities(kNetwork); }
 
 void give_up_file_rights() {
     if (geteuid() != 0) {
-        give_up({CAP_DAC_READ_SEARCH, CAP_NET_BIND_SERVICE});
+        drop_capabilities({CAP_DAC_READ_SEARCH, CAP_NET_BIND_SERVICE});
     }
 }
 
@@ -111,7 +111,7 @@ Status become_account(uid_t user, gid_t group, bool network) {
         capng_update(CAPNG_ADD, kProcess, CAP_NET_BIND_SERVICE);
     }
     if (network) {
-        change(CAPNG_ADD, kHandedDown, kNetwork);
+        change(CAPNG_ADD, kInherited, kNetwork);
     }
     if (capng_change_id(static_cast<int>(user), static_cast<int>(group), CAPNG_INIT_SUPP_GRP) != 0) {
         return system_error("could not switch to another account");
@@ -125,14 +125,14 @@ Status become_account(uid_t user, gid_t group, bool network) {
     return Ok{};
 }
 
-ReadingRight::ReadingRight() {
+ReadCapability::ReadCapability() {
     if (geteuid() != 0 && capng_get_caps_process() == 0 && is_permitted(CAP_DAC_READ_SEARCH)) {
         capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, CAP_DAC_READ_SEARCH);
         held_ = capng_apply(CAPNG_SELECT_CAPS) == 0;
     }
 }
 
-ReadingRight::~ReadingRight() {
+ReadCapability::~ReadCapability() {
     if (held_ && capng_get_caps_process() == 0) {
         capng_update(CAPNG_DROP, CAPNG_EFFECTIVE, CAP_DAC_READ_SEARCH);
         apply(CAPNG_SELECT_CAPS);
@@ -143,27 +143,27 @@ ReadingRight::~ReadingRight() {
 
 Result<EditedFile> read_private_key(const std::string &path) {
     if (access(path.c_str(), R_OK) == 0 || errno != EACCES) {
-        guarded_keys().erase(path);
-        return read_edited_file(path, kMostKeyBytes);
+        root_keys().erase(path);
+        return read_edited_file(path, kMaxKeyBytes);
     }
-    if (const ReadingRight right; right) {
-        auto file = read_edited_file(path, kMostKeyBytes);
+    if (const ReadCapability right; right) {
+        auto file = read_edited_file(path, kMaxKeyBytes);
         if (!file || !is_private_key(file->text.view())) {
-            guarded_keys().erase(path);
+            root_keys().erase(path);
             return file;
         }
         keep(path, std::move(*file));
     }
-    const auto kept = guarded_keys().find(path);
-    return kept != guarded_keys().end() ? Result(kept->second.file) : read_edited_file(path, kMostKeyBytes);
+    const auto kept = root_keys().find(path);
+    return kept != root_keys().end() ? Result(kept->second.file) : read_edited_file(path, kMaxKeyBytes);
 }
 
 std::string private_key_name(const std::string &path) {
-    const auto kept = guarded_keys().find(path);
-    if (kept == guarded_keys().end() || access(path.c_str(), R_OK) == 0) {
+    const auto kept = root_keys().find(path);
+    if (kept == root_keys().end() || access(path.c_str(), R_OK) == 0) {
         return path;
     }
-    GuardedKey &key = kept->second;
+    RootKey &key = kept->second;
     if (key.copied_by != getpid()) {
         key.copy.release();
     }
@@ -177,7 +177,7 @@ std::string private_key_name(const std::string &path) {
 // Format of each key: a line with its path, a line with owner, mode and size, and then its text.
 std::string guarded_keys_text() {
     std::string text;
-    for (const auto &[path, key] : guarded_keys()) {
+    for (const auto &[path, key] : root_keys()) {
         const std::string_view content = key.file.text.view();
         text += fmt::format("{}\n{} {} {}\n", path, key.file.owner, key.file.mode, content.size());
         text += content;
@@ -185,7 +185,7 @@ std::string guarded_keys_text() {
     return text;
 }
 
-void take_guarded_keys(std::string_view text) {
+void load_root_keys(std::string_view text) {
     while (!text.empty()) {
         const std::string path(take_until(text, '\n'));
         std::string_view facts = take_until(text, '\n');

@@ -153,13 +153,13 @@ std::string decimal_text(double value) {
 
 bool has_control_character(std::string_view text) { return std::ranges::any_of(text, is_control); }
 
-std::string shortened(std::string_view text, size_t most) {
+std::string shortened(std::string_view text, size_t max_bytes) {
     constexpr std::string_view kMore = "...";
     constexpr size_t kLongestWord = 40; // a longer word is cut, because otherwise nothing might remain
-    if (text.size() <= most || most < kMore.size()) {
-        return std::string(text.substr(0, most));
+    if (text.size() <= max_bytes || max_bytes < kMore.size()) {
+        return std::string(text.substr(0, max_bytes));
     }
-    size_t end = most - kMore.size();
+    size_t end = max_bytes - kMore.size();
     const size_t space = text.rfind(' ', end);
     if (space != std::string_view::npos && end - space <= kLongestWord) {
         end = space;

@@ -22,7 +22,7 @@ using Certificate = CHandle<X509, X509_free>;
 using RevocationList = CHandle<X509_CRL, X509_CRL_free>;
 using PrivateKey = CHandle<EVP_PKEY, EVP_PKEY_free>;
 
-constexpr size_t kMostFileBytes = 16 << 20; // lists of authorities may be long
+constexpr size_t kMaxFileBytes = 16 << 20; // lists of authorities may be long
 
 Error file_error(const std::string &path, const std::string &what) { return make_error("{}: {}", path, what); }
 
@@ -32,7 +32,7 @@ Error openssl_error(const std::string &path, const std::string &what) {
 }
 
 Result<EditedFile> read_pem(const std::string &path) {
-    auto file = read_edited_file(path, kMostFileBytes);
+    auto file = read_edited_file(path, kMaxFileBytes);
     return file ? std::move(file) : file_error(path, file.error().message);
 }
 

@@ -55,7 +55,7 @@ bool ControlLoop::dispatch(ControlChannel &channel, const ControlMessage &messag
 void ControlLoop::load_configuration(ControlChannel &channel, const UniqueFd &text) {
     const auto read = read_sealed_text(text);
     if (read) {
-        take_guarded_keys(ConfigText::split(*read).keys);
+        load_root_keys(ConfigText::split(*read).keys);
     }
     ConfigLoad load = read ? load_config_text(*read, config_path_) : ConfigLoad{};
     if (!load.config) {

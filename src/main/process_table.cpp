@@ -51,16 +51,16 @@ void ChildRecord::on_message(ControlMessage message) { supervisor_.on_child_mess
 void ChildRecord::on_link_lost(const Error &why) { supervisor_.on_child_lost(*this, why); }
 void ChildRecord::on_timer() { supervisor_.on_child_timer(*this); }
 
-ProcessTable::ProcessTable(const Places &places, Supervisor &supervisor)
-    : workers_(places.workers), first_worker_(places.watchdog ? 2 : 1) {
+ProcessTable::ProcessTable(const Counts &counts, Supervisor &supervisor)
+    : workers_(counts.workers), first_worker_(counts.watchdog ? 2 : 1) {
     children_.push_back(std::make_unique<ChildRecord>(ChildKind::health, 0, supervisor));
-    if (places.watchdog) {
+    if (counts.watchdog) {
         children_.push_back(std::make_unique<ChildRecord>(ChildKind::watchdog, 0, supervisor));
     }
     for (int i = 0; i < workers_; i++) {
         children_.push_back(std::make_unique<ChildRecord>(ChildKind::worker, i, supervisor));
     }
-    if (places.restapi) {
+    if (counts.restapi) {
         children_.push_back(std::make_unique<ChildRecord>(ChildKind::restapi, 0, supervisor));
     }
     children_.push_back(std::make_unique<ChildRecord>(ChildKind::authenticator, 0, supervisor));

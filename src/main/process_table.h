@@ -63,12 +63,12 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
 
 class ProcessTable {
   public:
-    struct Places {
+    struct Counts {
         int workers;
         bool watchdog;
         bool restapi;
     };
-    ProcessTable(const Places &places, Supervisor &supervisor);
+    ProcessTable(const Counts &counts, Supervisor &supervisor);
 
     // In start order. Health and the watchdog come first: workers need to know the primary, and whether they may write.
     const std::vector<std::unique_ptr<ChildRecord>> &all() const { return children_; }

@@ -251,7 +251,7 @@ using namespace std::chrono_literals;
 
 // How long to wait for the children of a killed supervisor to finish their last turn and free the ports. They also
 // remove its files, so a busy port may be the only sign of that supervisor.
-constexpr auto kPredecessorPatience = 3000ms;
+constexpr auto kPredecessorWait = 3000ms;
 
 ServiceEnd refuse(const std::string &why) {
     log_at(LogLevel::fatal, "{}", why);
@@ -302,7 +302,7 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
         return possible;
     }
     if (!config.use_watchdog) {
-        give_up_network_rights();
+        drop_network_capabilities();
     }
     return raise_descriptor_limit(config);
 }
@@ -321,7 +321,7 @@ ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice
     if (Status written = pid_file->write(fmt::format("{}\n", getpid())); !written) {
         return refuse(written.error().message);
     }
-    auto listeners = Listeners::open(config, kPredecessorPatience);
+    auto listeners = Listeners::open(config, kPredecessorWait);
     if (!listeners) {
         return refuse(listeners.error().message);
     }
@@ -329,11 +329,11 @@ ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice
     if (!control_socket) {
         return refuse(control_socket.error().message);
     }
-    auto rest_listeners = Listeners::open_rest_api(config, kPredecessorPatience);
+    auto rest_listeners = Listeners::open_rest_api(config, kPredecessorWait);
     if (!rest_listeners) {
         return refuse(rest_listeners.error().message);
     }
-    auto peer_listeners = Listeners::open_watchdog(config, kPredecessorPatience);
+    auto peer_listeners = Listeners::open_watchdog(config, kPredecessorWait);
     if (!peer_listeners) {
         return refuse(peer_listeners.error().message);
     }

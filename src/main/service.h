@@ -21,7 +21,7 @@ namespace pgbalancer {
 // API's users and keys.
 CredentialProblems check_named_files(const Config &config);
 
-// Reads the private keys that only root may read, if this process can, for use by the others; see private_keys.h.
+// Reads the private keys that only root may read, if this process can, for use by the others; see privileges.h.
 void learn_private_keys(const Config &config);
 
 // Returns a warning for each secret file that accounts other than its owner can access.
@@ -60,7 +60,7 @@ struct ServiceEnd {
 };
 
 // Runs the supervisor in this process, and returns when the service has ended and cleaned up. `load` must have a
-// config; its warnings are logged. `notice` is told when the service is ready. Exit code 2 means that the start failed
+// config; its warnings are logged. `notice` reports when the service is ready. Exit code 2 means that the start failed
 // (port in use, no directory, descriptor limit) and a retry would not help.
 ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice);
 

@@ -75,12 +75,12 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         construct<ConnectionSlotShm>(base, layout.connections, workers * sizes.max_pool);
         construct<std::atomic<uint64_t>>(base, layout.cancel_keys, workers * SegmentLayout::cancel_row(sizes));
         construct<LimitKeyShm>(base, layout.limit_keys, sizes.limit_slots());
-        construct<ClientPlacesShm>(base, layout.client_places, workers * sizes.limit_slots());
-        construct<ClientsAtDoorShm>(base, layout.clients_at_door, workers);
+        construct<ClientCountShm>(base, layout.client_counts, workers * sizes.limit_slots());
+        construct<ClientsLoggingInShm>(base, layout.clients_at_door, workers);
         construct<FailedLoginsShm>(base, layout.failed_logins, 1);
         construct<OperationRingShm>(base, layout.operations, 1);
         construct<EventRingShm>(base, layout.events, 1);
-        construct<ScheduleShm>(base, layout.schedules, SegmentLayout::schedule_places(sizes));
+        construct<ScheduleShm>(base, layout.schedules, SegmentLayout::schedule_entries(sizes));
         construct<RoleMembersShm>(base, layout.role_members, 1);
         construct<TerminationsShm>(base, layout.terminations, 1);
         construct<HeartbeatShm>(base, layout.heartbeats, sizes.children());
@@ -115,7 +115,7 @@ void SharedState::publish_nodes(std::span<const NodeSnapshot> nodes, int primary
 
 std::vector<Schedule> SharedState::schedules() const {
     std::vector<Schedule> schedules;
-    for (uint32_t place = 0; place < SegmentLayout::schedule_places(sizes_); place++) {
+    for (uint32_t place = 0; place < SegmentLayout::schedule_entries(sizes_); place++) {
         Schedule schedule;
         if (table<ScheduleShm>(layout_.schedules)[place].read(schedule) && schedule.id != 0) {
             schedules.push_back(schedule);
@@ -327,15 +327,15 @@ int SharedState::slot_for(uint64_t key) const {
 }
 
 // Needs the lock. Returns the calling worker's count for the slot, after clearing any counts left by its predecessor.
-std::atomic<uint32_t> &SharedState::own_places(int worker_index, int slot) const {
+std::atomic<uint32_t> &SharedState::own_count(int worker_index, int slot) const {
     WorkerShm &owner = worker(worker_index);
-    const std::span<ClientPlacesShm> places = client_places(worker_index);
+    const std::span<ClientCountShm> places = client_counts(worker_index);
     const uint32_t generation = owner.generation.load(std::memory_order_relaxed);
-    if (owner.places_generation.load(std::memory_order_relaxed) != generation) {
-        for (ClientPlacesShm &taken : places) {
+    if (owner.counts_generation.load(std::memory_order_relaxed) != generation) {
+        for (ClientCountShm &taken : places) {
             taken.store(0, std::memory_order_relaxed);
         }
-        owner.places_generation.store(generation, std::memory_order_release);
+        owner.counts_generation.store(generation, std::memory_order_release);
     }
     return places[static_cast<size_t>(slot)];
 }
@@ -345,17 +345,17 @@ uint32_t SharedState::places_taken(int slot) const {
     for (int i = 0; i < worker_count(); i++) {
         const WorkerShm &owner = worker(i);
         if (owner.state.load(std::memory_order_acquire) != static_cast<uint32_t>(WorkerState::empty) &&
-            owner.places_generation.load(std::memory_order_acquire) ==
+            owner.counts_generation.load(std::memory_order_acquire) ==
                 owner.generation.load(std::memory_order_relaxed)) {
-            total += client_places(i)[static_cast<size_t>(slot)].load(std::memory_order_relaxed);
+            total += client_counts(i)[static_cast<size_t>(slot)].load(std::memory_order_relaxed);
         }
     }
     return total;
 }
 
 // The caller must hold the lock.
-bool SharedState::add_place(int worker_index, int slot, uint32_t limit) const {
-    std::atomic<uint32_t> &own = own_places(worker_index, slot);
+bool SharedState::count_client(int worker_index, int slot, uint32_t limit) const {
+    std::atomic<uint32_t> &own = own_count(worker_index, slot);
     if (places_taken(slot) >= limit) {
         return false;
     }
@@ -365,30 +365,30 @@ bool SharedState::add_place(int worker_index, int slot, uint32_t limit) const {
 
 bool SharedState::take_place(int worker_index, int slot, uint32_t limit) const {
     const Lock lock(segment().mutex);
-    return add_place(worker_index, slot, limit);
+    return count_client(worker_index, slot, limit);
 }
 
 int SharedState::take_named_place(int worker_index, LimitKind kind, std::string_view name, uint32_t limit) const {
     const uint64_t key = limit_key(segment(), kind, name);
     const Lock lock(segment().mutex);
     const int slot = slot_for(key);
-    return slot == kTooManyNames || add_place(worker_index, slot, limit) ? slot : kLimitReached;
+    return slot == kTooManyNames || count_client(worker_index, slot, limit) ? slot : kLimitReached;
 }
 
 void SharedState::give_place_back(int worker_index, int slot) const {
     const Lock lock(segment().mutex);
-    std::atomic<uint32_t> &own = own_places(worker_index, slot);
+    std::atomic<uint32_t> &own = own_count(worker_index, slot);
     own.store(own.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
 }
 
 void SharedState::move_place(int slot, int from, uint32_t from_generation, int to) const {
     const Lock lock(segment().mutex);
     // If the generation differs, the old worker has died and its counts have already been cleared.
-    if (worker(from).places_generation.load(std::memory_order_relaxed) == from_generation) {
-        std::atomic<uint32_t> &taken = client_places(from)[static_cast<size_t>(slot)];
+    if (worker(from).counts_generation.load(std::memory_order_relaxed) == from_generation) {
+        std::atomic<uint32_t> &taken = client_counts(from)[static_cast<size_t>(slot)];
         taken.store(taken.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
-    std::atomic<uint32_t> &own = own_places(to, slot);
+    std::atomic<uint32_t> &own = own_count(to, slot);
     // If this worker is killed between the two stores, the client dies with it, so the count is still correct.
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_release);
 }
@@ -603,7 +603,7 @@ RobustMutexShm::RobustMutexShm() {
     pthread_mutexattr_destroy(&attributes);
 }
 
-void RobustMutexShm::settle(int outcome) {
+void RobustMutexShm::check_locked(int outcome) {
     // The previous holder was killed. Unless it is marked consistent, the mutex becomes unusable after the next unlock.
     if (outcome == EOWNERDEAD) {
         outcome = pthread_mutex_consistent(&mutex_);

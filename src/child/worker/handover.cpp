@@ -53,7 +53,7 @@ void take_secret(ServingWorker &worker, const std::string &database, const std::
 
 Handover::Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbox, const std::vector<int> &outboxes)
     : worker_(worker), descriptors_(descriptors), accounts_(worker), inbox_(UniqueFd(inbox)),
-      newcomers_(outboxes.size()) {
+      in_transit_(outboxes.size()) {
     for (const int fd : outboxes) {
         outboxes_.emplace_back(UniqueFd(fd));
     }
@@ -61,16 +61,16 @@ Handover::Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbo
 
 void Handover::start() {
     if (inbox_.fd() >= 0) {
-        mail_.arm<&Handover::on_mail>(worker_.loop(), inbox_.fd(), EV_READ, this);
+        inbox_event_.arm<&Handover::on_inbox>(worker_.loop(), inbox_.fd(), EV_READ, this);
     }
 }
 
 void Handover::stop() {
     stopped_ = true;
-    follow({});
+    adopt_plan({});
 }
 
-void Handover::follow(const HandoverPlan &plan) {
+void Handover::adopt_plan(const HandoverPlan &plan) {
     plan_ = plan;
     worker_.want_offers(wanted());
 }
@@ -80,7 +80,7 @@ void Handover::tick(const std::optional<ProcessorTime> &passed, uint64_t wall_ns
         return;
     }
     publish(passed, wall_ns, active_clients);
-    look_at_others();
+    plan_moves();
 }
 
 void Handover::publish(const std::optional<ProcessorTime> &passed, uint64_t wall_ns, uint32_t active_clients) {
@@ -112,8 +112,8 @@ bool Handover::serves(int worker) const {
 
 // Whether a worker serves and has published its load recently. A worker that hangs publishes nothing.
 bool Handover::runs(int worker) const {
-    const int64_t said_ms = worker_.shared().worker(worker).workload.monotonic_ms.load(std::memory_order_relaxed);
-    return serves(worker) && worker_.now_ms() - said_ms < kFreshMs;
+    const int64_t published_ms = worker_.shared().worker(worker).workload.monotonic_ms.load(std::memory_order_relaxed);
+    return serves(worker) && worker_.now_ms() - published_ms < kFreshMs;
 }
 
 std::vector<uint64_t> Handover::count(CounterShm WorkerCountersShm::*clients) const {
@@ -132,7 +132,7 @@ bool Handover::shares_processors() const {
     });
 }
 
-void Handover::look_at_others() {
+void Handover::plan_moves() {
     SharedState &shared = worker_.shared();
     // Local servers need two connections per processor; more would only wait for each other.
     const uint32_t enough = shares_processors() ? static_cast<uint32_t>(2 * processors_) : UINT32_MAX;
@@ -161,20 +161,20 @@ void Handover::look_at_others() {
                            .enough_connections = enough,
                            .relieved = read(worker.workload.relieved) != 0});
     }
-    keeps_door_ = pgbalancer::keeps_door(workers, worker_.index());
+    accepting_ = pgbalancer::should_accept(workers, worker_.index());
 #ifdef PGBALANCER_ALWAYS_HAND_OVER // for tests: every session that may move does so after each transaction
     for (int i = worker_.index() + 1; i < worker_.index() + shared.worker_count(); i++) {
         const int next = i % shared.worker_count();
         if (workers[static_cast<size_t>(next)].serves) {
-            follow({.to = next, .clients = ~0U, .relief = false});
+            adopt_plan({.to = next, .clients = ~0U, .relief = false});
             break;
         }
     }
 #else
-    follow(plan_handover(workers, worker_.index()));
+    adopt_plan(plan_handover(workers, worker_.index()));
 #endif
     if (wanted()) {
-        accounts_.look(plan_.to);
+        accounts_.select_worker(plan_.to);
     }
     if (plan_.relief) {
         relieved_ms_ = worker_.now_ms();
@@ -197,7 +197,7 @@ void Handover::send_offered() {
         if (wanted() && session != nullptr && session->identity() == offer.identity &&
             SessionTransfer::may_leave(*session) &&
             accounts_.can_serve(*session, outboxes_[static_cast<size_t>(plan_.to)]) && !send(*session)) {
-            follow({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
+            adopt_plan({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
         }
     }
 }
@@ -217,7 +217,7 @@ bool Handover::send(Session &session) {
         session.registration.show();
         return false;
     }
-    follow({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});
+    adopt_plan({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});
     bump(worker_.counters().handovers);
     close_later(SessionTransfer::leave(session));
     return true;
@@ -232,10 +232,10 @@ void Handover::place_tls_clients() {
     std::vector<uint64_t> clients = count(&WorkerCountersShm::tls_clients);
     // With local servers, begin with one worker per two processors: servers need more processor time than workers.
     const int first = shares_processors() ? (processors_ + 1) / 2 : processors_;
-    const RoomForEncrypted room{.processors = processors_,
-                                .first = first,
-                                .connections = worker_.shared().sizes().max_pool,
-                                .at_door = keeps_door_};
+    const TlsCapacity room{.processors = processors_,
+                           .first = first,
+                           .connections = worker_.shared().sizes().max_pool,
+                           .accepting = accepting_};
     for (const ServingWorker::Offer &offer : offers) {
         Session *session = worker_.session(offer.index);
         if (session == nullptr || session->identity() != offer.identity) {
@@ -244,7 +244,7 @@ void Handover::place_tls_clients() {
         // At a connection limit, the client stays: it came to this worker because a slow login here can make room.
         int to = stopped_ || outboxes_.empty() || worker_.is_full()
                      ? worker_.index()
-                     : choose_for_encrypted(clients, worker_.index(), room);
+                     : choose_for_tls_client(clients, worker_.index(), room);
         if (to != worker_.index() && !send_unencrypted(*session, to)) {
             to = worker_.index();
         }
@@ -256,15 +256,15 @@ void Handover::place_tls_clients() {
 }
 
 // Counts each worker's clients, including those in its inbox. Otherwise a slow or hung worker would get all new ones.
-std::vector<uint64_t> Handover::count_with_those_sent() {
+std::vector<uint64_t> Handover::count_with_in_transit() {
     std::vector<uint64_t> clients = count(&WorkerCountersShm::sockets);
     for (size_t i = 0; i < clients.size(); i++) {
         const CounterShm &connections = worker_.shared().worker(static_cast<int>(i)).counters.connections;
-        const uint64_t taken_in = connections.load(std::memory_order_relaxed);
-        if (newcomers_[i].taken_in != taken_in) {
-            newcomers_[i] = {.taken_in = taken_in};
+        const uint64_t accepted = connections.load(std::memory_order_relaxed);
+        if (in_transit_[i].accepted != accepted) {
+            in_transit_[i] = {.accepted = accepted};
         }
-        clients[i] += clients[i] == kNotServing ? 0 : newcomers_[i].sent;
+        clients[i] += clients[i] == kNotServing ? 0 : in_transit_[i].sent;
     }
     return clients;
 }
@@ -279,14 +279,14 @@ bool Handover::pass_on(const UniqueFd &client) {
     int to = worker_.index();
     if (worker_.is_full()) {
         to = choose_to_make_room(count(&WorkerCountersShm::logging_in), to);
-    } else if (clients >= std::min(most, kTooMany) || descriptors_.lacks()) {
-        to = choose_for_newcomer(count_with_those_sent(), to, clients < most ? kTooMany : 1);
+    } else if (clients >= std::min(most, kImbalance) || descriptors_.lacks()) {
+        to = choose_for_new_client(count_with_in_transit(), to, clients < most ? kImbalance : 1);
     }
     const auto at = static_cast<size_t>(to);
     if (to == worker_.index() || !outboxes_[at].send(ControlType::client, {}, client.get())) {
         return false;
     }
-    newcomers_[at].sent++;
+    in_transit_[at].sent++;
     return true;
 }
 
@@ -349,8 +349,8 @@ void Handover::handle(ControlMessage &message) {
 
 // ---- ServedAccounts ----
 
-void ServedAccounts::look(int worker) {
-    there_ = worker;
+void ServedAccounts::select_worker(int worker) {
+    target_ = worker;
     served_.clear();
     SharedState &shared = worker_.shared();
     for (int slot = 0; slot < static_cast<int>(shared.sizes().max_pool); slot++) {
@@ -361,7 +361,7 @@ void ServedAccounts::look(int worker) {
             served_.push_back({std::string(info.database.view()), std::string(info.user.view())});
         }
     }
-    std::erase_if(asked_, [this](const Question &q) { return worker_.now_ms() - q.asked_ms >= kAskAgainMs; });
+    std::erase_if(requests_, [this](const OpenRequest &q) { return worker_.now_ms() - q.asked_ms >= kAskAgainMs; });
 }
 
 bool ServedAccounts::can_serve(const Session &session, ControlChannel &inbox) {
@@ -369,10 +369,10 @@ bool ServedAccounts::can_serve(const Session &session, ControlChannel &inbox) {
     if (std::ranges::find(served_, account) != served_.end()) {
         return true;
     }
-    const bool asked =
-        std::ranges::any_of(asked_, [&](const Question &q) { return q.worker == there_ && q.account == account; });
+    const bool asked = std::ranges::any_of(
+        requests_, [&](const OpenRequest &q) { return q.worker == target_ && q.account == account; });
     if (!asked && send(account, false, inbox)) {
-        asked_.push_back({there_, account, worker_.now_ms()});
+        requests_.push_back({target_, account, worker_.now_ms()});
     }
     return false;
 }
@@ -446,7 +446,7 @@ void open_connection(ServingWorker &worker, const ControlMessage &message) {
 
 // ---- DescriptorWatch ----
 
-void DescriptorWatch::look() {
+void DescriptorWatch::check() {
     if (rlimit limit{}; getrlimit(RLIMIT_NOFILE, &limit) == 0) {
         limit_ = limit.rlim_cur;
     }
@@ -468,7 +468,7 @@ void DescriptorWatch::note_opened(int fd) {
 
 void DescriptorWatch::begin_shortage(const char *why) {
     published_.lacks_descriptors.store(1, std::memory_order_relaxed);
-    if (complaints_.allow()) {
+    if (log_throttle_.allow()) {
         log_at(LogLevel::error,
                "worker is short of file descriptors ({}; the limit is {}): new clients go to other workers or wait; "
                "raise the limit on open files",

@@ -43,7 +43,7 @@ class ServedAccounts {
     explicit ServedAccounts(ServingWorker &worker) : worker_(worker) {}
 
     // Selects the worker that can_serve() refers to, and reads which accounts that worker has connections for.
-    void look(int worker);
+    void select_worker(int worker);
     // Whether the selected worker has a connection for the session's account. If not, asks it now and then to open one.
     bool can_serve(const Session &session, ControlChannel &inbox);
     // After a login to `pool`, sends a changed secret to the other workers. `inboxes` is indexed by worker.
@@ -55,7 +55,7 @@ class ServedAccounts {
         std::string user;
         bool operator==(const Account &) const = default;
     };
-    struct Question {
+    struct OpenRequest {
         int worker;
         Account account;
         int64_t asked_ms;
@@ -63,9 +63,9 @@ class ServedAccounts {
     bool send(const Account &account, bool only_secret, ControlChannel &inbox);
 
     ServingWorker &worker_;
-    int there_ = -1;
+    int target_ = -1;
     std::vector<Account> served_;
-    std::vector<Question> asked_;
+    std::vector<OpenRequest> requests_;
 };
 
 // Handles another worker's message: stores the account's secret, and opens a server connection if asked to.
@@ -84,7 +84,7 @@ class DescriptorWatch {
 
     bool lacks() const { return published_.lacks_descriptors.load(std::memory_order_relaxed) != 0; }
     // Tries to open a descriptor; called at every tick. Only this function ends a shortage.
-    void look();
+    void check();
     // Checks a new descriptor. The kernel assigns the lowest free number, so a high number shows that few are left.
     void note_opened(int fd);
     // Starts a shortage. `error` is the errno of a call that failed to open a descriptor.
@@ -98,7 +98,7 @@ class DescriptorWatch {
 
     WorkloadShm &published_;
     uint64_t limit_ = UINT64_MAX; // RLIMIT_NOFILE at the last tick
-    LogThrottle complaints_{60'000};
+    LogThrottle log_throttle_{60'000};
 };
 
 // ---- Handover ----
@@ -125,12 +125,12 @@ class Handover {
     // worker can better make room at a connection limit. Returns true if the client was passed on.
     [[nodiscard]] bool pass_on(const UniqueFd &client);
     // Whether this worker should accept clients from the listeners.
-    bool keeps_door() const { return keeps_door_; }
+    bool should_accept() const { return accepting_; }
 
   private:
     // Adopts a plan. While the plan wants clients moved, sessions offer themselves at the end of their transactions.
     // Sessions that wait for a server connection are found by offer_waiting() instead.
-    void follow(const HandoverPlan &plan);
+    void adopt_plan(const HandoverPlan &plan);
     bool wanted() const { return plan_.clients > 0; }
     void publish(const std::optional<ProcessorTime> &passed, uint64_t wall_ns, uint32_t active_clients);
     bool lacks_descriptors(int worker) const;
@@ -138,14 +138,14 @@ class Handover {
     bool runs(int worker) const;
     // Returns the given counter of each worker, or kNotServing for a worker that takes no clients.
     std::vector<uint64_t> count(CounterShm WorkerCountersShm::*clients) const;
-    std::vector<uint64_t> count_with_those_sent();
+    std::vector<uint64_t> count_with_in_transit();
     bool shares_processors() const; // whether all servers run on this machine
-    void look_at_others();
+    void plan_moves();
     void offer_waiting();
     bool send(Session &session);
     bool send_unencrypted(Session &session, int to);
     void close_later(UniqueFd sent);
-    void on_mail(short) { receive(); }
+    void on_inbox(short) { receive(); }
     void handle(ControlMessage &message);
     void close_sent() { sent_.clear(); }
 
@@ -153,21 +153,21 @@ class Handover {
     DescriptorWatch &descriptors_;
     ServedAccounts accounts_;
     ControlChannel inbox_;
-    IoEvent mail_;
+    IoEvent inbox_event_;
     std::vector<ControlChannel> outboxes_;
     const int processors_ = available_cpus();
     HandoverPlan plan_;
     std::vector<UniqueFd> sent_;
     // Counts the new clients sent to a worker since that worker last took a client in.
-    struct OnTheirWay {
-        uint64_t taken_in = 0;
+    struct InTransit {
+        uint64_t accepted = 0;
         uint64_t sent = 0;
     };
-    std::vector<OnTheirWay> newcomers_;
+    std::vector<InTransit> in_transit_;
     TimerEvent close_sent_;
     int64_t relieved_ms_ = 0; // when this worker last planned to shed clients for overload; 0 if never
     bool stopped_ = false;
-    bool keeps_door_ = true;
+    bool accepting_ = true;
 };
 
 } // namespace pgbalancer

@@ -25,7 +25,7 @@ namespace {
 constexpr std::chrono::milliseconds kTick{100};
 // How long an exiting worker tries to cancel the statements that its clients left running.
 constexpr int64_t kCancelTimeMs = 1000;
-constexpr const char *kOrdered = "terminating connection due to administrator command";
+constexpr const char *kShutdownMessage = "terminating connection due to administrator command";
 
 constexpr std::chrono::milliseconds kNoDescriptorTime{100};
 
@@ -60,9 +60,9 @@ void WorkerProcess::start() {
     control_event_.arm<&WorkerProcess::on_control>(loop(), control().fd(), EV_READ, this);
     tick_.arm<&WorkerProcess::on_tick>(loop(), kTick, this);
     start_serving();
-    choose_way_to_transfer();
+    configure_io_uring();
     renewals_ = shared().renewals();
-    room_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
+    connections_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
     handover_.start();
     acceptor_.start();
     if (!control().send(ControlType::ready)) {
@@ -95,7 +95,7 @@ void WorkerProcess::between_turns() {
     handover_.place_tls_clients();
     pools().reap();
     read_clocks();
-    if (leaves_by_ms_ != 0 && (pools().cancels().all_sent() || now_ms() >= leaves_by_ms_)) {
+    if (exit_deadline_ms_ != 0 && (pools().cancels().all_sent() || now_ms() >= exit_deadline_ms_)) {
         finish(kExitNormal);
         return;
     }
@@ -106,8 +106,8 @@ void WorkerProcess::between_turns() {
     if (const uint64_t renewals = shared().renewals(); renewals_ != renewals) {
         pools().renew(shared().renewed(std::exchange(renewals_, renewals), renewals));
     }
-    if (room_wanted_ != shared().room_wanted().load(std::memory_order_acquire)) {
-        room_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
+    if (connections_wanted_ != shared().room_wanted().load(std::memory_order_acquire)) {
+        connections_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
         pools().close_oldest_idle();
         pools().yield_busy_connections();
     }
@@ -145,12 +145,12 @@ void WorkerProcess::on_tick() {
     const auto wall_ns = static_cast<uint64_t>(now_ns - std::exchange(measured_ns_, now_ns));
     const auto passed = processor_.lap();
     if (passed) {
-        share_processors(*passed, wall_ns);
+        update_scheduling(*passed, wall_ns);
     }
-    descriptors_.look();
+    descriptors_.check();
     handover_.tick(passed, wall_ns, active);
-    acceptor_.keep_door(handover_.keeps_door());
-    if (draining() && leaves_by_ms_ == 0) {
+    acceptor_.set_accepting(handover_.should_accept());
+    if (draining() && exit_deadline_ms_ == 0) {
         drain();
     }
 }
@@ -163,13 +163,13 @@ void WorkerProcess::publish_statistics() {
     bump(counters().statement_misses, now.misses + now.uncached - before.misses - before.uncached);
 }
 
-void WorkerProcess::share_processors(const ProcessorTime &passed, uint64_t wall_ns) {
-    const bool waits = courtesy_.decide(passed, wall_ns, now_ms());
-    if (waits != waits_for_turn_ && may_wait_for_turn_) {
+void WorkerProcess::update_scheduling(const ProcessorTime &passed, uint64_t wall_ns) {
+    const bool batch = scheduling_.decide(passed, wall_ns, now_ms());
+    if (batch != uses_batch_ && may_use_batch_) {
         const sched_param normal{.sched_priority = 0};
         // If the call is forbidden, only the saving of processor time is lost.
-        (void)sched_setscheduler(0, waits ? SCHED_BATCH : SCHED_OTHER, &normal);
-        waits_for_turn_ = waits;
+        (void)sched_setscheduler(0, batch ? SCHED_BATCH : SCHED_OTHER, &normal);
+        uses_batch_ = batch;
     }
 }
 
@@ -204,24 +204,24 @@ void WorkerProcess::on_reload(ConfigLoad load) {
         log_at(LogLevel::error, "reload: could not open the log destination");
     }
     (void)load_credentials(); // logs its own errors
-    choose_way_to_transfer();
+    configure_io_uring();
     look_at_nodes();
     (void)control().send(ControlType::reload_done);
 }
 
-void WorkerProcess::choose_way_to_transfer() {
+void WorkerProcess::configure_io_uring() {
     std::shared_ptr<SocketRing> ring;
-    std::string way = "off";
+    std::string status = "off";
     if (config().io_uring == UseOfRing::automatic) {
         auto made = SocketRing::make();
-        way = made ? "on, so sends and receives are batched" : made.error().message;
+        status = made ? "on, so sends and receives are batched" : made.error().message;
         ring = made ? std::move(*made) : nullptr;
     }
     // All workers get the same result, so only the first worker logs it.
-    if (index() == 0 && way != way_told_) {
-        log_at(LogLevel::notice, "io_uring: {}{}", way,
+    if (index() == 0 && status != logged_ring_status_) {
+        log_at(LogLevel::notice, "io_uring: {}{}", status,
                ring == nullptr ? "; each send and receive uses a separate system call" : "");
-        way_told_ = way;
+        logged_ring_status_ = status;
     }
     turn_sends().use(ring);
     turn_receives().use(std::move(ring));
@@ -236,9 +236,9 @@ void WorkerProcess::on_shut_down(ShutDownMode mode) {
         drain();
         return;
     }
-    for_each_session([](Session &session) { session.end({"57P01", kOrdered}); });
+    for_each_session([](Session &session) { session.end({"57P01", kShutdownMessage}); });
     pools().close_all();
-    leaves_by_ms_ = now_ms() + (mode == ShutDownMode::fast ? kCancelTimeMs : 0);
+    exit_deadline_ms_ = now_ms() + (mode == ShutDownMode::fast ? kCancelTimeMs : 0);
 }
 
 // Smart shutdown: ends each session that is between transactions, or whose next transaction cannot begin.
@@ -246,7 +246,7 @@ void WorkerProcess::drain() {
     handover_.receive();
     for_each_session([](Session &session) {
         if (at_boundary(session) || waits_in_vain(session)) {
-            session.end({"57P01", kOrdered});
+            session.end({"57P01", kShutdownMessage});
         }
     });
     if (session_count() == 0) {
@@ -283,15 +283,15 @@ void Acceptor::stop() {
     poll_listeners();
 }
 
-void Acceptor::keep_door(bool keeps) {
-    if (keeps != keeps_door_) {
-        keeps_door_ = keeps;
+void Acceptor::set_accepting(bool accepting) {
+    if (accepting != accepting_) {
+        accepting_ = accepting;
         poll_listeners();
     }
 }
 
 void Acceptor::poll_listeners() {
-    const bool polls = running_ && keeps_door_ && !pause_.pending();
+    const bool polls = running_ && accepting_ && !pause_.pending();
     for (const auto &listener : listeners_) {
         if (polls) {
             listener->io.arm<&Listener::on_ready>(worker_.loop(), listener->fd, EV_READ, listener.get());

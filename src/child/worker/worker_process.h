@@ -19,8 +19,9 @@ namespace pgbalancer {
 
 // Accepts clients from the listening sockets that all workers share.
 //
-// The kernel wakes every process that polls a listener, so a worker polls only while keeps_door() (workload_policy.h)
-// selects it. A worker that is short of descriptors pauses for a moment instead of spinning. Runs in a worker.
+// The kernel wakes every process that polls a listener, so a worker polls only while should_accept()
+// (workload_policy.h) selects it. A worker that is short of descriptors pauses for a moment instead of spinning. Runs
+// in a worker.
 class Acceptor {
   public:
     Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
@@ -28,7 +29,7 @@ class Acceptor {
     void start();
     void stop(); // stops accepting permanently
     // Sets whether this worker polls the listeners. Called at every tick.
-    void keep_door(bool keeps);
+    void set_accepting(bool accepting);
 
   private:
     struct Listener {
@@ -47,7 +48,7 @@ class Acceptor {
     std::vector<std::unique_ptr<Listener>> listeners_;
     TimerEvent pause_;
     bool running_ = false;
-    bool keeps_door_ = true;
+    bool accepting_ = true;
 };
 
 class WorkerProcess final : public ServingWorker, private ControlLoop {
@@ -72,23 +73,23 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     void on_tick();
     void between_turns();
     void send_all();
-    void choose_way_to_transfer();
+    void configure_io_uring();
     void drain();
     void publish_statistics();
-    void share_processors(const ProcessorTime &passed, uint64_t wall_ns);
+    void update_scheduling(const ProcessorTime &passed, uint64_t wall_ns);
 
     IoEvent control_event_;
     IntervalEvent tick_;
     uint64_t renewals_ = 0; // SharedState::renewals() when the renewals were last applied
-    uint64_t room_wanted_ = 0;
-    int64_t leaves_by_ms_ = 0; // if not 0: exit when all cancel requests are sent, or at this time at the latest
-    std::string way_told_;     // the io_uring status that was last logged
+    uint64_t connections_wanted_ = 0;
+    int64_t exit_deadline_ms_ = 0;   // if not 0: exit when all cancel requests are sent, or at this time at the latest
+    std::string logged_ring_status_; // the io_uring status that was last logged
     StatementCache::Counters published_;
     ProcessorClock processor_;
     int64_t measured_ns_ = 0; // when processor_.lap() was last called
-    Courtesy courtesy_;
-    const bool may_wait_for_turn_ = sched_getscheduler(0) == SCHED_OTHER; // keep any other policy that was set
-    bool waits_for_turn_ = false;                                         // the worker currently uses SCHED_BATCH
+    SchedulingPolicy scheduling_;
+    const bool may_use_batch_ = sched_getscheduler(0) == SCHED_OTHER; // keep any other policy that was set
+    bool uses_batch_ = false;                                         // the worker currently uses SCHED_BATCH
     int64_t last_tick_ms_ = 0;
     DescriptorWatch descriptors_;
     Handover handover_;

@@ -10,7 +10,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t kLongWaitMs = 500;
-constexpr uint32_t kMomentMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
+constexpr uint32_t kNegligibleWaitMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
 constexpr uint32_t kOverloaded = 800;
 constexpr uint32_t kClearlyLess = 300;
 constexpr uint32_t kProcessorsTaken = 100;
@@ -30,7 +30,7 @@ bool is_held_up_by_processors(const Workload &worker, uint32_t queued) {
 
 bool is_crowded(const Workload &worker) {
     return worker.waiting_clients > 0 && worker.free_connections == 0 && // else a connection is being opened
-           !(worker.wait_ms < kMomentMs && is_held_up_by_processors(worker, worker.queued));
+           !(worker.wait_ms < kNegligibleWaitMs && is_held_up_by_processors(worker, worker.queued));
 }
 bool is_overloaded(const Workload &worker) { return worker.busy >= kOverloaded && worker.active_clients >= 2; }
 bool has_room(const Workload &worker) {
@@ -99,7 +99,7 @@ HandoverPlan relieve_processor(std::span<const Workload> workers, int self) {
     return relieve(to, std::max(share, 1U), workers, self, is_overloaded);
 }
 
-HandoverPlan join_forces(std::span<const Workload> workers, int self) {
+HandoverPlan consolidate(std::span<const Workload> workers, int self) {
     const Workload &mine = workers[static_cast<size_t>(self)];
     HandoverPlan best;
     if (mine.busy < kWorthMoving || mine.waiting_clients > 0 || mine.active_clients == 0 || mine.relieved) {
@@ -127,7 +127,7 @@ HandoverPlan join_forces(std::span<const Workload> workers, int self) {
 } // namespace
 
 HandoverPlan plan_handover(std::span<const Workload> workers, int self) {
-    for (const auto reason : {relieve_queue, relieve_processor, join_forces}) {
+    for (const auto reason : {relieve_queue, relieve_processor, consolidate}) {
         if (const HandoverPlan found = reason(workers, self); found.to >= 0) {
             return found;
         }
@@ -135,7 +135,7 @@ HandoverPlan plan_handover(std::span<const Workload> workers, int self) {
     return {};
 }
 
-bool keeps_door(std::span<const Workload> workers, int self) {
+bool should_accept(std::span<const Workload> workers, int self) {
     if (workers[static_cast<size_t>(self)].lacks_descriptors) {
         return std::ranges::none_of(workers, &Workload::serves);
     }
@@ -143,10 +143,10 @@ bool keeps_door(std::span<const Workload> workers, int self) {
                                [](const Workload &before) { return !before.serves || before.busy >= kWantsHelp; });
 }
 
-int choose_for_newcomer(std::span<const uint64_t> clients, int self, uint64_t too_many) {
+int choose_for_new_client(std::span<const uint64_t> clients, int self, uint64_t imbalance) {
     const auto least = std::ranges::min_element(clients);
     const uint64_t mine = clients[static_cast<size_t>(self)];
-    const bool leaves = *least != kNotServing && mine >= *least + *least / 8 + too_many;
+    const bool leaves = *least != kNotServing && mine >= *least + *least / 8 + imbalance;
     return leaves ? static_cast<int>(least - clients.begin()) : self;
 }
 
@@ -158,13 +158,13 @@ int choose_to_make_room(std::span<const uint64_t> logging_in, int self) {
     return static_cast<int>(to);
 }
 
-int choose_for_encrypted(std::vector<uint64_t> clients, int self, const RoomForEncrypted &room) {
+int choose_for_tls_client(std::vector<uint64_t> clients, int self, const TlsCapacity &room) {
     const auto few = clients.begin() + std::min<ptrdiff_t>(room.first, std::ssize(clients));
     const bool enough = std::any_of(clients.begin(), few, [&](uint64_t count) { return count < room.connections; });
     for (auto i = static_cast<size_t>(enough ? room.first : room.processors); i < clients.size(); i++) {
-        clients[i] = static_cast<int>(i) == self && room.at_door ? clients[i] : kNotServing;
+        clients[i] = static_cast<int>(i) == self && room.accepting ? clients[i] : kNotServing;
     }
-    return choose_for_newcomer(clients, self, kTooManyEncrypted);
+    return choose_for_new_client(clients, self, kTlsImbalance);
 }
 
 // ---- Processor time ----
@@ -208,26 +208,26 @@ std::optional<ProcessorTime> ProcessorClock::lap() {
 
 // ---- The scheduling policy ----
 
-bool Courtesy::decide(const ProcessorTime &passed, uint64_t wall_ns, int64_t now_ms) {
+bool SchedulingPolicy::decide(const ProcessorTime &passed, uint64_t wall_ns, int64_t now_ms) {
     const bool busy = passed.run_ns * 100 >= wall_ns * kBusyPercent;
-    if (!waits_) {
+    if (!batch_) {
         if (busy && now_ms >= not_before_ms_) {
-            waits_ = true;
+            batch_ = true;
             changed_ms_ = now_ms;
         }
-        return waits_;
+        return batch_;
     }
-    if (now_ms - changed_ms_ >= kProvenMs) {
+    if (now_ms - changed_ms_ >= kStableMs) {
         pause_ms_ = kFirstPauseMs;
     }
     if (passed.wait_ns > passed.turns * kLongWaitNs) {
-        waits_ = false;
+        batch_ = false;
         not_before_ms_ = now_ms + pause_ms_;
         pause_ms_ = std::min(pause_ms_ * 2, kLongestPauseMs);
     } else if (!busy) {
-        waits_ = false;
+        batch_ = false;
     }
-    return waits_;
+    return batch_;
 }
 
 } // namespace pgbalancer

@@ -49,25 +49,25 @@ HandoverPlan plan_handover(std::span<const Workload> workers, int self);
 
 // Whether worker `self` accepts clients. The first serving worker does, and each later worker while all earlier ones
 // are busy. A worker that lacks descriptors accepts only if no worker serves.
-bool keeps_door(std::span<const Workload> workers, int self);
+bool should_accept(std::span<const Workload> workers, int self);
 
-// choose_for_newcomer() returns the worker for a client that `self` has accepted. That is the worker with the fewest
-// clients, n, if `self` has at least n + n / 8 + `too_many`; otherwise it is `self`. `clients` has each worker's count,
-// or kNotServing for a worker that takes no clients.
+// choose_for_new_client() returns the worker for a client that `self` has accepted. That is the worker with the fewest
+// clients, n, if `self` has at least n + n / 8 + `imbalance`; otherwise it is `self`. `clients` has each worker's
+// count, or kNotServing for a worker that takes no clients.
 inline constexpr uint64_t kNotServing = UINT64_MAX;
-inline constexpr uint64_t kTooMany = 8;
-inline constexpr uint64_t kTooManyEncrypted = 1; // most TLS clients cannot move later, so spread them from the start
-int choose_for_newcomer(std::span<const uint64_t> clients, int self, uint64_t too_many);
+inline constexpr uint64_t kImbalance = 8;
+inline constexpr uint64_t kTlsImbalance = 1; // most TLS clients cannot move later, so spread them from the start
+int choose_for_new_client(std::span<const uint64_t> clients, int self, uint64_t imbalance);
 // Returns the worker with the most clients logging in. At a limit, that worker can best end a slow login to make room.
 int choose_to_make_room(std::span<const uint64_t> logging_in, int self);
-struct RoomForEncrypted {
+struct TlsCapacity {
     int processors = 1;       // TLS clients use at most this many workers; more would only be woken more often
     int first = 1;            // this many workers suffice while each client can have its own server connection there
     uint64_t connections = 0; // the number of server connections that one worker may have
-    bool at_door = true;      // `self` accepts clients because earlier workers are busy, so it may keep this client
+    bool accepting = true;    // `self` accepts clients because earlier workers are busy, so it may keep this client
 };
-// Like choose_for_newcomer(), for a client that wants TLS. `clients` counts each worker's TLS clients.
-int choose_for_encrypted(std::vector<uint64_t> clients, int self, const RoomForEncrypted &room);
+// Like choose_for_new_client(), for a client that wants TLS. `clients` counts each worker's TLS clients.
+int choose_for_tls_client(std::vector<uint64_t> clients, int self, const TlsCapacity &room);
 
 // ---- Processor time ----
 // How much processor time a process has used, and how long it waited for a processor.
@@ -101,9 +101,9 @@ class ProcessorClock {
 // preempts a client or server that was about to finish anyway. Waiting instead (SCHED_BATCH, sched(7)) saves a tenth of
 // the machine's work. But behind long statements, the worker and all its clients would wait for whole time slices,
 // which take milliseconds. So the worker uses SCHED_BATCH only while its waits are short, and otherwise tries again
-// later. Pure; each worker has one Courtesy and asks it at every tick.
+// later. Pure; each worker has one SchedulingPolicy and asks it at every tick.
 
-class Courtesy {
+class SchedulingPolicy {
   public:
     // Returns true if the worker should use SCHED_BATCH now. `passed` covers the `wall_ns` since the last call.
     bool decide(const ProcessorTime &passed, uint64_t wall_ns, int64_t now_ms);
@@ -113,9 +113,9 @@ class Courtesy {
     static constexpr uint64_t kLongWaitNs = 1000000; // a longer average wait for a processor ends SCHED_BATCH
     static constexpr int64_t kFirstPauseMs = 1000;
     static constexpr int64_t kLongestPauseMs = 64000;
-    static constexpr int64_t kProvenMs = 10000;
+    static constexpr int64_t kStableMs = 10000;
 
-    bool waits_ = false;
+    bool batch_ = false;
     int64_t changed_ms_ = 0;
     int64_t pause_ms_ = kFirstPauseMs; // how long to avoid SCHED_BATCH after the next long wait
     int64_t not_before_ms_ = 0;

@@ -28,10 +28,11 @@ struct WorkerContext {
     // on `inbox`, and has one outbox for each worker. With only one worker, they are -1 and empty.
     int inbox = -1;
     std::vector<int> outboxes = {};
-    // With use_watchdog: the watchdog process wakes workers by `bell`; they wake it by `watchdog_bell` (common/bell.h).
+    // With use_watchdog: the watchdog process wakes workers by `wakeup`; they wake it by `watchdog_wakeup`
+    // (common/descriptors.h).
     int bell = -1;
     int watchdog_bell = -1;
-    // The socket to the authenticator (common/passed_descriptor.h); -1 if there is no authenticator.
+    // The socket to the authenticator (see pass_descriptor()); -1 if there is no authenticator.
     int questions = -1;
 };
 

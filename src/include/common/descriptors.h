@@ -61,7 +61,7 @@ std::optional<UniqueFd> take_descriptor(int socket);
 Result<UniqueFd> listen_privately(const std::string &path, int backlog);
 Result<UniqueFd> connect_privately(const std::string &path);
 // Returns true if the process at the other end runs as this account or as root.
-bool is_our_own(int fd);
+bool is_peer_own_account(int fd);
 // Accepts the next connection. The result is empty if none is waiting, or if another account connected; in the second
 // case `refused` is set.
 UniqueFd accept_privately(int listener, bool &refused);

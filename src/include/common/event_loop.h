@@ -200,7 +200,7 @@ class SignalEvent {
 // How a child of the supervisor shows that it still works.
 //
 // Each child has a counter word in shared memory, and changes it at least once a second. The supervisor replaces a
-// child whose word stops changing (main/process/child_watch.h). Like the log sink, the word is global to the process.
+// child whose word stops changing (ChildWatch in main/process). Like the log sink, the word is global to the process.
 // In a process without a word, such as a command-line call or a test, these functions do nothing.
 
 inline constexpr std::chrono::milliseconds kHeartbeatPeriod{1000};

@@ -33,7 +33,7 @@ struct EditedFile {
 };
 
 // The error message gives the reason, without the path.
-Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes);
+Result<EditedFile> read_edited_file(const std::string &path, size_t max_bytes);
 
 // Replaces the file atomically, after syncing the new content to disk. Owner and permissions are kept; a new file gets
 // mode 0600. `path` must not be a link.

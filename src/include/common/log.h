@@ -66,7 +66,7 @@ class LogThrottle {
   private:
     int64_t interval_ms_;
     int64_t next_ms_ = 0;
-    uint64_t swallowed_ = 0;
+    uint64_t dropped_ = 0;
     uint64_t reported_ = 0;
 };
 

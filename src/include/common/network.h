@@ -107,11 +107,11 @@ struct TcpListener {
 
 // "*" means every address. A name may resolve to several addresses. Those of a protocol that this machine lacks are
 // skipped, as long as one address works; any other failure is an error. Addresses listed in `have` are skipped too.
-// `patience` is how long to block while the port is in use. With `comes_later`, the machine need not have the address
+// `retry_time` is how long to block while the port is in use. With `free_bind`, the machine need not have the address
 // yet.
 Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &address,
-                                            std::chrono::milliseconds patience = {},
-                                            const std::vector<std::string> &have = {}, bool comes_later = false);
+                                            std::chrono::milliseconds retry_time = {},
+                                            const std::vector<std::string> &have = {}, bool free_bind = false);
 
 Error listen_error(const std::string &name, const std::string &why);
 

@@ -18,7 +18,7 @@ namespace pgbalancer {
 
 bool may_set_addresses();
 // Drops both network rights, for this process and the programs that it starts (programs run as root regain them).
-void give_up_network_rights();
+void drop_network_capabilities();
 // Drops the other rights that become_account() kept: reading any file and binding any port. Does nothing for root.
 void give_up_file_rights();
 
@@ -27,12 +27,12 @@ void give_up_file_rights();
 Status become_account(uid_t user, gid_t group, bool network);
 
 // While this object exists, the process can read files that only root may read. Has no effect without that capability.
-class ReadingRight {
+class ReadCapability {
   public:
-    ReadingRight();
-    ~ReadingRight();
-    ReadingRight(const ReadingRight &) = delete;
-    ReadingRight &operator=(const ReadingRight &) = delete;
+    ReadCapability();
+    ~ReadCapability();
+    ReadCapability(const ReadCapability &) = delete;
+    ReadCapability &operator=(const ReadCapability &) = delete;
     explicit operator bool() const { return held_; }
 
   private:
@@ -50,9 +50,9 @@ Result<EditedFile> read_private_key(const std::string &path);
 // changes.
 std::string private_key_name(const std::string &path);
 
-// Serialises the keys that only root may read, without zero bytes. take_guarded_keys() loads them in another process.
+// Serialises the keys that only root may read, without zero bytes. load_root_keys() loads them in another process.
 std::string guarded_keys_text();
-void take_guarded_keys(std::string_view text);
+void load_root_keys(std::string_view text);
 
 // ---- Processors ----
 // The cores that this process may run on: its affinity mask, so containers and taskset count. At least 1.

@@ -44,8 +44,8 @@ size_t utf8_character_size(std::string_view text);
 
 bool has_control_character(std::string_view text);
 
-// Fits a sentence into `most` bytes: returns it unchanged, or its first words followed by "...".
-std::string shortened(std::string_view text, size_t most);
+// Fits a sentence into `max_bytes` bytes: returns it unchanged, or its first words followed by "...".
+std::string shortened(std::string_view text, size_t max_bytes);
 
 // Copies text so that it can neither end its line nor control a terminal. Line ends and tabs become blanks. Other
 // control characters (including U+0080 to U+009F) and invalid UTF-8 are written as \xNN. Copies as much as fits, and

@@ -167,7 +167,7 @@ class RoleMembersShm {
   private:
     static constexpr uint32_t kTooMany = UINT32_MAX;
 
-    std::atomic<uint64_t> version_; // odd during a write, as in seqlock.h
+    std::atomic<uint64_t> version_; // odd during a write, as in SeqlockShm
     std::atomic<uint32_t> count_;
     mutable RoleMembers::Grant grants_[kMost]; // read and written through std::atomic_ref
 };

@@ -99,7 +99,7 @@ struct DurationsShm {
 // NodeCountersShm has one worker's totals for one node. Only that worker writes them, and they stay when it has died.
 inline constexpr size_t kRouteReasonSlots = 32;
 struct alignas(kCacheLineBytes) NodeCountersShm {
-    std::array<CounterShm, kRouteReasonSlots> routed{}; // by RouteReason (shm/route_reason.h): one per Query or batch
+    std::array<CounterShm, kRouteReasonSlots> routed{}; // by RouteReason (shm/names.h): one per Query or batch
     // Statements sent, by verb. Each statement of a multi-statement Query counts.
     CounterShm selects{0};
     CounterShm inserts{0};
@@ -144,8 +144,8 @@ struct alignas(kCacheLineBytes) WorkerShm {
     std::atomic<uint64_t> held{0};
     // Written by the worker: cancel keys at and above this index have never been used.
     std::atomic<uint32_t> sessions_high_water{0};
-    // Written with SegmentShm::mutex held: the `generation` for which this worker's ClientPlacesShm counts are valid.
-    std::atomic<uint32_t> places_generation{0};
+    // Written with SegmentShm::mutex held: the `generation` for which this worker's ClientCountShm counts are valid.
+    std::atomic<uint32_t> counts_generation{0};
 
     WorkloadShm workload;
     WorkerCountersShm counters;
@@ -211,17 +211,17 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
 
 enum class LimitKind : uint8_t { user, database, address };
 
-// A limit slot counts clients; each counted client has a "place" in it. Slot 0 counts all clients. The other slots form
+// A limit slot counts clients. Slot 0 counts all clients. The other slots form
 // an open-addressed table of users and databases, stored as keyed hashes. A slot without clients is reused for the next
-// name that needs one. SegmentShm::mutex guards the slots and the places.
+// name that needs one. SegmentShm::mutex guards the slots and their counts.
 inline constexpr uint32_t kAllClients = 0;
 inline constexpr uint32_t kMostLimitedNames = 32000; // at one time; a session stores slot numbers in 16 bits
 using LimitKeyShm = std::atomic<uint64_t>;           // 0 = the slot was never used
 
-// The number of one worker's clients in one limit slot. It is valid only while WorkerShm::places_generation equals the
+// The number of one worker's clients in one limit slot. It is valid only while WorkerShm::counts_generation equals the
 // worker's generation, so a dead worker's clients stop counting without a write. Written by that worker, and by a
 // worker that takes over a client from it.
-using ClientPlacesShm = std::atomic<uint32_t>;
+using ClientCountShm = std::atomic<uint32_t>;
 
 // ---- Clients ----
 // What every worker can read about the clients of all workers (see layout.h).
@@ -268,7 +268,7 @@ template <class T> using ByAddressShm = std::array<std::atomic<T>, size_t{2} * k
 
 // Counts one worker's clients that have not logged in yet. Written by that worker; the supervisor clears it when the
 // worker has died.
-using ClientsAtDoorShm = ByAddressShm<uint32_t>;
+using ClientsLoggingInShm = ByAddressShm<uint32_t>;
 // When each address's last failed login will be forgotten, in monotonic milliseconds. Written by all workers.
 using FailedLoginsShm = ByAddressShm<int64_t>;
 
@@ -414,9 +414,10 @@ using NameKeysShm = std::array<std::atomic<uint64_t>, 64>;
 
 // ---- The supervisor and its children ---------------------------------------------------------------
 
-// Written by one child process; see common/heartbeat.h. The supervisor assigns a free entry to each child.
+// Written by one child process; see heartbeat() in common/event_loop.h. The supervisor assigns a free entry to each
+// child.
 using HeartbeatShm = std::atomic<uint32_t>;
-inline constexpr uint32_t kMostOtherChildren = 16; // limit on child processes that are not workers
+inline constexpr uint32_t kMaxOtherChildren = 16; // limit on child processes that are not workers
 
 // Problems that keep this instance from working. The supervisor checks for them once a second.
 struct SupervisionShm {
@@ -488,7 +489,7 @@ struct SharedStateSizes {
     uint32_t spare_nodes = 0; // extra entries for nodes that are added later
 
     constexpr uint32_t node_places() const { return nodes + spare_nodes; }
-    constexpr uint32_t children() const { return workers + kMostOtherChildren; }
+    constexpr uint32_t children() const { return workers + kMaxOtherChildren; }
     // Two names for each client (its user and database); one worker's session table is large enough for all clients.
     constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMostLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
@@ -497,7 +498,7 @@ struct SharedStateSizes {
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
-    uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_places, clients_at_door,
+    uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_at_door,
         failed_logins, operations, events, schedules, role_members, total;
 
     static constexpr SegmentLayout of(const SharedStateSizes &sizes) {
@@ -514,12 +515,12 @@ struct SegmentLayout {
         layout.connections = place(uint64_t{sizes.workers} * sizes.max_pool * sizeof(ConnectionSlotShm));
         layout.cancel_keys = place(uint64_t{sizes.workers} * cancel_row(sizes) * sizeof(std::atomic<uint64_t>));
         layout.limit_keys = place(uint64_t{sizes.limit_slots()} * sizeof(LimitKeyShm));
-        layout.client_places = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientPlacesShm));
-        layout.clients_at_door = place(uint64_t{sizes.workers} * sizeof(ClientsAtDoorShm));
+        layout.client_counts = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientCountShm));
+        layout.clients_at_door = place(uint64_t{sizes.workers} * sizeof(ClientsLoggingInShm));
         layout.failed_logins = place(sizeof(FailedLoginsShm));
         layout.operations = place(sizeof(OperationRingShm));
         layout.events = place(sizeof(EventRingShm));
-        layout.schedules = place(uint64_t{schedule_places(sizes)} * sizeof(ScheduleShm));
+        layout.schedules = place(uint64_t{schedule_entries(sizes)} * sizeof(ScheduleShm));
         layout.role_members = place(sizeof(RoleMembersShm));
         layout.terminations = place(sizeof(TerminationsShm));
         layout.heartbeats = place(uint64_t{sizes.children()} * sizeof(HeartbeatShm));
@@ -531,7 +532,7 @@ struct SegmentLayout {
         layout.total = offset;
         return layout;
     }
-    static constexpr uint32_t schedule_places(const SharedStateSizes &sizes) { return 1 + sizes.node_places(); }
+    static constexpr uint32_t schedule_entries(const SharedStateSizes &sizes) { return 1 + sizes.node_places(); }
     // Entries in a worker's row of the cancel table, rounded up to whole cache lines so that workers share no line.
     static constexpr uint64_t cancel_row(const SharedStateSizes &sizes) {
         constexpr uint64_t per_line = kCacheLineBytes / sizeof(uint64_t);

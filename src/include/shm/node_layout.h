@@ -192,7 +192,7 @@ struct TimelineHistory {
     std::array<TimelineEnd, 64> ends{};
 };
 
-// A server's role and WAL position, as it reports them to cluster_admin_user (pgclient/standing.h).
+// A server's role and WAL position, as it reports them to cluster_admin_user.
 struct ServerStanding {
     bool in_recovery = false;
     bool receives = false;      // it receives WAL from some server

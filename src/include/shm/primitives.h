@@ -115,11 +115,11 @@ class RobustMutexShm {
     RobustMutexShm(const RobustMutexShm &) = delete;
     RobustMutexShm &operator=(const RobustMutexShm &) = delete;
 
-    void lock() { settle(pthread_mutex_lock(&mutex_)); }
+    void lock() { check_locked(pthread_mutex_lock(&mutex_)); }
     void unlock() { pthread_mutex_unlock(&mutex_); }
 
   private:
-    void settle(int outcome);
+    void check_locked(int outcome);
 
     pthread_mutex_t mutex_;
 };

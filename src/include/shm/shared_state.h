@@ -37,7 +37,7 @@ class SharedState {
     const SharedStateSizes &sizes() const { return sizes_; }
     int worker_count() const { return static_cast<int>(sizes_.workers); }
     // Entries used in the node table, including those of removed nodes. Grows when a reload adds nodes, up to
-    // node_places(). An entry keeps its index as long as the service runs.
+    // node_capacity(). An entry keeps its index as long as the service runs.
     int node_count() const { return static_cast<int>(segment().node_count.load(std::memory_order_acquire)); }
     int node_places() const { return static_cast<int>(sizes_.node_places()); }
     int64_t start_time_us() const { return segment().start_time_us; }
@@ -186,26 +186,28 @@ class SharedState {
     std::vector<uint64_t> cancel_keys_in(std::string_view database) const; // keys of all its clients
 
     // -- Client limits across all workers. A worker calls the next four functions for itself. They take the lock, so
-    // only one of two clients gets the last place. take_place() returns false if the slot has `limit` clients already.
+    // only one of two clients is admitted as the last. admit_to_slot() returns false if the slot has `limit` clients
+    // already.
     [[nodiscard]] bool take_place(int worker, int slot, uint32_t limit) const;
-    // take_named_place() returns the name's slot, valid until the place is given back, or one of these two errors.
+    // admit_by_name() returns the name's slot, valid until the client is released, or one of these two errors.
     static constexpr int kLimitReached = -1;
-    static constexpr int kTooManyNames = -2; // more than kMostLimitedNames users and databases have clients
+    static constexpr int kTooManyNames = -2; // more than kMaxLimitedNames users and databases have clients
     [[nodiscard]] int take_named_place(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
     void give_place_back(int worker, int slot) const;
-    // Called by worker `to` after a handover. The client's place moves from worker `from`, where it counted until now.
+    // Called by worker `to` after a handover. The client's count moves from worker `from`, where it counted until now.
     void move_place(int slot, int from, uint32_t from_generation, int to) const;
     // The number of clients in this slot, summed over all live workers.
     uint32_t places_taken(int slot) const;
 
     // -- Clients that have not logged in yet, and failed logins. See "Login limits" in layout.h.
     AddressCells cells_of(const PeerAddress &address) const;
-    ClientsAtDoorShm &clients_at_door(int worker) const {
-        return table<ClientsAtDoorShm>(layout_.clients_at_door)[worker];
+    ClientsLoggingInShm &clients_at_door(int worker) const {
+        return table<ClientsLoggingInShm>(layout_.clients_at_door)[worker];
     }
     FailedLoginsShm &failed_logins() const { return *table<FailedLoginsShm>(layout_.failed_logins); }
 
-    // -- ddl_generation grows after DDL, room_wanted when a server is full. Workers compare them once per loop turn.
+    // -- ddl_generation grows after DDL, connections_wanted when a server is full. Workers compare them once per loop
+    // turn.
     std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
     std::atomic<uint64_t> &room_wanted() const { return segment().room_wanted; }
     std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
@@ -214,7 +216,7 @@ class SharedState {
     // Workers check for new renewals once per loop turn.
     struct Renewed {
         Renewal why = Renewal::defaults;
-        uint64_t whose = 0;  // name_key() of a role or database, node_key(), or kEverybody
+        uint64_t whose = 0;  // name_key() of a role or database, node_key(), or kAllNames
         int64_t time_us = 0; // monotonic; connections opened after this time need no renewal
         bool operator==(const Renewed &) const = default;
     };
@@ -223,7 +225,7 @@ class SharedState {
     static constexpr uint64_t node_key(int index) { return static_cast<uint64_t>(index) + 1; }
     void renew(Renewal why, uint64_t whose = kEverybody) const;
     uint64_t renewals() const { return segment().renewals.load(std::memory_order_acquire); }
-    // Returns renewals `since` to `until` - 1. If some are overwritten, returns one renewal for kEverybody instead.
+    // Returns renewals `since` to `until` - 1. If some are overwritten, returns one renewal for kAllNames instead.
     std::vector<Renewed> renewed(uint64_t since, uint64_t until) const;
     // Returns the latest monotonic time at which this role or database may have got other defaults; 0 = never.
     int64_t defaults_changed_us(std::string_view role, std::string_view database) const;
@@ -233,7 +235,7 @@ class SharedState {
     NameKeysShm &closed_roles() const { return segment().closed_roles; }
     NameKeysShm &closed_databases() const { return segment().closed_databases; }
 
-    // -- Role memberships, see role_members.h.
+    // -- Role memberships, see catalog_layout.h.
     RoleMembersShm &role_members() const { return *table<RoleMembersShm>(layout_.role_members); }
 
     // -- When the latest change was acknowledged to any client, in microseconds of the monotonic clock; 0 = never.
@@ -242,7 +244,7 @@ class SharedState {
     // Like last_write_us(), but returns the maximum int64_t while any session may be changing data.
     int64_t last_change_us() const;
 
-    // -- Changes by table, see table_marks.h.
+    // -- Changes by table, see catalog_layout.h.
     TableMarksShm &table_marks() const { return *table<TableMarksShm>(layout_.table_marks); }
     NamedCountsShm &counts_of(int worker, Counted what) const {
         return table<NamedCountsShm>(
@@ -292,8 +294,8 @@ class SharedState {
     // -- Scheduled operations. schedules() returns them with the earliest first.
     std::vector<Schedule> schedules() const;
     // Called by the supervisor. Replaces any scheduled switchover, or any scheduled restart of the same node.
-    void publish_schedule(const Schedule &schedule) { schedule_place(schedule).write(schedule); }
-    void withdraw_schedule(const Schedule &schedule) { schedule_place(schedule).write({}); }
+    void publish_schedule(const Schedule &schedule) { schedule_entry(schedule).write(schedule); }
+    void withdraw_schedule(const Schedule &schedule) { schedule_entry(schedule).write({}); }
 
     // -- History. The supervisor appends events, which assigns their numbers. Any process may read an event by number.
     uint64_t append_event(Event event);
@@ -340,18 +342,18 @@ class SharedState {
     }
     template <class Visit> void for_each_client(Visit visit) const;
     std::atomic<int64_t> &termination_us(std::string_view database) const;
-    std::span<ClientPlacesShm> client_places(int worker) const {
-        return {table<ClientPlacesShm>(layout_.client_places) + static_cast<uint64_t>(worker) * sizes_.limit_slots(),
+    std::span<ClientCountShm> client_counts(int worker) const {
+        return {table<ClientCountShm>(layout_.client_counts) + static_cast<uint64_t>(worker) * sizes_.limit_slots(),
                 sizes_.limit_slots()};
     }
     uint64_t total(CounterShm WorkerCountersShm::*counter) const; // the sum over all workers
     int slot_for(uint64_t key) const;
-    bool add_place(int worker, int slot, uint32_t limit) const;
-    std::atomic<uint32_t> &own_places(int worker, int slot) const;
+    bool count_client(int worker, int slot, uint32_t limit) const;
+    std::atomic<uint32_t> &own_count(int worker, int slot) const;
     OperationRingShm &operations() const { return *table<OperationRingShm>(layout_.operations); }
     EventRingShm &events() const { return *table<EventRingShm>(layout_.events); }
     void write_event(const Event &event);
-    ScheduleShm &schedule_place(const Schedule &schedule) const {
+    ScheduleShm &schedule_entry(const Schedule &schedule) const {
         return table<ScheduleShm>(
             layout_.schedules)[schedule.kind == OperationKind::switchover ? 0 : 1 + schedule.node];
     }

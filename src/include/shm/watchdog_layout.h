@@ -63,7 +63,7 @@ struct WatchdogView {
     int64_t since_us = 0;     // when this instance saw the leader take over, or lost its leader; 0 = not known
     FixedText<400> reason;    // why there is no leader; empty if there is one
     FixedText<200> kept_out;  // which peer is refused or refuses this instance, and why; empty = none
-    FixedText<200> hindrance; // why this instance cannot follow a leader, or empty; also shown as `kept_out`
+    FixedText<200> hindrance; // why this instance cannot follow a leader, or empty; also shown as `refused_peer`
     std::array<PeerView, kPeerPlaces> peers{};
 };
 
@@ -140,8 +140,8 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     bool may_have_address() const { return address_possible || address_here; }
 
     bool is_unfit(int64_t now_us) const {
-        constexpr int64_t kStandsStillUs = 1'500'000;
-        return unfit_to_lead || (supervisor_seen_us != 0 && now_us - supervisor_seen_us > kStandsStillUs);
+        constexpr int64_t kSupervisorStallUs = 1'500'000;
+        return unfit_to_lead || (supervisor_seen_us != 0 && now_us - supervisor_seen_us > kSupervisorStallUs);
     }
 };
 
@@ -165,7 +165,7 @@ struct WatchdogReport {
     WatchdogState state = WatchdogState::disabled;
     std::string_view state_name = {}; // DISABLED, JOINING, ISOLATED, STANDBY or LEADER
     std::string reason = {};          // why there is no leader; empty if there is one, or no watchdog
-    std::string kept_out = {};        // as WatchdogView::kept_out
+    std::string kept_out = {};        // as WatchdogView::refused_peer
     std::string hindrance = {};       // as WatchdogView::hindrance
     bool quorum = false;
     int self = -1;

@@ -21,7 +21,7 @@ namespace pgbalancer {
 // takes the address only after that; see WatchdogShm::address_free_us.
 inline constexpr std::chrono::seconds kAddressLifetime{2};
 // The address's real lifetime in the worst case: the kernel rounds it up, and its timers fire late.
-inline constexpr std::chrono::milliseconds kAddressLongestLife{2600};
+inline constexpr std::chrono::milliseconds kAddressMaxLifetime{2600};
 inline constexpr std::chrono::milliseconds kAddressRefresh{500};
 // The pause after a failed attempt to take the address.
 inline constexpr std::chrono::seconds kAddressRetry{1};
@@ -61,14 +61,15 @@ inline AddressStep decide_address(const AddressView &view) {
     return waits ? AddressStep::none : AddressStep::take;
 }
 
-// Returns true if the next announcement is due, after `told` earlier ones. Several follow soon after the address is
-// taken, because packets get lost and some neighbours ignore the first. Later reminders reach those that were cut off.
-inline bool is_announcement_due(int64_t since_taken_us, int told) {
+// Returns true if the next announcement is due, after `announced` earlier ones. Several follow soon after the address
+// is taken, because packets get lost and some neighbours ignore the first. Later reminders reach those that were cut
+// off.
+inline bool is_announcement_due(int64_t since_taken_us, int announced) {
     using namespace std::chrono_literals;
     // Times of the first announcements. A neighbour ignores updates for one second after it has learnt an address.
     constexpr std::array kAnnouncements{0ms, 200ms, 1100ms, 1900ms};
     constexpr auto kReminder = 10s;
-    const auto number = static_cast<size_t>(told);
+    const auto number = static_cast<size_t>(announced);
     const std::chrono::microseconds due =
         number < kAnnouncements.size() ? kAnnouncements[number] : (number - kAnnouncements.size() + 1) * kReminder;
     return since_taken_us >= due.count();
@@ -82,7 +83,7 @@ struct InterfaceAddress {
     std::optional<std::chrono::seconds> valid_for = {}; // remaining lifetime; nullopt = permanent
 
     // Returns true if the lifetime is too long for an address that a pgbalancer has set.
-    bool is_lasting() const { return !valid_for || *valid_for > 2 * kAddressLifetime; }
+    bool is_permanent() const { return !valid_for || *valid_for > 2 * kAddressLifetime; }
 };
 
 inline const InterfaceAddress *find_address(const std::vector<InterfaceAddress> &all, const PeerAddress &address) {

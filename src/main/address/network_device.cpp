@@ -33,11 +33,11 @@ class Netlink {
     }
 
     // Sends a request and passes every message of the answer to `take`. Returns 0 on success, otherwise an errno value.
-    int call(const nlmsghdr *question, mnl_cb_t take, void *taker) {
+    int call(const nlmsghdr *request, mnl_cb_t take, void *context) {
         if (error_ != 0) {
             return error_;
         }
-        if (mnl_socket_sendto(socket_.get(), question, question->nlmsg_len) < 0) {
+        if (mnl_socket_sendto(socket_.get(), request, request->nlmsg_len) < 0) {
             return errno;
         }
         std::array<char, 32768> buffer; // the kernel sends no larger packets
@@ -47,8 +47,8 @@ class Netlink {
                 continue;
             }
             const int more = size < 0 ? MNL_CB_ERROR
-                                      : mnl_cb_run(buffer.data(), static_cast<size_t>(size), question->nlmsg_seq,
-                                                   mnl_socket_get_portid(socket_.get()), take, taker);
+                                      : mnl_cb_run(buffer.data(), static_cast<size_t>(size), request->nlmsg_seq,
+                                                   mnl_socket_get_portid(socket_.get()), take, context);
             if (more <= MNL_CB_STOP) {
                 return more == MNL_CB_STOP ? 0 : errno;
             }
@@ -76,7 +76,7 @@ nlmsghdr *begin_request(char *at, uint16_t type, unsigned flags) {
     return request;
 }
 
-sockaddr_ll everybody_at(int device) {
+sockaddr_ll broadcast_address(int device) {
     sockaddr_ll place{};
     place.sll_family = AF_PACKET;
     place.sll_protocol = htons(ETHERTYPE_ARP);
@@ -86,12 +86,12 @@ sockaddr_ll everybody_at(int device) {
     return place;
 }
 
-constexpr std::chrono::microseconds kAnswersCome{1000000};
+constexpr std::chrono::microseconds kProbeTimeout{1000000};
 
 bool is_own(const HardwareAddress &address) {
     ifaddrs *first = nullptr;
     if (getifaddrs(&first) != 0) {
-        return true; // when in doubt, report no rival
+        return true; // when in doubt, report no conflict
     }
     const CHandle<ifaddrs, freeifaddrs> list(first);
     for (const ifaddrs *device = first; device != nullptr; device = device->ifa_next) {
@@ -120,9 +120,9 @@ using Buffer = std::array<char, 1024>;
 int family_of(const PeerAddress &address) { return address.family == PeerAddress::Family::ipv4 ? AF_INET : AF_INET6; }
 size_t size_of(const PeerAddress &address) { return static_cast<size_t>(address.width()) / 8; }
 
-// Netlink callback: copies one attribute of an address into the InterfaceAddress at `taker`.
-int take_attribute(const nlattr *attribute, void *taker) noexcept {
-    InterfaceAddress &found = *static_cast<InterfaceAddress *>(taker);
+// Netlink callback: copies one attribute of an address into the InterfaceAddress at `context`.
+int take_attribute(const nlattr *attribute, void *context) noexcept {
+    InterfaceAddress &found = *static_cast<InterfaceAddress *>(context);
     const uint16_t type = mnl_attr_get_type(attribute);
     const size_t size = mnl_attr_get_payload_len(attribute);
     // If both attributes are present, IFA_LOCAL comes last and wins; IFA_ADDRESS is then the far end's address.
@@ -138,7 +138,7 @@ int take_attribute(const nlattr *attribute, void *taker) noexcept {
     return MNL_CB_OK;
 }
 
-int take_address(const nlmsghdr *message, void *taker) noexcept {
+int take_address(const nlmsghdr *message, void *context) noexcept {
     if (mnl_nlmsg_get_payload_len(message) < sizeof(ifaddrmsg)) {
         return MNL_CB_OK;
     }
@@ -148,22 +148,22 @@ int take_address(const nlmsghdr *message, void *taker) noexcept {
     found.device = static_cast<int>(header->ifa_index);
     found.address.family = header->ifa_family == AF_INET ? PeerAddress::Family::ipv4 : PeerAddress::Family::ipv6;
     mnl_attr_parse(message, sizeof(ifaddrmsg), &take_attribute, &found);
-    static_cast<std::vector<InterfaceAddress> *>(taker)->push_back(found);
+    static_cast<std::vector<InterfaceAddress> *>(context)->push_back(found);
     return MNL_CB_OK;
 }
 
 nlmsghdr *begin_change(Buffer &buffer, uint16_t type, unsigned flags, const InterfaceAddress &wanted) {
     const PeerAddress &address = wanted.address;
-    nlmsghdr *const question = begin_request(buffer.data(), type, NLM_F_ACK | flags);
-    auto *const header = static_cast<ifaddrmsg *>(mnl_nlmsg_put_extra_header(question, sizeof(ifaddrmsg)));
+    nlmsghdr *const request = begin_request(buffer.data(), type, NLM_F_ACK | flags);
+    auto *const header = static_cast<ifaddrmsg *>(mnl_nlmsg_put_extra_header(request, sizeof(ifaddrmsg)));
     header->ifa_family = static_cast<uint8_t>(family_of(address));
     header->ifa_prefixlen = static_cast<uint8_t>(wanted.prefix);
     header->ifa_index = static_cast<unsigned>(wanted.device);
     // Skip IPv6 duplicate address detection: it takes a second, and no other machine has the address.
     header->ifa_flags = address.family == PeerAddress::Family::ipv6 ? IFA_F_NODAD : 0;
-    mnl_attr_put(question, IFA_LOCAL, size_of(address), address.bytes.data());
-    mnl_attr_put(question, IFA_ADDRESS, size_of(address), address.bytes.data());
-    return question;
+    mnl_attr_put(request, IFA_LOCAL, size_of(address), address.bytes.data());
+    mnl_attr_put(request, IFA_ADDRESS, size_of(address), address.bytes.data());
+    return request;
 }
 
 Status changed(int error) { return error == 0 ? Status(Ok{}) : Error{strerror(error)}; }
@@ -176,9 +176,9 @@ Result<std::vector<InterfaceAddress>> list_addresses() {
     for (int tries = 0; error == EINTR && tries < 3; tries++) {
         all.clear();
         alignas(nlmsghdr) Buffer buffer;
-        nlmsghdr *const question = begin_request(buffer.data(), RTM_GETADDR, NLM_F_DUMP);
-        mnl_nlmsg_put_extra_header(question, sizeof(ifaddrmsg)); // zeroed: list every address family
-        error = Netlink(NETLINK_ROUTE).call(question, &take_address, &all);
+        nlmsghdr *const request = begin_request(buffer.data(), RTM_GETADDR, NLM_F_DUMP);
+        mnl_nlmsg_put_extra_header(request, sizeof(ifaddrmsg)); // zeroed: list every address family
+        error = Netlink(NETLINK_ROUTE).call(request, &take_address, &all);
     }
     if (error != 0) {
         return make_error("could not list this machine's addresses: {}", strerror(error));
@@ -198,7 +198,7 @@ Status set_address(const PeerAddress &address, int device, std::chrono::seconds 
 
 Status set_address(const InterfaceAddress &wanted, std::chrono::seconds lifetime) {
     alignas(nlmsghdr) Buffer buffer;
-    nlmsghdr *const question = begin_change(buffer, RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, wanted);
+    nlmsghdr *const request = begin_change(buffer, RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, wanted);
     const auto seconds = static_cast<uint32_t>(lifetime.count());
     // An IPv6 address must not be preferred, or outgoing connections would use it as their source. IPv4 never picks an
     // address without a network as the source.
@@ -206,8 +206,8 @@ Status set_address(const InterfaceAddress &wanted, std::chrono::seconds lifetime
                               .ifa_valid = seconds,
                               .cstamp = 0,
                               .tstamp = 0};
-    mnl_attr_put(question, IFA_CACHEINFO, sizeof times, &times);
-    return changed(Netlink(NETLINK_ROUTE).call(question, nullptr, nullptr));
+    mnl_attr_put(request, IFA_CACHEINFO, sizeof times, &times);
+    return changed(Netlink(NETLINK_ROUTE).call(request, nullptr, nullptr));
 }
 
 Status remove_address(const PeerAddress &address, int device) {
@@ -258,8 +258,8 @@ inet_diag_req_v2 tcp_sockets(uint8_t family) {
     return asked;
 }
 
-int take_socket(const nlmsghdr *message, void *taker) noexcept {
-    Search &search = *static_cast<Search *>(taker);
+int take_socket(const nlmsghdr *message, void *context) noexcept {
+    Search &search = *static_cast<Search *>(context);
     if (mnl_nlmsg_get_payload_len(message) >= sizeof(inet_diag_msg)) {
         const auto &socket = *static_cast<const inet_diag_msg *>(mnl_nlmsg_get_payload(message));
         if (local_address(socket) == search.address) {
@@ -319,7 +319,7 @@ std::string text_of(const HardwareAddress &address) { return fmt::format("{:02x}
 
 UniqueFd open_arp(int device) {
     UniqueFd fd(socket(AF_PACKET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
-    const sockaddr_ll place = everybody_at(device);
+    const sockaddr_ll place = broadcast_address(device);
     if (fd && bind(fd.get(), reinterpret_cast<const sockaddr *>(&place), sizeof place) != 0) {
         return {};
     }
@@ -327,18 +327,18 @@ UniqueFd open_arp(int device) {
 }
 
 bool send_arp(const UniqueFd &fd, int device, const ArpMessage &message) {
-    ether_arp said{};
-    said.arp_hrd = htons(ARPHRD_ETHER);
-    said.arp_pro = htons(ETHERTYPE_IP);
-    said.arp_hln = ETH_ALEN;
-    said.arp_pln = sizeof said.arp_spa;
-    said.arp_op = htons(message.operation);
-    memcpy(said.arp_sha, message.from.data(), message.from.size());
-    memcpy(said.arp_spa, message.own.bytes.data(), sizeof said.arp_spa);
-    memcpy(said.arp_tpa, message.asked.bytes.data(), sizeof said.arp_tpa);
-    const sockaddr_ll everybody = everybody_at(device);
-    return sendto(fd.get(), &said, sizeof said, 0, reinterpret_cast<const sockaddr *>(&everybody), sizeof everybody) >=
-           0;
+    ether_arp packet{};
+    packet.arp_hrd = htons(ARPHRD_ETHER);
+    packet.arp_pro = htons(ETHERTYPE_IP);
+    packet.arp_hln = ETH_ALEN;
+    packet.arp_pln = sizeof packet.arp_spa;
+    packet.arp_op = htons(message.operation);
+    memcpy(packet.arp_sha, message.from.data(), message.from.size());
+    memcpy(packet.arp_spa, message.own.bytes.data(), sizeof packet.arp_spa);
+    memcpy(packet.arp_tpa, message.asked.bytes.data(), sizeof packet.arp_tpa);
+    const sockaddr_ll broadcast = broadcast_address(device);
+    return sendto(fd.get(), &packet, sizeof packet, 0, reinterpret_cast<const sockaddr *>(&broadcast),
+                  sizeof broadcast) >= 0;
 }
 
 namespace {
@@ -369,25 +369,26 @@ Status announce_by_advertisement(const PeerAddress &address, int device, const H
     if (!fd) {
         return system_error("could not open a raw socket");
     }
-    Advertisement said{};
-    said.head.nd_na_type = ND_NEIGHBOR_ADVERT;
-    said.head.nd_na_flags_reserved = ND_NA_FLAG_OVERRIDE;
-    memcpy(&said.head.nd_na_target, address.bytes.data(), sizeof said.head.nd_na_target);
-    said.option = {.nd_opt_type = ND_OPT_TARGET_LINKADDR, .nd_opt_len = 1};
-    said.own = own;
+    Advertisement packet{};
+    packet.head.nd_na_type = ND_NEIGHBOR_ADVERT;
+    packet.head.nd_na_flags_reserved = ND_NA_FLAG_OVERRIDE;
+    memcpy(&packet.head.nd_na_target, address.bytes.data(), sizeof packet.head.nd_na_target);
+    packet.option = {.nd_opt_type = ND_OPT_TARGET_LINKADDR, .nd_opt_len = 1};
+    packet.own = own;
     sockaddr_in6 from{};
     from.sin6_family = AF_INET6;
     from.sin6_scope_id = static_cast<uint32_t>(device);
     memcpy(&from.sin6_addr, address.bytes.data(), sizeof from.sin6_addr);
-    sockaddr_in6 everybody{};
-    everybody.sin6_family = AF_INET6;
-    everybody.sin6_scope_id = static_cast<uint32_t>(device);
-    everybody.sin6_addr = {{{0xFF, 0x02, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x01}}}; // all nodes of the link
+    sockaddr_in6 broadcast{};
+    broadcast.sin6_family = AF_INET6;
+    broadcast.sin6_scope_id = static_cast<uint32_t>(device);
+    broadcast.sin6_addr = {{{0xFF, 0x02, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x01}}}; // all nodes of the link
     const int hops = 255; // receivers discard an advertisement with any other hop limit
     if (bind(fd.get(), reinterpret_cast<const sockaddr *>(&from), sizeof from) != 0 ||
         setsockopt(fd.get(), IPPROTO_IPV6, IPV6_MULTICAST_HOPS, &hops, sizeof hops) != 0 ||
         setsockopt(fd.get(), IPPROTO_IPV6, IPV6_MULTICAST_IF, &device, sizeof device) != 0 ||
-        sendto(fd.get(), &said, sizeof said, 0, reinterpret_cast<const sockaddr *>(&everybody), sizeof everybody) < 0) {
+        sendto(fd.get(), &packet, sizeof packet, 0, reinterpret_cast<const sockaddr *>(&broadcast), sizeof broadcast) <
+            0) {
         return system_error("could not send a neighbour advertisement");
     }
     return Ok{};
@@ -407,31 +408,31 @@ Status announce_address(const PeerAddress &address, int device) {
                                                        : announce_by_advertisement(address, device, **own);
 }
 
-void AddressRivals::ask(const PeerAddress &address, int device, int64_t now_us) {
+void ConflictProbe::send_probe(const PeerAddress &address, int device, int64_t now_us) {
     fd_.reset();
     const auto own = hardware_address(device);
     if (address.family != PeerAddress::Family::ipv4 || !own || !*own) {
         return;
     }
     address_ = address;
-    asked_us_ = now_us;
+    sent_us_ = now_us;
     UniqueFd fd = open_arp(device);
     if (fd && send_arp(fd, device, {.operation = ARPOP_REQUEST, .from = **own, .own = {}, .asked = address})) {
         fd_ = std::move(fd);
     }
 }
 
-std::string AddressRivals::find(int64_t now_us) {
-    ether_arp heard{};
-    while (fd_ && recv(fd_.get(), &heard, sizeof heard, 0) >= 0) {
+std::string ConflictProbe::find(int64_t now_us) {
+    ether_arp reply{};
+    while (fd_ && recv(fd_.get(), &reply, sizeof reply, 0) >= 0) {
         HardwareAddress from;
-        memcpy(from.data(), heard.arp_sha, from.size());
-        if (memcmp(heard.arp_spa, address_.bytes.data(), sizeof heard.arp_spa) == 0 && !is_own(from)) {
+        memcpy(from.data(), reply.arp_sha, from.size());
+        if (memcmp(reply.arp_spa, address_.bytes.data(), sizeof reply.arp_spa) == 0 && !is_own(from)) {
             fd_.reset();
             return text_of(from);
         }
     }
-    if (now_us - asked_us_ >= kAnswersCome.count()) {
+    if (now_us - sent_us_ >= kProbeTimeout.count()) {
         fd_.reset();
     }
     return {};

@@ -77,10 +77,10 @@ Status announce_address(const PeerAddress &address, int device);
 // hand or by earlier software. That machine would receive some of the clients.
 //
 // Uses an ARP probe (RFC 5227, section 2.1.1), so it works only for IPv4.
-class AddressRivals {
+class ConflictProbe {
   public:
     // Sends the probe. Call it when the address has just been added to `device`.
-    void ask(const PeerAddress &address, int device, int64_t now_us);
+    void send_probe(const PeerAddress &address, int device, int64_t now_us);
     // Stops listening for answers. Call it when the address is removed, because another machine may then have it.
     void forget() { fd_.reset(); }
     // Returns the hardware address of another machine that has answered the probe, or "". Call it periodically.
@@ -89,7 +89,7 @@ class AddressRivals {
   private:
     UniqueFd fd_; // open while an answer to the probe may arrive
     PeerAddress address_;
-    int64_t asked_us_ = 0;
+    int64_t sent_us_ = 0;
 };
 
 } // namespace pgbalancer

@@ -54,12 +54,12 @@ Result<Ping> Ping::open(const sockaddr *address, socklen_t size) {
     return Ping(std::move(fd), family, raw);
 }
 
-void Ping::ask() {
+void Ping::send_echo() {
     // An echo request has the same eight-byte layout in ICMP and ICMPv6.
     icmphdr message{};
     message.type = family_ == AF_INET ? ICMP_ECHO : ICMP6_ECHO_REQUEST;
     message.un.echo.id = htons(static_cast<uint16_t>(getpid()));
-    message.un.echo.sequence = htons(asked_++);
+    message.un.echo.sequence = htons(sequence_++);
     message.checksum = checksum(message);
     (void)send(fd_.get(), &message, sizeof message, MSG_NOSIGNAL);
 }
@@ -99,13 +99,13 @@ class TrustedServer {
   public:
     explicit TrustedServer(std::string name) : name_(std::move(name)) {}
 
-    void ask() {
+    void send_echo() {
         if (!ping_ || rounds_ % kRoundsPerLookup == 0) {
             look_up();
         }
         rounds_++;
         if (ping_) {
-            ping_->ask();
+            ping_->send_echo();
         }
     }
     bool has_answered() { return ping_ && ping_->has_answered(); }
@@ -135,15 +135,15 @@ class TrustedServer {
 };
 
 // Runs the ping program, for an account that may not open ping sockets. Debian's ping has that right.
-bool run_ping_program(const std::string &server, int order) {
+bool run_ping_program(const std::string &server, int dismissal) {
     return bool(run_shell_command({.text = "exec ping -n -q -c 1 -W 1 -- \"$SERVER\"",
                                    .environment = {{"SERVER", server}},
                                    .timeout = 5s,
-                                   .keep_running = [order] { return !is_dismissed(order); }}));
+                                   .keep_running = [dismissal] { return !is_dismissed(dismissal); }}));
 }
 
-// The body of the ping process. `order` closes when the process is dismissed.
-int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int order) {
+// The body of the ping process. `dismissal` closes when the process is dismissed.
+int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int dismissal) {
     setenv("RES_OPTIONS", "timeout:1 attempts:1", 0); // keep name lookups short: the next round retries soon
     // Count unanswered rounds, not time, because this process may be paused.
     int silent_rounds = 0;
@@ -158,32 +158,32 @@ int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &wa
         }
     };
     if (Ping::is_allowed()) {
-        std::vector<TrustedServer> asked(servers.begin(), servers.end());
+        std::vector<TrustedServer> pinged(servers.begin(), servers.end());
         do {
-            std::ranges::for_each(asked, &TrustedServer::ask);
-            is_dismissed(order, kPauseMs);
-            end_round(std::ranges::count_if(asked, &TrustedServer::has_answered) > 0);
-        } while (!is_dismissed(order));
+            std::ranges::for_each(pinged, &TrustedServer::send_echo);
+            is_dismissed(dismissal, kPauseMs);
+            end_round(std::ranges::count_if(pinged, &TrustedServer::has_answered) > 0);
+        } while (!is_dismissed(dismissal));
         return 0;
     }
-    if (!run_ping_program("127.0.0.1", order)) {
+    if (!run_ping_program("127.0.0.1", dismissal)) {
         log_at(LogLevel::error, "cannot ping trusted_servers: pgbalancer needs CAP_NET_RAW, a group in "
                                 "net.ipv4.ping_group_range, or the ping program");
-        while (!is_dismissed(order, static_cast<int>(kHeartbeatPeriod.count()))) {
+        while (!is_dismissed(dismissal, static_cast<int>(kHeartbeatPeriod.count()))) {
         }
     }
-    while (!is_dismissed(order, kPauseMs)) {
-        end_round(
-            std::ranges::any_of(servers, [&](const std::string &server) { return run_ping_program(server, order); }));
+    while (!is_dismissed(dismissal, kPauseMs)) {
+        end_round(std::ranges::any_of(servers,
+                                      [&](const std::string &server) { return run_ping_program(server, dismissal); }));
     }
     return 0;
 }
 
 } // namespace
 
-void TrustedServers::ask(const std::vector<std::string> &servers, int64_t now_us) {
+void TrustedServers::set_servers(const std::vector<std::string> &servers, int64_t now_us) {
     if (process_.running()) {
-        if (servers != asked_) {
+        if (servers != servers_) {
             process_.dismiss();
         }
         return;
@@ -193,9 +193,9 @@ void TrustedServers::ask(const std::vector<std::string> &servers, int64_t now_us
         return;
     }
     started_us_ = now_us;
-    asked_ = servers;
-    const Status started =
-        process_.start("trusted servers", [&](int order) { return run_trusted_servers(asked_, watchdog_, order); });
+    servers_ = servers;
+    const Status started = process_.start(
+        "trusted servers", [&](int dismissal) { return run_trusted_servers(servers_, watchdog_, dismissal); });
     if (!started) {
         log_at(LogLevel::error, "cannot ping trusted_servers: {}", started.error().message);
     }

@@ -28,7 +28,7 @@ class Ping {
     static Result<Ping> open(const sockaddr *address, socklen_t size);
 
     // Sends one echo request without waiting. A send error is treated like a missing reply.
-    void ask();
+    void send_echo();
     // Returns true if any echo reply has arrived since the last call.
     bool has_answered();
 
@@ -38,7 +38,7 @@ class Ping {
     UniqueFd fd_;
     int family_;
     bool raw_;
-    uint16_t asked_ = 0;
+    uint16_t sequence_ = 0;
 };
 
 class TrustedServers {
@@ -48,14 +48,14 @@ class TrustedServers {
         : process_(title, watch), watchdog_(watchdog) {}
 
     // Sets the servers to ping. Call it regularly, because it also replaces a ping process that has died.
-    void ask(const std::vector<std::string> &servers, int64_t now_us);
+    void set_servers(const std::vector<std::string> &servers, int64_t now_us);
     // Returns true if `pid` was the ping process.
     bool reap(pid_t pid) { return process_.reap(pid); }
 
   private:
-    Attendant process_;
+    HelperProcess process_;
     WatchdogShm &watchdog_;
-    std::vector<std::string> asked_; // the servers that the running process pings
+    std::vector<std::string> servers_; // the servers that the running process pings
     int64_t started_us_ = 0;
 };
 

@@ -20,11 +20,11 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr std::chrono::microseconds kLookAgain = 5s;
+constexpr std::chrono::microseconds kRereadPeriod = 5s;
 // After failing to take the address, this machine counts as unfit to lead for this long.
-constexpr std::chrono::microseconds kOutOfReach = 60s;
+constexpr std::chrono::microseconds kUnavailableTime = 60s;
 
-int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressLongestLife).count(); }
+int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressMaxLifetime).count(); }
 
 constexpr const char *kRightsHint =
     "pgbalancer needs CAP_NET_ADMIN and CAP_NET_RAW. Start it with its systemd unit, its init script, or setpriv "
@@ -42,8 +42,8 @@ std::string no_device(const Config &config) {
                : fmt::format("delegate_device: this machine has no network device \"{}\"", config.delegate_device);
 }
 
-constexpr std::chrono::microseconds kLook = 50ms;
-constexpr std::chrono::microseconds kFarewell = 5s;
+constexpr std::chrono::microseconds kUpdatePeriod = 50ms;
+constexpr std::chrono::microseconds kShutdownGrace = 5s;
 constexpr std::chrono::microseconds kCommandsRetry = 1s;
 // After the address commands have failed, this machine counts as unfit to lead for this long.
 constexpr std::chrono::microseconds kUnfit = 60s;
@@ -79,20 +79,20 @@ HeldAddress::HeldAddress(const PeerAddress &address, const Config &config, const
     if (!may_set_ && config_.if_up_cmd.empty()) {
         fail(kRightsHint);
     }
-    // Adopt a short-lived address left by an earlier supervisor, so that the first look() drops it before the peers
+    // Adopt a short-lived address left by an earlier supervisor, so that the first update() drops it before the peers
     // learn that this machine has no address. An address from if_up_cmd is removed by if_down_cmd instead.
-    if (const auto own = find_own_address(address_); own && !own->is_lasting() && config_.if_up_cmd.empty()) {
+    if (const auto own = find_own_address(address_); own && !own->is_permanent() && config_.if_up_cmd.empty()) {
         here_ = true;
         device_ = own->device;
         expires_us_ = latest_expiry_us();
     }
 }
 
-bool HeldAddress::is_out_of_reach(int64_t now_us) const {
-    return !may_set_ || (failed_ && now_us - tried_us_ < kOutOfReach.count());
+bool HeldAddress::is_unavailable(int64_t now_us) const {
+    return !may_set_ || (failed_ && now_us - tried_us_ < kUnavailableTime.count());
 }
 
-void HeldAddress::look(bool wanted) {
+void HeldAddress::update(bool wanted) {
     const int64_t now_us = monotonic_now_us();
     switch (decide_address({.now_us = now_us,
                             .serving = wanted,
@@ -102,8 +102,8 @@ void HeldAddress::look(bool wanted) {
                             .tried_us = tried_us_,
                             .failed = failed_})) {
     case AddressStep::none:
-        if (!here_ && now_us - looked_us_ >= kLookAgain.count()) {
-            (void)look_at_devices();
+        if (!here_ && now_us - listed_us_ >= kRereadPeriod.count()) {
+            (void)read_addresses();
         }
         return;
     case AddressStep::take: take(); break;
@@ -120,7 +120,7 @@ void HeldAddress::look(bool wanted) {
 
 void HeldAddress::take() {
     tried_us_ = monotonic_now_us();
-    const auto all = look_at_devices();
+    const auto all = read_addresses();
     if (configured_) {
         return;
     }
@@ -149,7 +149,7 @@ bool HeldAddress::set() {
         return false;
     }
     failed_ = false;
-    complaint_.clear();
+    logged_failure_.clear();
     return true;
 }
 
@@ -166,15 +166,15 @@ void HeldAddress::drop(const char *why) {
 }
 
 // Returns this machine's addresses, and notes whether the virtual address is configured permanently.
-std::vector<InterfaceAddress> HeldAddress::look_at_devices() {
-    looked_us_ = monotonic_now_us();
+std::vector<InterfaceAddress> HeldAddress::read_addresses() {
+    listed_us_ = monotonic_now_us();
     auto all = list_addresses();
     if (!all) {
         fail(all.error().message);
         return {};
     }
     const InterfaceAddress *own = find_address(*all, address_);
-    const bool configured = own != nullptr && own->is_lasting();
+    const bool configured = own != nullptr && own->is_permanent();
     if (configured && !configured_) {
         const std::string device = device_name(own->device);
         log_at(LogLevel::error,
@@ -191,8 +191,8 @@ std::vector<InterfaceAddress> HeldAddress::look_at_devices() {
 
 void HeldAddress::fail(const std::string &why) {
     failed_ = true;
-    if (complaint_ != why) {
-        complaint_ = why;
+    if (logged_failure_ != why) {
+        logged_failure_ = why;
         log_at(LogLevel::error, "could not add virtual address {}: {}", config_.delegate_ip, why);
     }
 }
@@ -206,20 +206,20 @@ constexpr auto kAddressLimit = 10s;
 constexpr auto kOtherLimit = 60s;
 constexpr int kTurnMs = 100;
 
-// The body of the helper process. `order` closes on dismissal. run() returns 0 unless adding or removing the address
-// failed.
-class LeaderDuty {
+// The body of the helper process. `dismissal` closes on dismissal. run() returns 0 unless adding or removing the
+// address failed.
+class LeaderCommandRunner {
   public:
-    LeaderDuty(const LeaderCommands &commands, WatchdogShm &watchdog, int order)
-        : commands_(commands), watchdog_(watchdog), order_(order) {}
+    LeaderCommandRunner(const LeaderCommands &commands, WatchdogShm &watchdog, int dismissal)
+        : commands_(commands), watchdog_(watchdog), dismissal_(dismissal) {}
 
     int run() {
-        bool good = is_over() || commands_.bring_address.empty() || bring_address();
-        const bool gained = good && !is_over();
+        bool good = must_stop() || commands_.add_address.empty() || add_address();
+        const bool gained = good && !must_stop();
         if (gained) {
             serve();
         }
-        if (commands_.left_something()) {
+        if (commands_.has_marker()) {
             good = remove_address() && good;
         }
         if (gained) {
@@ -229,13 +229,13 @@ class LeaderDuty {
     }
 
   private:
-    bool is_over(int wait_ms = 0) const {
-        return is_dismissed(order_, wait_ms) ||
+    bool must_stop(int wait_ms = 0) const {
+        return is_dismissed(dismissal_, wait_ms) ||
                is_lead_over(monotonic_now_us(), watchdog_.leads_until_us.load(std::memory_order_acquire));
     }
 
     // Runs one command. Returns true if it succeeded, or if `text` is empty.
-    bool run(const char *parameter, const std::string &text, std::chrono::milliseconds limit, bool to_its_end) {
+    bool run(const char *parameter, const std::string &text, std::chrono::milliseconds limit, bool uninterruptible) {
         if (text.empty()) {
             return true;
         }
@@ -250,7 +250,7 @@ class LeaderDuty {
                                                         last_line = line;
                                                         log_at(LogLevel::info, "{}: {}", parameter, line);
                                                     },
-                                                .keep_running = [&] { return to_its_end || !is_over(); }});
+                                                .keep_running = [&] { return uninterruptible || !must_stop(); }});
         if (!ended) {
             log_at(LogLevel::error, "{} {}{}{}", parameter, ended.error().message, last_line.empty() ? "" : ": ",
                    last_line);
@@ -265,17 +265,17 @@ class LeaderDuty {
         return own ? own->device : 0;
     }
 
-    bool bring_address() {
-        const bool left = commands_.left_something() && device() != 0;
-        const UniqueFd mark(open(commands_.left_file.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
+    bool add_address() {
+        const bool left = commands_.has_marker() && device() != 0;
+        const UniqueFd mark(open(commands_.marker_file.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
         if (!mark) {
             log_at(LogLevel::error,
                    "the virtual address is not added, because the command that removes it could not be recorded: could "
                    "not create {}: {}",
-                   commands_.left_file, strerror(errno));
+                   commands_.marker_file, strerror(errno));
             return false;
         }
-        if (!left && !run("if_up_cmd", commands_.bring_address, kAddressLimit, false)) {
+        if (!left && !run("if_up_cmd", commands_.add_address, kAddressLimit, false)) {
             return false;
         }
         watchdog_.address_here.store(true, std::memory_order_release);
@@ -296,7 +296,7 @@ class LeaderDuty {
         }
         const bool removed = run("if_down_cmd", commands_.remove_address, kAddressLimit, true) || device() == 0;
         if (removed) {
-            unlink(commands_.left_file.c_str());
+            unlink(commands_.marker_file.c_str());
             watchdog_.address_here.store(false, std::memory_order_release);
             log_at(LogLevel::notice, "virtual address {} was removed", commands_.address);
         }
@@ -306,13 +306,13 @@ class LeaderDuty {
     void serve() {
         run("arping_cmd", commands_.announce_address, kAddressLimit, false);
         run("wd_escalation_command", commands_.gained, kOtherLimit, false);
-        while (!is_over(kTurnMs)) {
+        while (!must_stop(kTurnMs)) {
         }
     }
 
     const LeaderCommands &commands_;
     WatchdogShm &watchdog_;
-    const int order_;
+    const int dismissal_;
 };
 
 } // namespace
@@ -320,13 +320,13 @@ class LeaderDuty {
 LeaderCommands LeaderCommands::from(const Config &config) {
     const std::string &ip = config.delegate_ip;
     const bool address = !ip.empty();
-    return {.bring_address = address ? config.if_up_cmd : "",
+    return {.add_address = address ? config.if_up_cmd : "",
             .remove_address = address ? config.if_down_cmd : "",
             .announce_address = address ? config.arping_cmd : "",
             .gained = config.wd_escalation_command,
             .lost = config.wd_de_escalation_command,
             .address = ip,
-            .left_file = config.work_dir + "/pgbalancer.address"};
+            .marker_file = config.work_dir + "/pgbalancer.address"};
 }
 
 // ---- VirtualAddress ----
@@ -342,22 +342,22 @@ void VirtualAddress::begin() {
     if (address_) {
         held_.emplace(*address_, parts_.config, watchdog_);
     }
-    left_ = LeaderCommands::from(parts_.config).left_something();
-    watchdog_.address_here.store(left_, std::memory_order_release);
-    timer_.arm<&VirtualAddress::look>(parts_.loop, kLook, this, true);
-    look();
+    leftover_ = LeaderCommands::from(parts_.config).has_marker();
+    watchdog_.address_here.store(leftover_, std::memory_order_release);
+    timer_.arm<&VirtualAddress::update>(parts_.loop, kUpdatePeriod, this, true);
+    update();
 }
 
-void VirtualAddress::stop() { ends_us_ = std::min(ends_us_, monotonic_now_us() + kFarewell.count()); }
+void VirtualAddress::stop() { ends_us_ = std::min(ends_us_, monotonic_now_us() + kShutdownGrace.count()); }
 
 void VirtualAddress::give_up() {
     if (timer_.pending() && ends_us_ != 0) {
         ends_us_ = 0;
-        look();
+        update();
     }
 }
 
-void VirtualAddress::look() {
+void VirtualAddress::update() {
     const int64_t now_us = monotonic_now_us();
     watchdog_.supervisor_seen_us.store(now_us, std::memory_order_relaxed);
     // Set address_possible first; the lease is read again afterwards. So the watchdog never reports "no address here"
@@ -367,23 +367,24 @@ void VirtualAddress::look() {
         watchdog_.address_possible = true;
     }
     if (held_ && (!by_command() || held_->is_here())) {
-        held_->look(now_us < ends_us_ && !by_command() && (may_take || held_->is_here()));
+        held_->update(now_us < ends_us_ && !by_command() && (may_take || held_->is_here()));
     }
     run_commands(is_due(now_us) && (may_take || !address_ || commands_.running()), now_us);
-    trusted_.ask(now_us < ends_us_ ? parts_.config.trusted_servers : std::vector<std::string>(), now_us);
+    trusted_.set_servers(now_us < ends_us_ ? parts_.config.trusted_servers : std::vector<std::string>(), now_us);
 
     // With if_up_cmd, the helper process reports whether the address is present.
-    const bool present = by_command() || left_ ? watchdog_.address_here.load(std::memory_order_acquire)
-                                               : held_ && (held_->is_here() || held_->is_configured());
+    const bool present = by_command() || leftover_ ? watchdog_.address_here.load(std::memory_order_acquire)
+                                                   : held_ && (held_->is_here() || held_->is_configured());
     watchdog_.address_here.store(present, std::memory_order_release);
     // if_up_cmd sets the address before it ends, and so before its process reports it.
-    watchdog_.address_possible = address_ && (held_->may_linger(now_us) || (commands_.running() && commands_bring_));
-    limit_life(now_us);
-    tell_neighbours(present, now_us);
-    look_for_rivals(now_us);
+    watchdog_.address_possible =
+        address_ && (held_->may_linger(now_us) || (commands_.running() && commands_add_address_));
+    limit_lifetime(now_us);
+    announce(present, now_us);
+    check_conflict(now_us);
 
     const bool leaves = ends_us_ != kForEver && !present;
-    const bool fails = (held_ && !by_command() && held_->is_out_of_reach(now_us)) || now_us < unfit_until_us_;
+    const bool fails = (held_ && !by_command() && held_->is_unavailable(now_us)) || now_us < unfit_until_us_;
     watchdog_.unfit_to_lead.store(parts_.config.is_witness() || leaves || fails ||
                                       watchdog_.cut_off.load(std::memory_order_acquire),
                                   std::memory_order_release);
@@ -401,26 +402,26 @@ bool VirtualAddress::is_due(int64_t now_us) const {
 
 void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
     if (commands_.running()) {
-        if (!wanted || commands_bring_ != by_command()) {
+        if (!wanted || commands_add_address_ != by_command()) {
             commands_.dismiss();
         }
         return;
     }
-    const LeaderCommands commands = wanted || left_ ? LeaderCommands::from(parts_.config) : LeaderCommands{};
-    if ((!left_ && !commands.any()) || now_us < commands_from_us_) {
+    const LeaderCommands commands = wanted || leftover_ ? LeaderCommands::from(parts_.config) : LeaderCommands{};
+    if ((!leftover_ && !commands.any()) || now_us < commands_from_us_) {
         return;
     }
     // Do not limit the lifetime of an address that existed before if_up_cmd ran.
-    limits_ = by_command() && address_ && may_set_addresses() && (left_ || !find_own_address(*address_));
-    const Status started =
-        commands_.start("leader's commands", [&](int order) { return LeaderDuty(commands, watchdog_, order).run(); });
+    limits_ = by_command() && address_ && may_set_addresses() && (leftover_ || !find_own_address(*address_));
+    const Status started = commands_.start(
+        "leader's commands", [&](int dismissal) { return LeaderCommandRunner(commands, watchdog_, dismissal).run(); });
     if (!started) {
         log_at(LogLevel::error, "could not start the process that runs the leader's commands: {}",
                started.error().message);
         commands_from_us_ = now_us + kCommandsRetry.count();
         return;
     }
-    commands_bring_ = by_command();
+    commands_add_address_ = by_command();
     if (!wanted) {
         commands_.dismiss(); // the process then only removes the leftover address
     }
@@ -428,12 +429,12 @@ void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
 
 // Gives the address from if_up_cmd a short lifetime too, so that it expires if every process here is killed. If this
 // account lacks the right to do that, the next start removes the address.
-void VirtualAddress::limit_life(int64_t now_us) {
+void VirtualAddress::limit_lifetime(int64_t now_us) {
     const bool stays = commands_.running() && !commands_.dismissed() &&
                        watchdog_.address_here.load(std::memory_order_acquire) &&
                        now_us < watchdog_.leads_until_us.load(std::memory_order_acquire);
     if (!stays || !limits_) {
-        brought_.reset();
+        command_address_.reset();
         return;
     }
     if (now_us - limited_us_ < std::chrono::microseconds(kAddressRefresh).count()) {
@@ -441,10 +442,10 @@ void VirtualAddress::limit_life(int64_t now_us) {
     }
     limited_us_ = now_us;
     if (const auto own = find_own_address(*address_)) {
-        brought_ = own;
+        command_address_ = own;
     }
-    if (brought_) {
-        (void)set_address(*brought_, kAddressLifetime); // on failure, the address keeps its previous lifetime
+    if (command_address_) {
+        (void)set_address(*command_address_, kAddressLifetime); // on failure, the address keeps its previous lifetime
     }
 }
 
@@ -465,43 +466,43 @@ bool VirtualAddress::reap(pid_t pid, int wait_status) {
         log_at(LogLevel::error, "the process that runs the leader's commands was killed by signal {} ({})",
                WTERMSIG(wait_status), strsignal(WTERMSIG(wait_status)));
     }
-    left_ = LeaderCommands::from(parts_.config).left_something();
+    leftover_ = LeaderCommands::from(parts_.config).has_marker();
     return true;
 }
 
-void VirtualAddress::tell_neighbours(bool present, int64_t now_us) {
+void VirtualAddress::announce(bool present, int64_t now_us) {
     if (present != (appeared_us_ != 0)) {
         appeared_us_ = present ? now_us : 0;
-        told_ = 0;
+        announcements_ = 0;
     }
     if (!present) {
-        rivals_.forget();
+        conflict_probe_.forget();
     }
-    if (!present || !is_announcement_due(now_us - appeared_us_, told_)) {
+    if (!present || !is_announcement_due(now_us - appeared_us_, announcements_)) {
         return;
     }
     const auto own = address_ ? find_own_address(*address_) : std::nullopt;
-    if (own && told_ == 0) {
-        rivals_.ask(*address_, own->device, now_us);
+    if (own && announcements_ == 0) {
+        conflict_probe_.send_probe(*address_, own->device, now_us);
     }
-    told_++;
-    const bool by_itself = own && parts_.config.arping_cmd.empty();
-    const Status done = by_itself ? announce_address(*address_, own->device) : Status(Ok{});
-    if (!done && !unheard_) {
+    announcements_++;
+    const bool built_in = own && parts_.config.arping_cmd.empty();
+    const Status done = built_in ? announce_address(*address_, own->device) : Status(Ok{});
+    if (!done && !announce_failed_) {
         log_at(LogLevel::warning,
                "could not announce virtual address {}, so clients may still go to the previous machine: {}; give "
                "pgbalancer CAP_NET_RAW, or set arping_cmd",
                parts_.config.delegate_ip, done.error().message);
     }
-    unheard_ = !done;
+    announce_failed_ = !done;
 }
 
-void VirtualAddress::look_for_rivals(int64_t now_us) {
-    if (const std::string rival = rivals_.find(now_us); !rival.empty()) {
+void VirtualAddress::check_conflict(int64_t now_us) {
+    if (const std::string other_machine = conflict_probe_.find(now_us); !other_machine.empty()) {
         log_at(LogLevel::error,
                "another machine ({}) also claims the virtual address {} and receives some clients; remove the address "
                "from that machine",
-               rival, parts_.config.delegate_ip);
+               other_machine, parts_.config.delegate_ip);
     }
 }
 

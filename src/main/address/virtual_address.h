@@ -26,7 +26,7 @@ namespace pgbalancer {
 // Keeps the virtual address on this machine by renewing it regularly. Supervisor only.
 //
 // The address gets a kernel lifetime of two seconds. So even if every process here is stopped, the address is gone
-// before another machine takes it. address_policy decides when to take and drop it.
+// before another machine takes it. decide_address() decides when to take and drop it.
 
 class HeldAddress {
   public:
@@ -34,7 +34,7 @@ class HeldAddress {
     HeldAddress(const PeerAddress &address, const Config &config, const WatchdogShm &watchdog);
 
     // Takes, renews or drops the address as needed. If `wanted` is false, even the leader drops the address.
-    void look(bool wanted);
+    void update(bool wanted);
 
     bool is_here() const { return here_; }
     // Returns true if the kernel may still have the address, also after a failed renewal or removal.
@@ -42,13 +42,13 @@ class HeldAddress {
     // Returns true if an administrator has configured the address permanently on this machine. It is then left alone.
     bool is_configured() const { return configured_; }
     // Returns true if this process lacks the right to set addresses, or recently failed to set this one.
-    bool is_out_of_reach(int64_t now_us) const;
+    bool is_unavailable(int64_t now_us) const;
 
   private:
     void take();
     bool set();
     void drop(const char *why);
-    std::vector<InterfaceAddress> look_at_devices();
+    std::vector<InterfaceAddress> read_addresses();
     void fail(const std::string &why);
 
     const PeerAddress address_;
@@ -58,11 +58,11 @@ class HeldAddress {
     int device_ = 0; // the device that has the address, or had it last
     bool here_ = false;
     bool configured_ = false;
-    int64_t expires_us_ = 0; // when the kernel drops the address at the latest; 0 = it was removed
-    int64_t looked_us_ = 0;  // when the devices' addresses were last listed
-    int64_t tried_us_ = 0;   // time of the last attempt to set the address
-    bool failed_ = false;    // the last attempt failed
-    std::string complaint_;  // the failure that was last logged
+    int64_t expires_us_ = 0;     // when the kernel drops the address at the latest; 0 = it was removed
+    int64_t listed_us_ = 0;      // when the devices' addresses were last listed
+    int64_t tried_us_ = 0;       // time of the last attempt to set the address
+    bool failed_ = false;        // the last attempt failed
+    std::string logged_failure_; // the failure that was last logged
 };
 
 // Returns an error for the operator if no device of this machine can take delegate_ip.
@@ -74,23 +74,23 @@ std::optional<PeerAddress> virtual_address_in(const Config &config);
 // Runs the operator's commands for a change of leadership: if_up_cmd, arping_cmd and
 // wd_escalation_command when this pgbalancer gains it; if_down_cmd and wd_de_escalation_command when it loses it.
 //
-// A helper process (Attendant) runs the commands in turn, and lives as long as this instance is the leader. It undoes
-// their effect when it is dismissed, when the lease ends, or when the supervisor dies. If the helper itself is killed,
-// a marker file shows the next helper that the address must still be removed.
+// A helper process (HelperProcess) runs the commands in turn, and lives as long as this instance is the leader. It
+// undoes their effect when it is dismissed, when the lease ends, or when the supervisor dies. If the helper itself is
+// killed, a marker file shows the next helper that the address must still be removed.
 
 struct LeaderCommands {
-    std::string bring_address; // each command is for /bin/sh; $_IP_$ is the address; empty = no command
+    std::string add_address; // each command is for /bin/sh; $_IP_$ is the address; empty = no command
     std::string remove_address;
     std::string announce_address;
     std::string gained;
     std::string lost;
-    std::string address;   // delegate_ip; empty = no virtual address
-    std::string left_file; // marker file; exists from before bring_address runs until the address is removed
+    std::string address;     // delegate_ip; empty = no virtual address
+    std::string marker_file; // marker file; exists from before add_address runs until the address is removed
 
     static LeaderCommands from(const Config &config);
-    // Returns true if the marker file exists: bring_address may have added an address that was not removed yet.
-    bool left_something() const { return access(left_file.c_str(), F_OK) == 0; }
-    bool any() const { return !(bring_address + announce_address + gained + lost).empty(); }
+    // Returns true if the marker file exists: add_address may have added an address that was not removed yet.
+    bool has_marker() const { return access(marker_file.c_str(), F_OK) == 0; }
+    bool any() const { return !(add_address + announce_address + gained + lost).empty(); }
 };
 
 // ---- VirtualAddress ----
@@ -120,12 +120,12 @@ class VirtualAddress {
     bool busy() const { return commands_.running(); }
 
   private:
-    void look();
+    void update();
     bool is_due(int64_t now_us) const;
     void run_commands(bool wanted, int64_t now_us);
-    void limit_life(int64_t now_us);
-    void tell_neighbours(bool present, int64_t now_us);
-    void look_for_rivals(int64_t now_us);
+    void limit_lifetime(int64_t now_us);
+    void announce(bool present, int64_t now_us);
+    void check_conflict(int64_t now_us);
     bool by_command() const { return !parts_.config.if_up_cmd.empty(); }
 
     Parts parts_;
@@ -137,19 +137,19 @@ class VirtualAddress {
 
     TrustedServers trusted_;
 
-    Attendant commands_;
-    bool commands_bring_ = false;             // the running helper process manages the address (if_up_cmd)
-    bool left_ = false;                       // if_up_cmd has added an address that was not removed
-    bool limits_ = false;                     // the supervisor limits the lifetime of the address that if_up_cmd adds
-    std::optional<InterfaceAddress> brought_; // that address, with its device and prefix
-    int64_t limited_us_ = 0;                  // when its lifetime was last renewed
-    int64_t commands_from_us_ = 0;            // after a failure, the commands do not run again before this time
-    int64_t unfit_until_us_ = 0;              // after a failed command, this instance is unfit to lead until this time
+    HelperProcess commands_;
+    bool commands_add_address_ = false; // the running helper process manages the address (if_up_cmd)
+    bool leftover_ = false;             // if_up_cmd has added an address that was not removed
+    bool limits_ = false;               // the supervisor limits the lifetime of the address that if_up_cmd adds
+    std::optional<InterfaceAddress> command_address_; // that address, with its device and prefix
+    int64_t limited_us_ = 0;                          // when its lifetime was last renewed
+    int64_t commands_from_us_ = 0;                    // after a failure, the commands do not run again before this time
+    int64_t unfit_until_us_ = 0; // after a failed command, this instance is unfit to lead until this time
 
     int64_t appeared_us_ = 0; // when the address appeared on this machine; 0 = it is not here
-    int told_ = 0;
-    AddressRivals rivals_;
-    bool unheard_ = false; // the last announcement failed, and that has been logged
+    int announcements_ = 0;
+    ConflictProbe conflict_probe_;
+    bool announce_failed_ = false; // the last announcement failed, and that has been logged
 };
 
 } // namespace pgbalancer

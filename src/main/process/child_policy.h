@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 // ---- Replacing a child ----
 
-struct ChildEnd {
+struct ChildExit {
     int wait_status = 0; // from waitpid
     std::chrono::nanoseconds lifetime{0};
     int quick_deaths = 0;        // in a row, this one included (see is_quick_death)
@@ -36,7 +36,7 @@ struct SpawnDecision {
 // Returns true if the child exited soon after its fork, which suggests a fault that a replacement will meet too.
 inline bool is_quick_death(std::chrono::nanoseconds lifetime) { return lifetime < std::chrono::seconds(2); }
 
-inline SpawnDecision decide_spawn(const ChildEnd &end) {
+inline SpawnDecision decide_spawn(const ChildExit &end) {
     constexpr std::chrono::milliseconds kFirstDelay{100};
     constexpr std::chrono::milliseconds kLongestDelay{5000};
     // Give up after this many quick deaths during startup. The service has no clients yet that would gain from retries.

@@ -72,8 +72,8 @@ std::string title_of(const ChildSpec &spec) {
     prctl(PR_SET_PDEATHSIG, SIGCONT);
     close_others(spec.keep);
     give_up_file_rights();
-    if (!spec.keeps_network_rights) {
-        give_up_network_rights();
+    if (!spec.keeps_network_capabilities) {
+        drop_network_capabilities();
     }
     title.set(title_of(spec));
     log_set_role(spec.role, spec.number);
@@ -154,12 +154,12 @@ void ChildWatch::tick(std::chrono::milliseconds timeout) {
     for (Child &child : children_) {
         // A process that waits for a disk may survive SIGKILL for a while. It counts as silent until it is reaped.
         if (!child.killed) {
-            look_at(child, timeout);
+            check_child(child, timeout);
         }
     }
 }
 
-void ChildWatch::look_at(Child &child, std::chrono::milliseconds timeout) {
+void ChildWatch::check_child(Child &child, std::chrono::milliseconds timeout) {
     const uint32_t beat = child.heartbeat->load(std::memory_order_relaxed);
     const auto used = processor_time_of(child.pid);
     child.silence = add_silence(child.silence, {.beat = std::exchange(child.last_beat, beat) != beat,
@@ -252,7 +252,7 @@ void ChildLink::drain() {
 
 // ---- HelperProcess ----
 
-Status Attendant::start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep) {
+Status HelperProcess::start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep) {
     Pipe pipe;
     if (!pipe.open()) {
         return system_error("could not create a pipe");
@@ -262,28 +262,28 @@ Status Attendant::start(const std::string &role, const std::function<int(int)> &
                                                   .keep = std::move(keep),
                                                   .body = [&] { return body(pipe.read_end.get()); },
                                                   .left_files = {},
-                                                  .keeps_network_rights = true,
+                                                  .keeps_network_capabilities = true,
                                                   .watch = watch_});
     if (!pid) {
         return pid.error();
     }
     pid_ = *pid;
-    order_ = std::move(pipe.write_end);
+    dismissal_ = std::move(pipe.write_end);
     return Ok{};
 }
 
-bool Attendant::reap(pid_t pid) {
+bool HelperProcess::reap(pid_t pid) {
     if (pid != pid_ || pid == 0) {
         return false;
     }
     pid_ = 0;
-    order_.reset();
+    dismissal_.reset();
     return true;
 }
 
-bool is_dismissed(int order, int wait_ms) {
+bool is_dismissed(int dismissal, int wait_ms) {
     heartbeat();
-    pollfd closed{.fd = order, .events = 0, .revents = 0};
+    pollfd closed{.fd = dismissal, .events = 0, .revents = 0};
     return poll(&closed, 1, wait_ms) > 0;
 }
 

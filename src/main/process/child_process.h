@@ -30,9 +30,9 @@ struct ChildSpec {
     int number = -1;           // index among the children with this role; -1 = there is only one
     std::vector<int> keep;     // descriptors that the child inherits besides the standard streams and the log
     std::function<int()> body; // runs in the child; returns the exit code
-    std::span<const LeftFile> left_files; // the child removes these files if the supervisor was killed
-    bool keeps_network_rights = false;    // see rights.h
-    ChildWatch *watch = nullptr; // kills the child if its heartbeat stops (common/heartbeat.h); null = not watched
+    std::span<const LeftFile> left_files;    // the child removes these files if the supervisor was killed
+    bool keeps_network_capabilities = false; // see common/privileges.h
+    ChildWatch *watch = nullptr;             // kills the child if its heartbeat stops; null = not watched
 };
 
 // Forks a child. The child ignores the signals that a terminal or service manager sends to all processes, because its
@@ -74,7 +74,7 @@ class ChildWatch {
         bool silent = false;
         bool killed = false;
     };
-    static void look_at(Child &child, std::chrono::milliseconds timeout);
+    static void check_child(Child &child, std::chrono::milliseconds timeout);
 
     std::span<HeartbeatShm> heartbeats_;
     std::vector<Child> children_;
@@ -157,30 +157,30 @@ class Inbox {
 // The dismissal is the only message, so a pipe is enough. When the pipe closes, the process finishes its current work,
 // undoes what must not remain, and exits. The pipe also closes when the supervisor dies.
 
-class Attendant {
+class HelperProcess {
   public:
     // For `watch`, see ChildSpec.
-    Attendant(ProcessTitle &title, ChildWatch *watch) : title_(title), watch_(watch) {}
+    HelperProcess(ProcessTitle &title, ChildWatch *watch) : title_(title), watch_(watch) {}
 
     // Forks the process. `body` runs there and returns the exit code; its argument is the pipe that closes on
     // dismissal. The process also inherits the descriptors in `keep`.
     Status start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep = {});
-    void dismiss() { order_.reset(); }
+    void dismiss() { dismissal_.reset(); }
     // Returns true if `pid` was the helper process, which can then be started again.
     bool reap(pid_t pid);
 
     bool running() const { return pid_ != 0; }
-    bool dismissed() const { return running() && !order_; }
+    bool dismissed() const { return running() && !dismissal_; }
 
   private:
     ProcessTitle &title_;
     ChildWatch *watch_;
     pid_t pid_ = 0;
-    UniqueFd order_;
+    UniqueFd dismissal_;
 };
 
 // Called in the helper process: returns true if it has been dismissed. Waits up to `wait_ms` (at most 1000) for the
 // dismissal. Each call counts as a heartbeat.
-bool is_dismissed(int order, int wait_ms = 0);
+bool is_dismissed(int dismissal, int wait_ms = 0);
 
 } // namespace pgbalancer

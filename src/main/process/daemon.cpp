@@ -106,7 +106,7 @@ bool still_there(const UniqueFd &fd, const std::string &path) {
            opened.st_dev == named.st_dev;
 }
 
-constexpr const char *kUsualFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
+constexpr const char *kDefaultConfigFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
 constexpr const char *kInitScript = "/etc/init.d/pgbalancer";
 
 // Runs a program with its output sent to standard error. Returns true if its exit code is 0.
@@ -326,7 +326,7 @@ void notify_ready(const std::string &status) {
 void notify_reloading() { notify_systemd(fmt::format("RELOADING=1\nMONOTONIC_USEC={}", monotonic_now_us())); }
 void notify_stopping() { notify_systemd("STOPPING=1"); }
 
-bool is_usual_file(const std::string &config_file) { return config_file == kUsualFile; }
+bool is_usual_file(const std::string &config_file) { return config_file == kDefaultConfigFile; }
 
 ServiceStarter service_starter(const std::string &config_file) {
     if (!is_usual_file(config_file)) {

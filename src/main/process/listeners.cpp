@@ -54,15 +54,15 @@ bool does_without(const Config &config, const std::string &directory) {
            std::ranges::any_of(config.unix_socket_directories, is_writable_directory);
 }
 
-Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds patience) {
-    const auto deadline = monotonic_now() + patience;
+Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds retry_time) {
+    const auto deadline = monotonic_now() + retry_time;
     Listeners listeners;
     if (config.is_witness()) {
         return listeners;
     }
     for (const std::string &address : config.listen_addresses) {
-        const bool comes_later = config.use_watchdog && address == config.delegate_ip; // only the leader has it
-        if (Status opened = listeners.open_tcp(config.port, address, deadline, comes_later); !opened) {
+        const bool free_bind = config.use_watchdog && address == config.delegate_ip; // only the leader has it
+        if (Status opened = listeners.open_tcp(config.port, address, deadline, free_bind); !opened) {
             return opened.error();
         }
     }
@@ -77,10 +77,10 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     return listeners;
 }
 
-Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::milliseconds patience) {
+Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::milliseconds retry_time) {
     Listeners listeners;
     if (config.enable_rest_api) {
-        const auto deadline = monotonic_now() + patience;
+        const auto deadline = monotonic_now() + retry_time;
         const Status opened = listeners.open_tcp(config.rest_api_port, config.rest_api_hostname, deadline);
         if (!opened) {
             return make_error("REST API: {}", opened.error().message);
@@ -95,12 +95,12 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
     return listeners;
 }
 
-Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::milliseconds patience) {
+Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::milliseconds retry_time) {
     Listeners listeners;
     const PeerConfig *self = config.use_watchdog ? config.own_peer() : nullptr;
     if (self != nullptr) {
         const std::string address = is_own_address(self->hostname) ? self->hostname : "*";
-        if (Status opened = listeners.open_tcp(self->wd_port, address, monotonic_now() + patience); !opened) {
+        if (Status opened = listeners.open_tcp(self->wd_port, address, monotonic_now() + retry_time); !opened) {
             return make_error("watchdog: {}", opened.error().message);
         }
     }
@@ -108,13 +108,13 @@ Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::mi
 }
 
 Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
-                           bool comes_later) {
+                           bool free_bind) {
     std::vector<std::string> have;
     for (const Socket &socket : sockets_) {
         have.push_back(socket.name);
     }
-    const auto patience = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-    auto opened = listen_tcp(port, address, patience, have, comes_later);
+    const auto retry_time = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+    auto opened = listen_tcp(port, address, retry_time, have, free_bind);
     if (!opened) {
         return opened.error();
     }

@@ -23,15 +23,15 @@ bool does_without(const Config &config, const std::string &directory);
 
 class Listeners {
   public:
-    // Opens the listeners for SQL clients. Waits up to `patience` for a port or socket that is in use, because the
+    // Opens the listeners for SQL clients. Waits up to `retry_time` for a port or socket that is in use, because the
     // children of a killed predecessor may still be exiting. Fails if an address or a socket is unavailable, unless
-    // does_without() allows skipping its directory.
-    static Result<Listeners> open(const Config &config, std::chrono::milliseconds patience);
+    // may_skip_socket_directory() allows skipping its directory.
+    static Result<Listeners> open(const Config &config, std::chrono::milliseconds retry_time);
     // Opens the REST API's listeners, if it is on. An unavailable Unix-domain socket is skipped with a warning.
-    static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds patience);
+    static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds retry_time);
     // Opens the listeners for other pgbalancers, if use_watchdog is on. Listens on hostnameN if that is an address of
     // this machine. Otherwise listens on all addresses, because a name may resolve differently here than on the peers.
-    static Result<Listeners> open_watchdog(const Config &config, std::chrono::milliseconds patience);
+    static Result<Listeners> open_watchdog(const Config &config, std::chrono::milliseconds retry_time);
 
     std::vector<int> descriptors() const;
     // Lists the sockets for messages: "127.0.0.1:9999, [::1]:9999, /tmp/.s.PGSQL.9999".
@@ -52,7 +52,7 @@ class Listeners {
     using Socket = TcpListener; // also used for Unix-domain sockets, whose name is their path
 
     Status open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
-                    bool comes_later = false);
+                    bool free_bind = false);
     enum class Service : uint8_t { sql, rest_api };
     Status open_unix(const Config &config, Service service, const std::string &directory,
                      std::chrono::nanoseconds deadline);

@@ -27,20 +27,20 @@ namespace {
 constexpr size_t kMaxPasswordBytes = 65000;
 constexpr size_t kMaxErrorBytes = 16384;
 
-// Appends all available input to `text`, up to `most` bytes in total. Returns false at end of file or on an error.
-bool read_into(const UniqueFd &fd, SecretText &text, size_t most) {
+// Appends all available input to `text`, up to `max_bytes` bytes in total. Returns false at end of file or on an error.
+bool read_into(const UniqueFd &fd, SecretText &text, size_t max_bytes) {
     return read_available(fd.get(), [&](std::string_view more) {
-        text.append(more.substr(0, most - std::min(most, text.view().size())));
+        text.append(more.substr(0, max_bytes - std::min(max_bytes, text.view().size())));
     });
 }
 
 } // namespace
 
-ShellCommand password_command_for(std::string_view command, const PasswordQuestion &question) {
-    const Placeholder placeholders[] = {{"%u", "PGBALANCER_USER", question.user},
-                                        {"%h", "PGBALANCER_HOST", question.host},
-                                        {"%p", "PGBALANCER_PORT", std::to_string(question.port)},
-                                        {"%d", "PGBALANCER_DATABASE", question.database}};
+ShellCommand password_command_for(std::string_view command, const PasswordQuestion &request) {
+    const Placeholder placeholders[] = {{"%u", "PGBALANCER_USER", request.user},
+                                        {"%h", "PGBALANCER_HOST", request.host},
+                                        {"%p", "PGBALANCER_PORT", std::to_string(request.port)},
+                                        {"%d", "PGBALANCER_DATABASE", request.database}};
     return expand_placeholders(command, placeholders);
 }
 
@@ -63,13 +63,13 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr int kMostWaiting = 4096;
-constexpr size_t kMostRuns = 16;
-constexpr size_t kLargestQuestion = 65536;
+constexpr int kRequestBacklog = 4096;
+constexpr size_t kMaxRuns = 16;
+constexpr size_t kMaxRequestBytes = 65536;
 // For this long after a failed run, a request without a usable cached password is refused without a new run. For this
 // long after a successful run, the password is given out again even if a server has refused it.
 constexpr auto kPause = 1s;
-constexpr auto kLongestRun = 60s; // time limit of the command if connect_timeout is 0
+constexpr auto kDefaultTimeout = 60s; // time limit of the command if connect_timeout is 0
 constexpr auto kRestart = 1s;
 
 // One run of password_command, for one login. Destroying the run kills the command's process group.
@@ -173,158 +173,160 @@ std::vector<std::string> PasswordRun::error_lines(std::string_view password) con
 }
 
 // A connection from a process that needs a password for a server login. It carries one request and one answer.
-class Asker {
+class PasswordClient {
   public:
-    using Callback = std::function<void(Asker &, const PasswordQuestion &)>;
-    Asker(EventLoop &loop, UniqueFd fd, Callback on_request) : fd_(std::move(fd)), on_request_(std::move(on_request)) {
-        event_.arm<&Asker::on_io>(loop, fd_.get(), EV_READ, this);
+    using Callback = std::function<void(PasswordClient &, const PasswordQuestion &)>;
+    PasswordClient(EventLoop &loop, UniqueFd fd, Callback on_request)
+        : fd_(std::move(fd)), on_request_(std::move(on_request)) {
+        event_.arm<&PasswordClient::on_io>(loop, fd_.get(), EV_READ, this);
     }
-    bool gone() const { return !fd_; }
+    bool closed() const { return !fd_; }
     void answer(const SecretText &packet) {
         const std::string_view text = packet.view();
-        // Fails only if the asker has gone.
+        // Fails only if the client has gone.
         (void)send(fd_.get(), text.data(), text.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
-        leave();
+        disconnect();
     }
 
   private:
     void on_io(short) {
-        std::array<char, kLargestQuestion> packet;
+        std::array<char, kMaxRequestBytes> packet;
         const ssize_t n = recv(fd_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
-        const auto question =
-            n > 0 && !has_asked_ ? PasswordQuestion::parse({packet.data(), static_cast<size_t>(n)}) : std::nullopt;
-        if (!question) {
-            leave();
+        const auto request =
+            n > 0 && !has_request_ ? PasswordQuestion::parse({packet.data(), static_cast<size_t>(n)}) : std::nullopt;
+        if (!request) {
+            disconnect();
             return;
         }
-        has_asked_ = true;
-        on_request_(*this, *question);
+        has_request_ = true;
+        on_request_(*this, *request);
     }
-    void leave() {
+    void disconnect() {
         event_.disarm();
         fd_.reset();
     }
 
     UniqueFd fd_;
     Callback on_request_;
-    bool has_asked_ = false;
+    bool has_request_ = false;
     IoEvent event_;
 };
 
-// The cached password of one login, and the askers that wait for it.
-struct Issue {
+// The cached password of one login, and the clients that wait for it.
+struct CacheEntry {
     ShellCommand command;
-    std::string whom; // user and server, for the log
+    std::string login; // user and server, for the log
     IssuedPassword password;
     std::chrono::nanoseconds printed{0};
     std::string problem; // error of the last run; empty = none
     std::chrono::nanoseconds failed{0};
     bool renews = false; // the command should run again before the password expires
     std::unique_ptr<PasswordRun> run;
-    std::vector<Asker *> askers;
+    std::vector<PasswordClient *> clients;
 };
 
 // The password process.
-class Desk {
+class PasswordServer {
   public:
-    Desk(const Config &config, int listener, int order)
+    PasswordServer(const Config &config, int listener, int dismissal)
         : config_(config), listener_(listener), last_number_(random_u32()) {
-        newcomers_.arm<&Desk::on_newcomer>(loop_, listener_, EV_READ, this);
-        order_.arm<&Desk::on_order>(loop_, order, EV_READ, this);
+        listener_event_.arm<&PasswordServer::on_connection>(loop_, listener_, EV_READ, this);
+        dismissal_.arm<&PasswordServer::on_dismissal>(loop_, dismissal, EV_READ, this);
     }
 
     int run() {
         HeartbeatTimer heart(loop_);
         while (!dismissed_ && loop_.turn()) {
             ended_.clear();
-            forget_gone();
+            remove_finished();
             start_waiting();
         }
         return 0;
     }
 
   private:
-    void on_order(short) { dismissed_ = true; }
+    void on_dismissal(short) { dismissed_ = true; }
 
-    void on_newcomer(short) {
-        bool stranger = false;
-        if (UniqueFd fd = accept_privately(listener_, stranger)) {
-            askers_.push_back(std::make_unique<Asker>(loop_, std::move(fd), std::bind_front(&Desk::on_question, this)));
-        } else if (stranger) {
+    void on_connection(short) {
+        bool refused = false;
+        if (UniqueFd fd = accept_privately(listener_, refused)) {
+            clients_.push_back(std::make_unique<PasswordClient>(loop_, std::move(fd),
+                                                                std::bind_front(&PasswordServer::on_request, this)));
+        } else if (refused) {
             log_at(LogLevel::warning, "refused a password request from another operating system account");
         }
     }
 
-    void on_question(Asker &asker, const PasswordQuestion &question) {
-        ShellCommand command = password_command_for(config_.password_command, question);
-        Issue &issue = issues_[command.environment];
-        issue.command = std::move(command);
-        issue.whom = fmt::format("user \"{}\" at {}:{}", question.user, question.host, question.port);
+    void on_request(PasswordClient &client, const PasswordQuestion &request) {
+        ShellCommand command = password_command_for(config_.password_command, request);
+        CacheEntry &entry = cache_[command.environment];
+        entry.command = std::move(command);
+        entry.login = fmt::format("user \"{}\" at {}:{}", request.user, request.host, request.port);
         const auto now = monotonic_now();
-        const auto age = now - issue.printed;
-        const bool refused = question.refused == issue.password.number && age >= kPause;
-        if (issue.password.number != 0 && age < config_.password_command_lifetime && !refused) {
-            asker.answer(issue.password.text());
+        const auto age = now - entry.printed;
+        const bool refused = request.refused == entry.password.number && age >= kPause;
+        if (entry.password.number != 0 && age < config_.password_command_lifetime && !refused) {
+            client.answer(entry.password.text());
             // Renew the password early, so that no login has to wait when it expires.
-            issue.renews = issue.renews || age >= config_.password_command_lifetime * 3 / 4;
-        } else if (!issue.problem.empty() && now - issue.failed < kPause) {
-            asker.answer(refusal_text(issue.problem));
+            entry.renews = entry.renews || age >= config_.password_command_lifetime * 3 / 4;
+        } else if (!entry.problem.empty() && now - entry.failed < kPause) {
+            client.answer(refusal_text(entry.problem));
         } else {
-            issue.askers.push_back(&asker);
+            entry.clients.push_back(&client);
         }
     }
 
     void start_waiting() {
-        for (auto &[names, issue] : issues_) {
-            const bool wanted = !issue.askers.empty() || issue.renews;
-            if (wanted && issue.run == nullptr && running_ < kMostRuns) {
-                start(issue);
+        for (auto &[names, entry] : cache_) {
+            const bool wanted = !entry.clients.empty() || entry.renews;
+            if (wanted && entry.run == nullptr && running_ < kMaxRuns) {
+                start(entry);
             }
         }
     }
 
-    void start(Issue &issue) {
-        issue.renews = false;
-        issue.run = std::make_unique<PasswordRun>(
-            loop_, [this, &issue](Result<SecretText> password) { on_run_ended(issue, std::move(password)); });
+    void start(CacheEntry &entry) {
+        entry.renews = false;
+        entry.run = std::make_unique<PasswordRun>(
+            loop_, [this, &entry](Result<SecretText> password) { on_run_ended(entry, std::move(password)); });
         running_++;
-        const auto limit = config_.connect_timeout > 0ms ? config_.connect_timeout : kLongestRun;
-        if (const Status started = issue.run->start(issue.command, limit); !started) {
-            on_run_ended(issue, started.error());
+        const auto limit = config_.connect_timeout > 0ms ? config_.connect_timeout : kDefaultTimeout;
+        if (const Status started = entry.run->start(entry.command, limit); !started) {
+            on_run_ended(entry, started.error());
         }
     }
 
-    void on_run_ended(Issue &issue, Result<SecretText> password) {
-        for (const std::string &line : issue.run->error_lines(password ? password->view() : std::string_view())) {
-            log_at(LogLevel::warning, "password_command for {} wrote to standard error: {}", issue.whom, line);
+    void on_run_ended(CacheEntry &entry, Result<SecretText> password) {
+        for (const std::string &line : entry.run->error_lines(password ? password->view() : std::string_view())) {
+            log_at(LogLevel::warning, "password_command for {} wrote to standard error: {}", entry.login, line);
         }
         if (password) {
-            issue.password = {.password = std::move(*password), .number = ++last_number_};
-            issue.printed = monotonic_now();
-            issue.problem.clear();
-            log_at(LogLevel::debug, "password_command printed a password for {}", issue.whom);
+            entry.password = {.password = std::move(*password), .number = ++last_number_};
+            entry.printed = monotonic_now();
+            entry.problem.clear();
+            log_at(LogLevel::debug, "password_command printed a password for {}", entry.login);
         } else {
-            issue.problem = password.error().message;
-            issue.failed = monotonic_now();
-            log_at(LogLevel::error, "password_command for {} {}", issue.whom, issue.problem);
+            entry.problem = password.error().message;
+            entry.failed = monotonic_now();
+            log_at(LogLevel::error, "password_command for {} {}", entry.login, entry.problem);
         }
-        for (Asker *asker : std::exchange(issue.askers, {})) {
-            asker->answer(password ? issue.password.text() : refusal_text(issue.problem));
+        for (PasswordClient *client : std::exchange(entry.clients, {})) {
+            client->answer(password ? entry.password.text() : refusal_text(entry.problem));
         }
-        ended_.push_back(std::move(issue.run));
+        ended_.push_back(std::move(entry.run));
         running_--;
     }
 
-    void forget_gone() {
-        for (auto &[names, issue] : issues_) {
-            std::erase_if(issue.askers, [](const Asker *asker) { return asker->gone(); });
+    void remove_finished() {
+        for (auto &[names, entry] : cache_) {
+            std::erase_if(entry.clients, [](const PasswordClient *client) { return client->closed(); });
         }
-        std::erase_if(askers_, [](const auto &asker) { return asker->gone(); });
+        std::erase_if(clients_, [](const auto &client) { return client->closed(); });
         const auto now = monotonic_now();
-        std::erase_if(issues_, [&](const auto &each) {
-            const Issue &issue = each.second;
-            return issue.run == nullptr && issue.askers.empty() && now - issue.failed >= kPause &&
-                   now - issue.printed >= config_.password_command_lifetime;
+        std::erase_if(cache_, [&](const auto &each) {
+            const CacheEntry &entry = each.second;
+            return entry.run == nullptr && entry.clients.empty() && now - entry.failed >= kPause &&
+                   now - entry.printed >= config_.password_command_lifetime;
         });
     }
 
@@ -332,12 +334,12 @@ class Desk {
     int listener_;
     uint64_t last_number_; // starts at random, to differ from the password numbers of an earlier process
     EventLoop loop_;
-    std::map<std::vector<std::pair<std::string, std::string>>, Issue> issues_;
-    std::vector<std::unique_ptr<Asker>> askers_;
+    std::map<std::vector<std::pair<std::string, std::string>>, CacheEntry> cache_;
+    std::vector<std::unique_ptr<PasswordClient>> clients_;
     std::vector<std::unique_ptr<PasswordRun>> ended_;
     size_t running_ = 0;
     bool dismissed_ = false;
-    IoEvent newcomers_, order_;
+    IoEvent listener_event_, dismissal_;
 };
 
 } // namespace
@@ -363,7 +365,7 @@ void PasswordDesk::start() {
     }
     if (!listener_) {
         const std::string path = password_socket(config_.work_dir);
-        auto listener = listen_privately(path, kMostWaiting);
+        auto listener = listen_privately(path, kRequestBacklog);
         if (!listener) {
             log_at(LogLevel::error, "cannot run password_command: {}", listener.error().message);
             return;
@@ -371,13 +373,13 @@ void PasswordDesk::start() {
         listener_ = std::move(*listener);
         socket_file_.emplace(path);
     }
-    const auto body = [this](int order) {
-        give_up_network_rights();
-        return Desk(config_, listener_.get(), order).run();
+    const auto body = [this](int dismissal) {
+        drop_network_capabilities();
+        return PasswordServer(config_, listener_.get(), dismissal).run();
     };
     if (const Status started = process_.start("passwords", body, {listener_.get()}); !started) {
         log_at(LogLevel::error, "cannot run password_command: {}", started.error().message);
-        again_.arm<&PasswordDesk::start>(loop_, kRestart, this);
+        restart_timer_.arm<&PasswordDesk::start>(loop_, kRestart, this);
     }
 }
 
@@ -390,7 +392,7 @@ bool PasswordDesk::reap(pid_t pid) {
         start();
     } else {
         log_at(LogLevel::error, "the process that runs password_command exited unexpectedly");
-        again_.arm<&PasswordDesk::start>(loop_, kRestart, this);
+        restart_timer_.arm<&PasswordDesk::start>(loop_, kRestart, this);
     }
     return true;
 }

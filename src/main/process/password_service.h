@@ -1,7 +1,7 @@
-// password_service.h: PasswordDesk, the process that runs password_command for all processes that log in to servers.
+// password_service.h: PasswordService, the process that runs password_command for all processes that log in to servers.
 //
 // It is a separate process, because the others must not start or wait for a command, and secrets do not belong in
-// shared memory. A process requests a password over a socket (pgclient/asked_password.h). Concurrent requests for a
+// shared memory. A process requests a password over a socket (PendingPassword in pgclient). Concurrent requests for a
 // login share one run of the command. The password is cached until it expires or a server refuses it.
 #pragma once
 
@@ -22,7 +22,7 @@ namespace pgbalancer {
 
 struct PasswordQuestion;
 // Returns password_command with the values of one login. Its environment has only the values that the command uses.
-ShellCommand password_command_for(std::string_view command, const PasswordQuestion &question);
+ShellCommand password_command_for(std::string_view command, const PasswordQuestion &request);
 
 // Extracts the password from the command's output, which must be one line, with or without a line ending.
 Result<SecretText> printed_password(std::string_view output);
@@ -42,11 +42,11 @@ class PasswordDesk {
     void start();
 
     EventLoop &loop_;
-    Attendant process_;
+    HelperProcess process_;
     Config config_;
     std::optional<OwnedFile> socket_file_;
     UniqueFd listener_; // stays open, so that requests sent during a restart reach the next process
-    TimerEvent again_;
+    TimerEvent restart_timer_;
 };
 
 } // namespace pgbalancer

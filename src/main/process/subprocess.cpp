@@ -271,7 +271,7 @@ std::string command_service_socket() {
 int run_outside_command() {
     constexpr int kRequestTimeoutMs = 10000; // the descriptors should arrive at once
     constexpr int kKillRetryMs = 100;
-    if (!is_our_own(STDIN_FILENO)) {
+    if (!is_peer_own_account(STDIN_FILENO)) {
         return refuse_request("standard input is not a socket of this account; only systemd should start this command");
     }
     std::array<UniqueFd, 3> passed; // request, output, errors

@@ -13,35 +13,35 @@ constexpr ProcessorTime kBusy{.run_ns = kTickNs / 5, .wait_ns = kTickNs / 2, .tu
 constexpr ProcessorTime kAmongLongStatements{.run_ns = kTickNs / 5, .wait_ns = kTickNs / 2, .turns = 20};
 
 TEST(it_waits_while_there_is_something_to_save) {
-    Courtesy courtesy;
-    assert_false(courtesy.decide(kIdle, kTickNs, 0));
-    assert_true(courtesy.decide(kBusy, kTickNs, 100));
-    assert_true(courtesy.decide(kBusy, kTickNs, 200));
-    assert_false(courtesy.decide(kIdle, kTickNs, 300));
-    assert_true(courtesy.decide(kBusy, kTickNs, 400));
+    SchedulingPolicy policy;
+    assert_false(policy.decide(kIdle, kTickNs, 0));
+    assert_true(policy.decide(kBusy, kTickNs, 100));
+    assert_true(policy.decide(kBusy, kTickNs, 200));
+    assert_false(policy.decide(kIdle, kTickNs, 300));
+    assert_true(policy.decide(kBusy, kTickNs, 400));
 }
 
 // Of ten minutes, how many ticks are spent on trying?
 TEST(it_hardly_tries_where_waits_are_long) {
-    Courtesy courtesy;
+    SchedulingPolicy policy;
     int waited = 0;
     for (int64_t now = 0; now < 600000; now += kTickMs) {
-        waited += courtesy.decide(kAmongLongStatements, kTickNs, now) ? 1 : 0;
+        waited += policy.decide(kAmongLongStatements, kTickNs, now) ? 1 : 0;
     }
     assert_in_range(waited, 5, 20);
     // They have ended: it waits again, and for good.
     int64_t now = 600000;
-    while (!courtesy.decide(kBusy, kTickNs, now)) {
+    while (!policy.decide(kBusy, kTickNs, now)) {
         now += kTickMs;
         assert_true(now < 670000);
     }
     for (int i = 0; i < 200; i++) {
         now += kTickMs;
-        assert_true(courtesy.decide(kBusy, kTickNs, now));
+        assert_true(policy.decide(kBusy, kTickNs, now));
     }
     // One more long statement now and then costs a second, not a minute.
-    assert_false(courtesy.decide(kAmongLongStatements, kTickNs, now));
-    assert_true(courtesy.decide(kBusy, kTickNs, now + 1000));
+    assert_false(policy.decide(kAmongLongStatements, kTickNs, now));
+    assert_true(policy.decide(kBusy, kTickNs, now + 1000));
 }
 
 TEST(schedstat_is_read) {

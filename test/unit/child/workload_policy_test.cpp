@@ -241,7 +241,7 @@ TEST(encrypted_clients_are_spread_as_they_come) {
         {{kNotServing, kNotServing}, 1, 1},
     };
     for (const auto &c : cases) {
-        assert_int_equal(choose_for_newcomer(c.clients, c.self, kTooManyEncrypted), c.to);
+        assert_int_equal(choose_for_new_client(c.clients, c.self, kTlsImbalance), c.to);
     }
 }
 
@@ -255,8 +255,8 @@ TEST(encrypted_ones_use_no_more_workers_than_processors) {
         {{1, 3, 2, 0}, 2, 2, 0},
     };
     for (const auto &c : cases) {
-        const RoomForEncrypted room{.processors = c.processors, .first = c.processors, .connections = 100};
-        assert_int_equal(choose_for_encrypted(c.clients, c.self, room), c.to);
+        const TlsCapacity room{.processors = c.processors, .first = c.processors, .connections = 100};
+        assert_int_equal(choose_for_tls_client(c.clients, c.self, room), c.to);
     }
 }
 
@@ -264,7 +264,7 @@ TEST(encrypted_ones_stay_together_where_servers_need_processors) {
     const struct {
         std::vector<uint64_t> clients;
         int self;
-        bool at_door;
+        bool accepting;
         int to;
     } cases[] = {
         {{7, 0, 0}, 0, true, 0},   {{7, 0, 0}, 1, false, 0},           {{7, 0, 0}, 1, true, 1}, // the first is busy
@@ -272,8 +272,8 @@ TEST(encrypted_ones_stay_together_where_servers_need_processors) {
         {{20, 20, 0}, 0, true, 0}, {{kNotServing, 0, 0}, 1, false, 1},
     };
     for (const auto &c : cases) {
-        const RoomForEncrypted room{.processors = 2, .first = 1, .connections = 8, .at_door = c.at_door};
-        assert_int_equal(choose_for_encrypted(c.clients, c.self, room), c.to);
+        const TlsCapacity room{.processors = 2, .first = 1, .connections = 8, .accepting = c.accepting};
+        assert_int_equal(choose_for_tls_client(c.clients, c.self, room), c.to);
     }
 }
 
@@ -286,7 +286,7 @@ TEST(a_few_newcomers_stay_together) {
         {{110, 90}, 0, 1}, {{0, 50}, 0, 0}, {{50, kNotServing}, 0, 0}, {{50, kNotServing, 3}, 0, 2},
     };
     for (const auto &c : cases) {
-        assert_int_equal(choose_for_newcomer(c.clients, c.self, kTooMany), c.to);
+        assert_int_equal(choose_for_new_client(c.clients, c.self, kImbalance), c.to);
     }
 }
 
@@ -320,7 +320,7 @@ TEST(as_few_as_can_keep_the_door) {
     };
     for (const auto &c : cases) {
         for (size_t i = 0; i < c.workers.size(); i++) {
-            assert_int_equal(keeps_door(c.workers, static_cast<int>(i)), c.keep[i]);
+            assert_int_equal(should_accept(c.workers, static_cast<int>(i)), c.keep[i]);
         }
     }
 }

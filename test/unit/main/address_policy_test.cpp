@@ -104,10 +104,10 @@ TEST(a_machine_that_starts_has_no_network) {
 
 TEST(who_else_has_set_it) {
     InterfaceAddress own = at(1, "10.0.0.5", 32);
-    const bool for_ever = own.is_lasting();
+    const bool for_ever = own.is_permanent();
     own.valid_for = 3600s; // from a DHCP server
-    const bool for_an_hour = own.is_lasting();
+    const bool for_an_hour = own.is_permanent();
     own.valid_for = kAddressLifetime; // a pgbalancer that was killed
-    const bool for_a_moment = own.is_lasting();
+    const bool for_a_moment = own.is_permanent();
     assert_true(for_ever && for_an_hour && !for_a_moment);
 }

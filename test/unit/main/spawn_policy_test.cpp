@@ -14,13 +14,13 @@ constexpr int kKilled = SIGKILL;
 
 struct Case {
     const char *what;
-    ChildEnd end;
+    ChildExit end;
     SpawnAction action;
     std::chrono::milliseconds delay = 0ms;
     int exit_code = 0;
 };
 
-ChildEnd end(int status, int quick_deaths, bool service_ready, bool needed = true) {
+ChildExit end(int status, int quick_deaths, bool service_ready, bool needed = true) {
     return {.wait_status = status,
             .lifetime = quick_deaths > 0 ? 0s : 1h,
             .quick_deaths = quick_deaths,
@@ -54,7 +54,7 @@ TEST(decisions) {
 }
 
 TEST(the_service_starts_without_who_is_of_no_use_to_clients) {
-    ChildEnd crashed = end(kKilled, 5, false, false);
+    ChildExit crashed = end(kKilled, 5, false, false);
     crashed.clients_need_it = false;
     const SpawnDecision decision = decide_spawn(crashed);
     assert_true(decision.action == SpawnAction::replace && decision.delay == 800ms);

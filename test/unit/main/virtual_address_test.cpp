@@ -267,8 +267,8 @@ TEST(another_machine_that_has_it_is_found) {
     const UniqueFd neighbour = open_arp(there);
     const HardwareAddress stranger{0x02, 0, 0, 0, 0, 0x17};
     const auto rival_after = [&](const PeerAddress &claimed, const HardwareAddress &by) {
-        AddressRivals rivals;
-        rivals.ask(address, here, 0);
+        ConflictProbe rivals;
+        rivals.send_probe(address, here, 0);
         send_arp(neighbour, there, {.operation = ARPOP_REPLY, .from = by, .own = claimed, .asked = claimed});
         std::string found;
         for (int i = 0; i < 100 && found.empty(); i++) {
@@ -348,7 +348,7 @@ TEST(it_needs_a_device) {
 TEST(who_lacks_the_right_leaves_it_to_others) {
     const pid_t pid = fork();
     if (pid == 0) {
-        give_up_network_rights();
+        drop_network_capabilities();
         std::optional<Instance> made(std::in_place, kAddress);
         Instance &instance = *made;
         const bool unfit = instance.watchdog.unfit_to_lead;
@@ -521,7 +521,7 @@ TEST(pings_are_answered) {
         if (!ping) {
             return false;
         }
-        ping->ask();
+        ping->send_echo();
         usleep(50000);
         return ping->has_answered() && !ping->has_answered();
     };

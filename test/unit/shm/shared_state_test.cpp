@@ -57,7 +57,7 @@ TEST(the_newest_write_of_all_processes_counts) {
 TEST(tables_do_not_overlap) {
     const SegmentLayout layout = SegmentLayout::of(kSizes);
     const uint64_t starts[] = {sizeof(SegmentShm), layout.nodes,       layout.workers,    layout.node_counters,
-                               layout.connections, layout.cancel_keys, layout.limit_keys, layout.client_places,
+                               layout.connections, layout.cancel_keys, layout.limit_keys, layout.client_counts,
                                layout.events,      layout.total};
     const uint64_t lengths[] = {0,
                                 2 * sizeof(NodeShm),
@@ -66,7 +66,7 @@ TEST(tables_do_not_overlap) {
                                 3 * 4 * sizeof(ConnectionSlotShm),
                                 3 * 104 * sizeof(uint64_t), // rows are whole cache lines
                                 kSizes.limit_slots() * sizeof(LimitKeyShm),
-                                3 * sizeof(ClientPlacesShm) * kSizes.limit_slots(),
+                                3 * sizeof(ClientCountShm) * kSizes.limit_slots(),
                                 sizeof(EventRingShm)};
     for (size_t i = 0; i < std::size(lengths); i++) {
         assert_true(starts[i] + lengths[i] <= starts[i + 1]);
