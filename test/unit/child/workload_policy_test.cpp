@@ -1,10 +1,10 @@
-// Who hands clients over to whom.
+// Which worker moves clients to which other worker, and when a worker uses SCHED_BATCH.
 #include "child/worker/workload_policy.h"
-
-#include "unit/test.h"
 
 #include <algorithm>
 #include <vector>
+
+#include "unit/test.h"
 
 using namespace pgbalancer;
 
@@ -22,12 +22,10 @@ Workload worker(uint32_t active, uint32_t busy = 0, uint32_t queued = 0) {
 }
 
 Workload full(uint32_t active) {
-    return {.serves = true,
-            .active_clients = active,
-            .waiting_clients = active - kConnections,
-            .connections = kConnections,
-            .free_connections = 0,
-            .open_connections = kConnections};
+    Workload load = worker(active);
+    load.waiting_clients = active - kConnections;
+    load.free_connections = 0;
+    return load;
 }
 
 void stays(const std::vector<Workload> &workers) {
@@ -38,7 +36,7 @@ void stays(const std::vector<Workload> &workers) {
     }
 }
 
-TEST(nobody_moves_without_a_reason) {
+TEST(no_client_moves_without_a_reason) {
     stays({worker(100, 500)});
     stays({worker(16), worker(0)});
     stays({worker(16, 300), worker(16, 300)}); // there are idle processors
@@ -46,7 +44,7 @@ TEST(nobody_moves_without_a_reason) {
     stays({full(50), full(40)});
 }
 
-TEST(who_waits_goes_where_connections_are_free) {
+TEST(waiting_clients_move_to_free_connections) {
     const std::vector<Workload> workers{full(48), worker(20), worker(8), worker(30)};
     const HandoverPlan plan = plan_handover(workers, 0);
     assert_int_equal(plan.to, 2);
@@ -57,7 +55,7 @@ TEST(who_waits_goes_where_connections_are_free) {
     }
 }
 
-TEST(who_waits_long_goes_where_it_is_quicker) {
+TEST(clients_that_wait_long_move_to_a_shorter_queue) {
     Workload stuck = full(40);
     stuck.connections = 0;
     stuck.wait_ms = 600;
@@ -75,7 +73,7 @@ TEST(who_waits_long_goes_where_it_is_quicker) {
 }
 
 // Two processors, both taken, and the servers on them: 32 connections get as much done as 64.
-TEST(who_waits_for_a_processor_stays_where_it_is) {
+TEST(clients_stay_if_processors_are_the_bottleneck) {
     Workload one = full(48);
     one.queued = 300;
     one.enough_connections = 4;
@@ -92,7 +90,7 @@ TEST(who_waits_for_a_processor_stays_where_it_is) {
     assert_int_equal(plan_handover(std::vector{one, idle}, 0).to, 1);
 }
 
-TEST(two_halves_join_on_processors_that_are_taken) {
+TEST(workers_consolidate_if_local_servers_have_enough_connections) {
     std::vector<Workload> workers{worker(24, 200, 300), worker(24, 200, 300)};
     stays(workers);
     for (Workload &each : workers) {
@@ -119,7 +117,7 @@ TEST(a_worker_gets_no_more_clients_at_a_time_than_it_has_connections) {
 }
 
 // All of them look at the same numbers.
-TEST(many_in_need_share_what_room_there_is) {
+TEST(overloaded_workers_share_one_target) {
     for (const bool processor : {false, true}) {
         std::vector<Workload> workers;
         for (int i = 0; i < 15; i++) {
@@ -136,13 +134,13 @@ TEST(many_in_need_share_what_room_there_is) {
     }
 }
 
-TEST(who_waits_for_one_that_is_being_opened_stays) {
+TEST(clients_stay_while_a_connection_is_being_opened) {
     Workload opening = worker(16);
     opening.waiting_clients = 8;
     stays({opening, worker(0)});
 }
 
-TEST(nobody_goes_to_a_worker_that_does_not_serve) {
+TEST(no_client_moves_to_a_worker_that_does_not_serve) {
     Workload gone = worker(0);
     gone.serves = false;
     stays({full(48), gone});
@@ -166,7 +164,7 @@ TEST(a_busy_worker_gives_to_the_least_busy) {
 }
 
 // Two that would be one another's target must not change places.
-TEST(two_become_one_when_processors_are_scarce) {
+TEST(workers_consolidate_when_processors_are_scarce) {
     const std::vector<Workload> workers{worker(8, 240, 300), worker(8, 230, 300)};
     assert_int_equal(plan_handover(workers, 0).to, -1);
     const HandoverPlan plan = plan_handover(workers, 1);
@@ -176,7 +174,7 @@ TEST(two_become_one_when_processors_are_scarce) {
     assert_int_equal(plan_handover(std::vector{worker(4, 100, 300), worker(9, 200, 0)}, 0).to, 1);
 }
 
-TEST(two_stay_two_when_one_could_not_do_it) {
+TEST(workers_stay_apart_if_one_is_not_enough) {
     stays({worker(8, 350, 300), worker(8, 350, 300)});   // processor time
     stays({worker(24, 200, 300), worker(24, 200, 300)}); // server connections
     Workload pinned = worker(9, 200, 300);
@@ -189,7 +187,7 @@ TEST(two_stay_two_when_one_could_not_do_it) {
 }
 
 // Whatever is decided, it comes to an end.
-TEST(it_settles) {
+TEST(moves_come_to_an_end) {
     for (uint32_t first = 0; first <= 100; first += 4) {
         for (uint32_t second = 0; second <= 100; second += 4) {
             uint32_t clients[2] = {first, second};
@@ -245,7 +243,7 @@ TEST(encrypted_clients_are_spread_as_they_come) {
     }
 }
 
-TEST(encrypted_ones_use_no_more_workers_than_processors) {
+TEST(tls_clients_use_no_more_workers_than_processors) {
     const struct {
         std::vector<uint64_t> clients;
         int self, processors, to;
@@ -260,7 +258,7 @@ TEST(encrypted_ones_use_no_more_workers_than_processors) {
     }
 }
 
-TEST(encrypted_ones_stay_together_where_servers_need_processors) {
+TEST(tls_clients_stay_together_if_servers_are_local) {
     const struct {
         std::vector<uint64_t> clients;
         int self;
@@ -277,7 +275,7 @@ TEST(encrypted_ones_stay_together_where_servers_need_processors) {
     }
 }
 
-TEST(a_few_newcomers_stay_together) {
+TEST(a_few_new_clients_stay_together) {
     const struct {
         std::vector<uint64_t> clients;
         int self, to;
@@ -302,7 +300,7 @@ TEST(room_is_made_where_most_log_in) {
     }
 }
 
-TEST(as_few_as_can_keep_the_door) {
+TEST(as_few_workers_as_possible_accept) {
     const auto worker = [](uint32_t busy, bool serves = true) {
         return Workload{.serves = serves, .busy = busy, .active_clients = 1};
     };
@@ -323,4 +321,68 @@ TEST(as_few_as_can_keep_the_door) {
             assert_int_equal(should_accept(c.workers, static_cast<int>(i)), c.keep[i]);
         }
     }
+}
+
+// ---- The scheduling policy ----
+
+constexpr uint64_t kTickNs = 100000000;
+constexpr int64_t kTickMs = 100;
+
+constexpr ProcessorTime kIdle{.run_ns = kTickNs / 50, .wait_ns = 0, .turns = 100};
+constexpr ProcessorTime kBusy{.run_ns = kTickNs / 5, .wait_ns = kTickNs / 2, .turns = 500};
+constexpr ProcessorTime kAmongLongStatements{.run_ns = kTickNs / 5, .wait_ns = kTickNs / 2, .turns = 20};
+
+TEST(a_busy_worker_uses_sched_batch) {
+    SchedulingPolicy policy;
+    assert_false(policy.decide(kIdle, kTickNs, 0));
+    assert_true(policy.decide(kBusy, kTickNs, 100));
+    assert_true(policy.decide(kBusy, kTickNs, 200));
+    assert_false(policy.decide(kIdle, kTickNs, 300));
+    assert_true(policy.decide(kBusy, kTickNs, 400));
+}
+
+// Of ten minutes, how many ticks are spent on trying?
+TEST(long_waits_end_sched_batch) {
+    SchedulingPolicy policy;
+    int waited = 0;
+    for (int64_t now = 0; now < 600000; now += kTickMs) {
+        waited += policy.decide(kAmongLongStatements, kTickNs, now) ? 1 : 0;
+    }
+    assert_in_range(waited, 5, 20);
+    // They have ended: it waits again, and for good.
+    int64_t now = 600000;
+    while (!policy.decide(kBusy, kTickNs, now)) {
+        now += kTickMs;
+        assert_true(now < 670000);
+    }
+    for (int i = 0; i < 200; i++) {
+        now += kTickMs;
+        assert_true(policy.decide(kBusy, kTickNs, now));
+    }
+    // One more long statement now and then costs a second, not a minute.
+    assert_false(policy.decide(kAmongLongStatements, kTickNs, now));
+    assert_true(policy.decide(kBusy, kTickNs, now + 1000));
+}
+
+TEST(schedstat_is_read) {
+    const auto time = read_schedstat("123456789012 345 6789\n");
+    assert_true(time.has_value());
+    assert_true(time->run_ns == 123456789012 && time->wait_ns == 345 && time->turns == 6789);
+    for (const char *text : {"", "1 2", "1 2 x", "-1 2 3", "99999999999999999999999 1 1"}) {
+        assert_false(read_schedstat(text).has_value());
+    }
+}
+
+TEST(the_clock_measures_processor_time) {
+    ProcessorClock clock;
+    const auto first = clock.lap();
+    if (!first) {
+        skip(); // this kernel does not tell
+    }
+    uint64_t spent = 0;
+    for (int i = 0; i < 1000000 && spent < 1000000; i++) {
+        spent += clock.lap()->run_ns; // asking takes time, too
+    }
+    assert_true(spent >= 1000000);
+    assert_true(clock.lap()->run_ns < spent);
 }

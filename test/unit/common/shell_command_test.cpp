@@ -75,7 +75,7 @@ TEST(a_value_arrives_exactly) {
     }
 }
 
-TEST(so_does_a_random_value) {
+TEST(a_random_value_arrives_exactly) {
     constexpr std::string_view kCharacters = " \t\n'\"\\`$(){}[]*?!#~;&|<>=%Dda/\x81\x88\xc3\xa4";
     std::mt19937 random(1);
     for (int round = 0; round < 25; round++) {

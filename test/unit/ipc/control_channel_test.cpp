@@ -1,6 +1,8 @@
 // Messages between supervisor and child arrive whole or are refused.
 #include "ipc/control_channel.h"
 
+#include "common/descriptors.h"
+
 #include <fcntl.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
@@ -33,10 +35,9 @@ TEST(a_message_arrives_as_sent) {
 
 TEST(a_descriptor_comes_along) {
     Fixture f;
-    int ends[2];
-    const bool piped = pipe2(ends, O_CLOEXEC) == 0;
-    const UniqueFd reader(ends[0]);
-    UniqueFd writer(ends[1]);
+    Pipe pipe;
+    const bool piped = pipe.open();
+    auto &[reader, writer] = pipe;
     const bool sent = f.supervisor.send(ControlType::reload, {}, writer.get());
     writer.reset();
     auto received = f.child.receive();
@@ -52,7 +53,7 @@ TEST(a_descriptor_comes_along) {
     assert_true((flags & FD_CLOEXEC) != 0);
 }
 
-TEST(the_peers_end_is_seen_after_its_last_words) {
+TEST(end_of_file_follows_the_last_message) {
     Fixture f;
     const bool sent = f.supervisor.send(ControlType::reopen_logs);
     f.supervisor = ControlChannel(UniqueFd());
@@ -65,7 +66,7 @@ TEST(the_peers_end_is_seen_after_its_last_words) {
     assert_false(sent_to_nobody);
 }
 
-TEST(what_is_no_message_is_refused) {
+TEST(malformed_packets_are_refused) {
     struct Packet {
         ControlHeader header;
         char body[ControlChannel::kMaxBodyBytes + 1];
@@ -87,14 +88,13 @@ TEST(what_is_no_message_is_refused) {
     for (const auto &c : cases) {
         Fixture f;
         f.send_raw(&c.packet, c.size);
-        const bool accepted = static_cast<bool>(f.child.receive());
-        if (accepted) {
+        if (f.child.receive()) {
             fail_msg("%s was accepted", c.what);
         }
     }
 }
 
-TEST(a_full_queue_is_said_and_empties_again) {
+TEST(a_full_queue_is_reported_and_drains) {
     Fixture f;
     int sent = 0;
     while (sent < 1000000 && f.supervisor.send_body(ControlType::node_suspect, NodeBody{.node = sent})) {

@@ -14,15 +14,13 @@ constexpr int64_t kLease = kNow + kSecond / 2;
 constexpr bool kHere = true;
 constexpr bool kAway = false;
 
-struct Case {
-    const char *what;
-    AddressView view;
-    AddressStep step;
-};
-
-TEST(steps) {
+TEST(the_lease_decides_the_next_step) {
     constexpr bool serving = true;
-    const Case cases[] = {
+    const struct {
+        const char *what;
+        AddressView view;
+        AddressStep step;
+    } cases[] = {
         {"another one leads", {kNow, serving, 0, 0, kAway}, AddressStep::none},
         {"this one leads", {kNow, serving, kLease, kNow - 1, kAway}, AddressStep::take},
         {"at the very moment it is free", {kNow, serving, kLease, kNow, kAway}, AddressStep::take},
@@ -44,7 +42,7 @@ TEST(steps) {
         {"a second ago", {kNow, serving, kLease, 0, kAway, kNow - kSecond, true}, AddressStep::take},
         {"it was given up a moment ago", {kNow, serving, kLease, 0, kAway, kNow - 1, false}, AddressStep::take},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         const AddressStep step = decide_address(c.view);
         if (step != c.step) {
             fail_msg("%s: step %d", c.what, static_cast<int>(step));
@@ -52,7 +50,7 @@ TEST(steps) {
     }
 }
 
-TEST(announcements) {
+TEST(announcements_are_repeated) {
     int told = 0;
     int within_two_seconds = 0;
     int64_t first_us = -1;
@@ -72,7 +70,7 @@ InterfaceAddress at(int device, const char *text, int prefix) {
     return {.address = *PeerAddress::from_text(text), .prefix = prefix, .device = device};
 }
 
-TEST(devices) {
+TEST(the_smallest_network_selects_the_device) {
     const std::vector<InterfaceAddress> all = {
         at(1, "127.0.0.1", 8), at(2, "10.1.0.7", 16), at(3, "10.1.2.7", 24), at(4, "192.168.1.5", 32),
         at(5, "fd00::7", 64),  at(1, "::1", 128),     at(6, "fe80::7", 64),
@@ -102,7 +100,7 @@ TEST(a_machine_that_starts_has_no_network) {
     assert_false(has_network(started, PeerAddress::Family::ipv6));
 }
 
-TEST(who_else_has_set_it) {
+TEST(a_long_lifetime_counts_as_permanent) {
     InterfaceAddress own = at(1, "10.0.0.5", 32);
     const bool for_ever = own.is_permanent();
     own.valid_for = 3600s; // from a DHCP server

@@ -1,5 +1,5 @@
 // The virtual address on a machine of its own: a network namespace with a cable, at whose far end a neighbour listens.
-// What the watchdog process would say in shared memory, the tests say.
+// The tests write to shared memory in place of the watchdog process.
 #include "main/address/virtual_address.h"
 
 #include "common/clock.h"
@@ -44,10 +44,7 @@ bool make_machine() {
                  "&& ip address add 10.99.0.1/24 dev here && ip address add fd99::1/64 dev here nodad 2>/dev/null");
 }
 
-bool has(const char *address) {
-    const auto all = list_addresses();
-    return all && find_address(*all, *PeerAddress::from_text(address)) != nullptr;
-}
+bool has(const char *address) { return find_own_address(*PeerAddress::from_text(address)).has_value(); }
 
 // Upper limits for what Instance::until() returns, in milliseconds.
 constexpr int kEventually = 59000;
@@ -56,9 +53,8 @@ constexpr int kBeforeExpiry = 1400; // an address that is merely not renewed sta
 // The kernel reports a lifetime of at most kAddressLifetime, and removes the address while no event loop runs.
 // How late its timer fires depends on the machine, and is not tested.
 bool expires(const char *address) {
-    const auto all = list_addresses();
-    const InterfaceAddress *found = all ? find_address(*all, *PeerAddress::from_text(address)) : nullptr;
-    if (found == nullptr || !found->valid_for || *found->valid_for > kAddressLifetime) {
+    const auto found = find_own_address(*PeerAddress::from_text(address));
+    if (!found || !found->valid_for || *found->valid_for > kAddressLifetime) {
         return false;
     }
     const auto deadline = monotonic_now() + 10s;
@@ -154,7 +150,7 @@ class Neighbour {
     int count_ = 0;
 };
 
-TEST(it_comes_when_it_is_free_stays_and_goes_with_the_lease) {
+TEST(the_address_follows_the_lease) {
     Instance instance(kAddress);
     Neighbour neighbour(ETHERTYPE_ARP);
     instance.live(200ms);
@@ -175,7 +171,7 @@ TEST(it_comes_when_it_is_free_stays_and_goes_with_the_lease) {
     assert_false(instance.watchdog.address_here);
 }
 
-TEST(the_kernel_removes_it_when_nobody_lives) {
+TEST(the_kernel_removes_an_address_that_is_not_renewed) {
     Instance instance(kAddress);
     instance.lead();
     const auto came = instance.until([] { return has(kAddress); });
@@ -193,7 +189,7 @@ TEST(the_kernel_removes_it_when_nobody_lives) {
     assert_false(seen);
 }
 
-TEST(it_may_be_an_address_of_ipv6) {
+TEST(the_address_may_be_ipv6) {
     Instance instance(kAddress6);
     Neighbour neighbour(ETHERTYPE_IPV6);
     instance.lead();
@@ -240,7 +236,7 @@ struct Connection {
     UniqueFd server;
 };
 
-TEST(who_is_connected_to_it_hears_that_it_goes) {
+TEST(connections_are_reset_when_the_address_goes) {
     Instance instance(kAddress);
     instance.lead();
     instance.until([] { return has(kAddress); });
@@ -260,7 +256,7 @@ TEST(who_is_connected_to_it_hears_that_it_goes) {
     assert_false(other_is);
 }
 
-TEST(another_machine_that_has_it_is_found) {
+TEST(a_conflicting_machine_is_found) {
     const PeerAddress address = *PeerAddress::from_text("10.99.0.1");
     const int here = device_index("here");
     const int there = device_index("there");
@@ -286,7 +282,7 @@ TEST(another_machine_that_has_it_is_found) {
 }
 
 // It has handed leadership over as soon as it had it.
-TEST(who_takes_it_next_is_no_rival) {
+TEST(the_next_leader_is_no_conflict) {
     Instance instance(kAddress);
     const std::string log = instance.directory + "/log";
     const bool logs = log_configure({.destination = LogDestination::file, .file = log});
@@ -306,7 +302,7 @@ TEST(who_takes_it_next_is_no_rival) {
     assert_false(accused);
 }
 
-TEST(what_somebody_has_configured_is_left_alone) {
+TEST(a_permanent_address_is_left_alone) {
     shell("ip address add 10.99.0.5/24 dev here");
     Instance instance(kAddress);
     instance.lead();
@@ -324,7 +320,7 @@ TEST(what_somebody_has_configured_is_left_alone) {
     assert_in_range(came.count(), 0, 10000);
 }
 
-TEST(it_needs_a_device) {
+TEST(the_address_needs_a_device) {
     Config config;
     config.use_watchdog = true;
     config.delegate_ip = "10.98.0.5";
@@ -345,7 +341,7 @@ TEST(it_needs_a_device) {
     assert_true(bool(unused));
 }
 
-TEST(who_lacks_the_right_leaves_it_to_others) {
+TEST(an_instance_without_the_capability_is_unfit) {
     const pid_t pid = fork();
     if (pid == 0) {
         drop_network_capabilities();
@@ -392,7 +388,7 @@ struct Commanded : Instance {
     }
 };
 
-TEST(commands_bring_and_remove_it) {
+TEST(commands_add_and_remove_the_address) {
     Commanded instance;
     instance.lead(1h, 200ms);
     instance.live(100ms);
@@ -410,7 +406,7 @@ TEST(commands_bring_and_remove_it) {
     assert_false(instance.watchdog.address_here);
 }
 
-TEST(who_dies_with_it_is_cleaned_up_after) {
+TEST(a_killed_helpers_address_is_removed) {
     Commanded instance;
     instance.lead();
     instance.until([&] { return instance.said().ends_with("leads"); });
@@ -427,7 +423,7 @@ TEST(who_dies_with_it_is_cleaned_up_after) {
 }
 
 // Also the process that would remove it.
-TEST(the_kernel_removes_what_a_command_has_brought) {
+TEST(the_kernel_removes_an_address_added_by_a_command) {
     Commanded instance;
     instance.lead();
     instance.until([&] { return instance.said().ends_with("leads"); });
@@ -441,7 +437,7 @@ TEST(the_kernel_removes_what_a_command_has_brought) {
     assert_true(expired);
 }
 
-TEST(what_was_there_before_the_command_outlives_it) {
+TEST(an_address_that_existed_before_the_command_stays) {
     shell("ip address add 10.99.0.5/32 dev lo");
     Commanded instance("echo up >> $SAID");
     instance.config.if_down_cmd = "echo down >> $SAID";
@@ -455,7 +451,7 @@ TEST(what_was_there_before_the_command_outlives_it) {
     assert_true(stays);
 }
 
-TEST(a_witness_leaves_it_to_others) {
+TEST(a_witness_never_takes_the_address) {
     Instance instance(kAddress);
     instance.config.peers = {{.id = 4, .hostname = "witness", .witness = true}};
     instance.config.pgbalancer_node_id = 4;
@@ -490,7 +486,7 @@ TEST(a_command_that_hangs_is_ended_with_the_lease) {
     assert_in_range(ended.count(), 0, kEventually);
 }
 
-TEST(leading_is_enough_where_there_is_no_address) {
+TEST(escalation_commands_run_without_an_address) {
     Commanded instance;
     instance.config.delegate_ip.clear();
     instance.begin();
@@ -535,7 +531,7 @@ TEST(pings_are_answered) {
     assert_string_equal(found.c_str(), "46.46.");
 }
 
-TEST(who_reaches_no_trusted_server_leaves_leadership_to_others) {
+TEST(an_instance_that_reaches_no_trusted_server_is_unfit) {
     Instance instance(kAddress);
     instance.config.trusted_servers = {"10.99.0.77", "10.99.0.1"};
     instance.live(4s);

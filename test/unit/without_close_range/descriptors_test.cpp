@@ -52,7 +52,7 @@ TEST(a_range_is_closed_at_once) {
     assert_string_equal(left.c_str(), "0123456789"); // left to the kernel
 }
 
-TEST(or_one_after_the_other) {
+TEST(descriptors_are_closed_singly_without_close_range) {
     for (const int error : {ENOSYS, EPERM}) {
         range_error = error;
         const std::string some = left_open(102, 104);

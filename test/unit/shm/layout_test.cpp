@@ -1,7 +1,13 @@
-// What is said of the other pgbalancers, from what their processes have written into shared memory.
+// The parts of the layout that compute something: the watchdog report, role memberships and WAL positions.
 #include "common/clock.h"
+#include "shm/catalog_layout.h"
+#include "shm/node_layout.h"
 #include "shm/watchdog_layout.h"
 
+#include <memory>
+#include <string>
+
+#include "shm/shared_state.h"
 #include "unit/test.h"
 
 using namespace pgbalancer;
@@ -43,7 +49,7 @@ std::string statuses(const WatchdogReport &report) {
     return text;
 }
 
-TEST(each_peer_has_its_word) {
+TEST(each_peer_has_a_status) {
     Scene scene;
     scene.view.peers[1].state = PeerState::lost;
     scene.view.peers[5].voter = false;
@@ -58,7 +64,7 @@ TEST(each_peer_has_its_word) {
     assert_in_range(since, 5000000, 8000000);
 }
 
-TEST(why_nobody_leads_is_told_while_nobody_does) {
+TEST(the_reason_is_shown_only_without_a_leader) {
     Scene scene;
     scene.view.reason.set("old news");
     const std::string led = scene.report().reason;
@@ -71,14 +77,14 @@ TEST(why_nobody_leads_is_told_while_nobody_does) {
 }
 
 // A leader that is lost is not shown as one.
-TEST(who_is_lost_does_not_lead) {
+TEST(a_lost_peer_is_not_the_leader) {
     Scene scene;
     scene.view.peers[2].state = PeerState::lost;
     const WatchdogReport report = scene.report();
     assert_null(report.leader());
 }
 
-TEST(who_has_fallen_silent_is_not_believed) {
+TEST(a_stale_view_is_ignored) {
     Scene scene;
     scene.view.peers[0].heard_us = scene.now - 4000000;
     const WatchdogReport report = scene.report();
@@ -88,7 +94,7 @@ TEST(who_has_fallen_silent_is_not_believed) {
     assert_false(report.quorum);
 }
 
-TEST(before_the_first_word_nothing_is_known) {
+TEST(nothing_is_known_before_the_first_view) {
     Scene scene;
     const WatchdogReport report = read_watchdog(scene.shared, true);
     assert_true(report.enabled());
@@ -96,7 +102,7 @@ TEST(before_the_first_word_nothing_is_known) {
     assert_int_equal(report.peers.size(), 0);
 }
 
-TEST(without_a_watchdog_there_is_nobody) {
+TEST(a_disabled_watchdog_has_no_peers) {
     Scene scene;
     const WatchdogReport report = scene.report(false);
     assert_false(report.enabled());
@@ -135,4 +141,95 @@ TEST(votes_name_the_servers) {
     const bool named = scene.report().peers[1].lost_nodes == std::vector<int>{0, 2, 64};
     assert_int_equal(without_a_say, 0);
     assert_true(named);
+}
+
+TEST(memberships_are_published) {
+    const auto shared = std::make_unique<RoleMembersShm>();
+    RoleMembers read;
+    uint64_t version = 0;
+    const bool before = shared->read(read, version);
+    RoleMembers written;
+    written.add("ann", "staff");
+    written.add("ab", "c");
+    written.sort();
+    const bool fits = shared->write(written);
+    const bool told = shared->read(read, version);
+    assert_false(before);
+    assert_true(fits);
+    assert_true(told);
+    assert_true(version == shared->version() && version != 0);
+    assert_true(read.has("ann", "staff"));
+    assert_false(read.has("joe", "staff"));
+    assert_false(read.has("staff", "ann"));
+    assert_false(read.has("a", "bc"));
+}
+
+TEST(memberships_are_followed_through_other_roles) {
+    RoleMembers members;
+    for (const char *role : {"ann", "team", "staff", "guests"}) {
+        members.add(role, role);
+    }
+    members.add("ann", "team");
+    members.add("team", "staff");
+    members.add("guests", "staff");
+    members.sort();
+    assert_true(members.has("ann", "ann"));
+    assert_true(members.has("ann", "staff"));
+    assert_false(members.has("ann", "guests"));
+    assert_false(members.has("staff", "team"));
+    assert_false(members.has("nobody", "nobody"));
+}
+
+// Half of them would let in whom the other half refuses.
+TEST(too_many_memberships_publish_none) {
+    const auto shared = std::make_unique<RoleMembersShm>();
+    RoleMembers members;
+    for (size_t i = 0; i < RoleMembersShm::kMost; i++) {
+        members.add("ann", "staff");
+    }
+    uint64_t version = 0;
+    RoleMembers read;
+    const bool most = shared->write(members) && shared->read(read, version) && read.has("ann", "staff");
+    members.add("one", "more");
+    const bool more = shared->write(members);
+    const bool told = shared->read(read, version);
+    assert_true(most);
+    assert_false(more);
+    assert_true(told && read.too_many() && shared->too_many());
+    assert_false(read.has("ann", "staff"));
+}
+
+constexpr uint64_t kSegment = 16 * 1024 * 1024;
+
+TEST(a_position_behind_a_page_header_is_the_end_before_the_page) {
+    const struct {
+        const char *what;
+        uint64_t lsn;
+        uint64_t end;
+    } cases[] = {
+        {"page start", 5 * 8192, 5 * 8192},
+        {"short header", 5 * 8192 + 24, 5 * 8192},
+        {"a record on the page", 5 * 8192 + 32, 5 * 8192 + 32},
+        {"a page's last bytes", 6 * 8192 - 8, 6 * 8192 - 8},
+        {"segment start", 3 * kSegment, 3 * kSegment},
+        {"long header", 3 * kSegment + 40, 3 * kSegment},
+        {"the segment's first record", 3 * kSegment + 48, 3 * kSegment + 48},
+        {"40 bytes into a later page", 3 * kSegment + 8192 + 40, 3 * kSegment + 8192 + 40},
+    };
+    for (const auto &c : cases) {
+        const uint64_t end = without_page_header(c.lsn, {});
+        if (end != c.end) {
+            fail_msg("%s: %llx", c.what, static_cast<unsigned long long>(end));
+        }
+    }
+}
+
+TEST(other_page_and_segment_sizes) {
+    const WalGeometry wal{.page_bytes = 32768, .segment_bytes = 1024 * 1024};
+    const uint64_t within_page = without_page_header(8192 + 24, wal);
+    const uint64_t page = without_page_header(1024 * 1024 + 32768 + 24, wal);
+    const uint64_t segment = without_page_header(1024 * 1024 + 40, wal);
+    assert_int_equal(within_page, 8192 + 24);
+    assert_int_equal(page, 1024 * 1024 + 32768);
+    assert_int_equal(segment, 1024 * 1024);
 }

@@ -1,6 +1,7 @@
-// The seqlock between real processes: no torn value, nobody waits for a writer that was killed.
+// The seqlock between real processes: no value is torn, and no reader waits for a killed writer.
 #include "shm/primitives.h"
 
+#include <algorithm>
 #include <boost/interprocess/anonymous_shared_memory.hpp>
 #include <csignal>
 #include <new>
@@ -14,21 +15,12 @@ using namespace pgbalancer;
 // Every word says the same number, so that a value put together from two writes gives itself away.
 struct Sample {
     uint64_t words[40];
-    bool whole() const {
-        for (const uint64_t word : words) {
-            if (word != words[0]) {
-                return false;
-            }
-        }
-        return true;
-    }
+    bool whole() const { return std::ranges::count(words, words[0]) == std::ssize(words); }
 };
 
 Sample sample(uint64_t number) {
     Sample value{};
-    for (uint64_t &word : value.words) {
-        word = number;
-    }
+    std::ranges::fill(value.words, number);
     return value;
 }
 

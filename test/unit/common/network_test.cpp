@@ -5,7 +5,7 @@
 
 using namespace pgbalancer;
 
-TEST(names) {
+TEST(local_host_names_are_recognized) {
     for (const char *host : {"localhost", "127.0.0.1", "127.0.1.1", "::1", "/var/run/postgresql"}) {
         assert_true(names_own_machine(host));
     }
@@ -14,7 +14,7 @@ TEST(names) {
     }
 }
 
-TEST(addresses) {
+TEST(own_addresses_are_recognized) {
     assert_true(is_own_address("127.0.0.1"));
     for (const char *address : {"192.0.2.1", "2001:db8::1", "localhost", ""}) { // the first two are nobody's
         assert_false(is_own_address(address));
