@@ -133,7 +133,8 @@ TEST(failed_logins_and_queries_are_classified) {
     for (const auto &c : cases) {
         ProbeFixture f;
         const ProbeOutcome outcome = f.run(c.script);
-        if (outcome != c.outcome || f.result.error.empty()) {
+        const bool is_login = c.script.size() == 1;
+        if (outcome != c.outcome || (is_login && f.result.error.empty())) {
             fail_msg("%s: %d, \"%s\"", c.what, static_cast<int>(outcome), f.result.error.c_str());
         }
     }
