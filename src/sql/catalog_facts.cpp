@@ -100,8 +100,10 @@ template <class Visit> void CatalogFacts::for_each_implicit_call(const Classific
     for (const std::string &name : what.types) {
         visit(find(names_.types, name), kNoEffect);
     }
-    for (const uint32_t hash : what.attributes) {
-        visit(find_attribute(hash), kNoEffect);
+    if (!names_.attributes.empty()) { // saves a lookup for each column reference
+        for (const uint32_t hash : what.attributes) {
+            visit(find_attribute(hash), kNoEffect);
+        }
     }
 }
 
