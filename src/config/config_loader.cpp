@@ -152,7 +152,7 @@ class ConfigBuilder {
                 backend.port = member.port;
                 backend.application_name = member.name;
                 const auto tags = NodeTags::parse(member.tags);
-                if (tags && !origins_.contains("backend_tags" + std::to_string(member.number))) {
+                if (tags && !origins_.contains(numbered_name("backend_tags", member.number))) {
                     backend.tags = *tags;
                 }
             }

@@ -217,7 +217,7 @@ std::string_view catalog_facts_query() {
 
 std::string_view state_keeping_functions() { return kStateKeeping; }
 
-// The queries whose rows read_function_row() understands (child/state/function_watch.h). Rows are (kind, name, value):
+// The queries whose rows read_function_row() understands (child/state/database.h). Rows are (kind, name, value):
 //
 //   functions      name is a digest that changes with every function, trigger, view, rule, policy, cascading
 //                  foreign key and partition

@@ -209,7 +209,7 @@ struct Config {
     ClientAuthMethod client_auth_method = ClientAuthMethod::scram_sha_256;
     bool allow_trust_remote = false;
     std::vector<ServerUserEntry> server_user_map;    // first match wins
-    std::string password_command;                    // for /bin/sh; see pgclient/asked_password.h
+    std::string password_command;                    // for /bin/sh; see pgclient/logins.h
     std::vector<std::string> password_command_users; // server users; empty = all
     std::chrono::milliseconds password_command_lifetime{600000};
     SslMode backend_sslmode = SslMode::allow;

@@ -3,7 +3,7 @@
 //
 // Used by the supervisor (start, reload, `check`, the --print options) and by children that receive the text of a
 // reload. Nothing here logs or exits. Only load_config_file() reads files and the environment, and the only state it
-// keeps is private keys (private_keys.h). A file name ending in .yaml or .yml is read as YAML, any other as
+// keeps is private keys (common/privileges.h). A file name ending in .yaml or .yml is read as YAML, any other as
 // `key = value`.
 //
 // All problems are collected, so one call shows the administrator everything to correct. If there is an error, no
@@ -124,7 +124,7 @@ struct ConfigText {
     std::vector<int> places;
     int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
     std::string variables = {}; // see config_variables_text()
-    std::string keys = {};      // see private_keys.h
+    std::string keys = {};      // see common/privileges.h
 
     // joined() makes one text with zero bytes between the parts; split() reverses that.
     std::string joined() const;

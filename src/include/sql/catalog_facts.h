@@ -15,7 +15,7 @@
 // One object per database, owned by a worker, single-threaded, no I/O: the worker runs the query and feeds the rows.
 #pragma once
 
-#include "shm/table_marks.h"
+#include "shm/catalog_layout.h"
 #include "sql/classification.h"
 
 #include <algorithm>
@@ -132,7 +132,7 @@ struct CatalogNames {
 // `database_hash` is attribute_hash() of the database's name. `table` is a name without schema.
 TableKey table_key(uint32_t database_hash, std::string_view table);
 
-// The next two queries belong to the function check (child/state/function_watch.h). Any user may run them, on
+// The next two queries belong to the function check (child/state/database.h). Any user may run them, on
 // PostgreSQL 13 to 18, as the last statements of a simple Query outside a transaction.
 
 // A cheap query for a digest that changes when a function, trigger, view, rule or policy of the database changes.
@@ -208,7 +208,7 @@ class CatalogFacts {
     bool has_relation(std::string_view name) const { return names_.has_relation(name); }
     // Returns "" if no table has this key, or if the table's name is not ASCII.
     std::string_view table_name(TableKey key) const;
-    // Keys of the two marks for the whole database (shm/table_marks.h). A change of unknown tables raises the first,
+    // Keys of the two marks for the whole database (shm/catalog_layout.h). A change of unknown tables raises the first,
     // and every read checks it. Every change raises the second, and reads of unknown tables check it.
     TableKey unknown_change_key() const { return unknown_change_key_; }
     TableKey any_change_key() const { return any_change_key_; }

@@ -95,12 +95,12 @@ enum Effect : uint32_t {
     kPinSession = 1U << 25, // session state that no probe can see (setseed(), dblink_connect() …); pins forever
     // Resets a setting, and later parts of the text can see the result: RESET between other statements, set_config(…,
     // NULL, …), SET LOCAL … TO DEFAULT, or a function that does so. For DO and kind `unknown`, the caller must search
-    // the text for resets (child/state/setting_names.h).
+    // the text for resets (child/state/statement_text.h).
     kResetsInside = 1U << 26,
     // Fails while other sessions are connected to the database: dropping, renaming or copying a database.
     kNeedsIdleDatabase = 1U << 27,
     kSetsLocally = 1U << 28, // set_config(…, true)
-    // Calls current_setting(). The setting decides whether nodes may answer differently (child/state/shown_settings.h).
+    // Calls current_setting(). The setting decides whether nodes may answer differently (child/state/statement_text.h).
     kShowsSetting = 1U << 29,
     kSignalsBackend = 1U << 30, // pg_cancel_backend(), pg_terminate_backend(): may target a pgbalancer client
     // The statement runs a volatile function or a procedure. That code may write, but leaves nothing in the session.
