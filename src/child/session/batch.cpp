@@ -17,7 +17,7 @@ namespace {
 constexpr size_t kMaxNamesBytes = 8192;
 
 // Returns PostgreSQL's error text for a malformed Close message, or an empty string if the message is valid.
-std::string flaw_in_close(std::string_view body) {
+std::string close_message_error(std::string_view body) {
     if (body.empty()) {
         return "no data left in message";
     }
@@ -41,7 +41,7 @@ bool executes_prepared(const PreparedStatement &statement, ClientStatements &pre
 }
 
 // What a statement of a batch may do, as far as that must be known before a server connection is leased for it.
-struct Foreseen {
+struct StatementNeeds {
     uint32_t effects = 0;
     uint32_t moves = kPinSequence; // effects for claim(); an unknown statement may read or advance a sequence
     ResetCheck reset = ResetCheck::ok;
@@ -59,7 +59,7 @@ struct BindMessage {
 };
 
 // Works out what a statement needs from its server connection. `data` and `end` are as in check_reset_in_batch().
-Foreseen foresee(Session &session, const PreparedStatement &statement, std::string_view data, size_t end) {
+StatementNeeds needs_of(Session &session, const PreparedStatement &statement, std::string_view data, size_t end) {
     const StatementRef &what = statement.statement();
     const uint32_t effects = effects_of(session, what);
     session.sequences.note_reading(effects);
@@ -148,7 +148,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
 }
 
 [[gnu::always_inline]] inline size_t bind_known(Session &session, const BindMessage &bind, const ClientStatement &named,
-                                                const Foreseen &next) {
+                                                const StatementNeeds &next) {
     if (next.reset == ResetCheck::refuse) {
         refuse_reset(session);
         return start_streaming(session, bind.header, bind.data, false);
@@ -174,7 +174,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
         return start_streaming(session, bind.header, bind.data, false);
     }
     note_effects(session, statement.statement(), next.effects, statement.text());
-    session.this_lease.footprint.note_bound(bind.portal, statement.statement()->what().kind);
+    session.this_lease.traces.note_bound(bind.portal, statement.statement()->what().kind);
     count_statement_sent(session, statement.statement(), statement.text());
     const bool has_clients_name = (bind.name.empty() && !answer) || used.materialised;
     return has_clients_name ? send_bind(session, bind) : send_bind_renamed(session, bind, statement.server_name());
@@ -182,7 +182,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
 
 // Makes the session wait, and returns true, while an unanswered SQL command may still remove prepared statements.
 bool deallocation_under_way(Session &session) {
-    return (session.this_lease.footprint.may(kDeallocatesAll) || session.this_lease.statements.deallocating) &&
+    return (session.this_lease.traces.may(kDeallocatesAll) || session.this_lease.statements.deallocating) &&
            awaits_answers(session);
 }
 
@@ -257,7 +257,7 @@ void prepare_by_client_names(Session &session, const Classification &what) {
     if (session.server()->transaction_status() != 'E') {
         const Preparing::Made made = preparing(session).materialise(what);
         session.this_lease.barrier = session.this_lease.barrier || made.any;
-        session.this_lease.footprint.add(made.to_stay ? kPinSession : kNoEffect);
+        session.this_lease.traces.add(made.to_stay ? kPinSession : kNoEffect);
     }
     if (what.kind != StatementKind::deallocate) {
         session.statements.use_real_names();
@@ -269,7 +269,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
     const std::string_view name = fields.string();
     const std::string_view text = fields.string();
     PreparedStatementRef statement;
-    Foreseen next;
+    StatementNeeds next;
     if (fields.ok() && (session.server() == nullptr || !session.server()->skipping())) {
         statement = intern_statement(session, text, fields.rest());
         if (statement->statement()->what().pooler_setting && is_option_command(*statement->statement(), text)) {
@@ -277,7 +277,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
                 return step == Step::done;
             }
         }
-        next = foresee(session, *statement, data, message.size());
+        next = needs_of(session, *statement, data, message.size());
         if (next.reset == ResetCheck::wait) { // ResetCheck::refuse is no error here; a later Bind is refused
             return false;
         }
@@ -319,7 +319,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
     switch (preparing(session).parse(name, statement, message)) {
     case Preparing::Parsed::sent: break;
     case Preparing::Parsed::waits: session.buffer.await(Wait::outcome); return false;
-    case Preparing::Parsed::to_stay: session.this_lease.footprint.add(kPinSession); break;
+    case Preparing::Parsed::to_stay: session.this_lease.traces.add(kPinSession); break;
     }
     return true;
 }
@@ -356,9 +356,9 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
         }
     }
     const PreparedStatement *statement = named != nullptr && named->statement ? &*named->statement : nullptr;
-    Foreseen next;
+    StatementNeeds next;
     if (statement != nullptr && (session.server() == nullptr || !session.server()->skipping())) {
-        next = foresee(session, *statement, data, header.total());
+        next = needs_of(session, *statement, data, header.total());
         if (next.reset == ResetCheck::wait) {
             return 0;
         }
@@ -426,7 +426,7 @@ bool on_execute(Session &session, std::string_view message) {
     if (!session.server()->skipping()) {
         open_deferred_transaction(session);
         preparing(session).drop_begin_portal();
-        session.this_lease.footprint.note_executed(portal);
+        session.this_lease.traces.note_executed(portal);
         session.server()->expect(Reply::execute);
     }
     session.server()->send(message);
@@ -441,7 +441,7 @@ bool on_close(Session &session, std::string_view message) {
         session.server()->send(message);
         return true;
     }
-    if (const std::string wrong = flaw_in_close(body); !wrong.empty()) {
+    if (const std::string wrong = close_message_error(body); !wrong.empty()) {
         session.errors.fail_message(session, "08P01", wrong);
         return true;
     }
@@ -488,7 +488,7 @@ bool on_sync(Session &session, std::string_view message) {
     }
     session.server()->send(message);
     if (!session.server()->copying_in()) {
-        if (News *report = session.options.report()) {
+        if (RouteReport *report = session.options.report()) {
             report->note_reason(route_reason(session));
         }
         session.server()->stop_skipping();

@@ -16,63 +16,65 @@
 
 namespace pgbalancer {
 
-class Intake {
+class ClientBuffer {
   public:
     // Reasons to wait. Several can apply at once. While any applies, the session reads nothing from the client.
     enum class Wait : uint8_t {
-        lease = 1U << 0,    // the session waits for a server connection
-        exchange = 1U << 1, // pgbalancer needs an answer first, usually to its own query
-        server = 1U << 2,   // the server does not accept more bytes
-        queue = 1U << 3,    // too many replies are outstanding
-        client = 1U << 4,   // the client does not read its replies
-        ready = 1U << 5,    // the next message depends on how the current statement ends
-        outcome = 1U << 6,  // the next message depends on the outcome of a statement in an earlier batch
-        hold = 1U << 7,     // the session has a server connection, but a hold forbids new work there
+        lease = 1U << 0,     // the session waits for a server connection
+        own_query = 1U << 1, // pgbalancer needs an answer first, usually to its own query
+        server = 1U << 2,    // the server does not accept more bytes
+        queue = 1U << 3,     // too many replies are outstanding
+        client = 1U << 4,    // the client does not read its replies
+        ready = 1U << 5,     // the next message depends on how the current statement ends
+        outcome = 1U << 6,   // the next message depends on the outcome of a statement in an earlier batch
+        hold = 1U << 7,      // the session has a server connection, but a hold forbids new work there
     };
     // What the session must do after the last byte of the streamed message.
-    enum class Then : uint8_t {
+    enum class AfterMessage : uint8_t {
         nothing,
         barrier,          // send nothing more until the message is answered
         barrier_and_sync, // like barrier, but first send the Sync that the server waits for
         ready,            // handle the server's ReadyForQuery, which was held back
     };
     // Returned by `process` instead of a byte count if no more input will be handled.
-    static constexpr size_t kOver = SIZE_MAX;
+    static constexpr size_t kSessionEnded = SIZE_MAX;
 
     void await(Wait what) { waits_ |= bit(what); }
-    bool waits_for(Wait what) const { return (waits_ & bit(what)) != 0; }
+    bool is_waiting_for(Wait what) const { return (waits_ & bit(what)) != 0; }
     bool waits_only_for(Wait what) const { return waits_ == bit(what); }
-    bool may_go_on() const { return waits_ == 0; }
+    bool can_proceed() const { return waits_ == 0; }
     // Ends one reason to wait. Returns whether the session was waiting for it.
-    bool over(Wait what) {
-        const bool waited = waits_for(what);
+    bool end_wait(Wait what) {
+        const bool waited = is_waiting_for(what);
         waits_ &= static_cast<uint8_t>(~bit(what));
         return waited;
     }
     // Called when the current statement has ended. Returns whether the session was waiting for that.
     bool statement_ended() {
-        const bool waited = over(Wait::ready);
-        return over(Wait::outcome) || waited;
+        const bool waited = end_wait(Wait::ready);
+        return end_wait(Wait::outcome) || waited;
     }
     // Called when the server connection is gone. Ends all waits that depend on it.
     void forget_server() {
         waits_ &= bit(Wait::lease) | bit(Wait::client);
         forwards_ = false;
-        then_ = Then::nothing;
+        after_message_ = AfterMessage::nothing;
     }
 
     // -- The streamed message. Its `rest` bytes go to the server if `forward` is set, and are dropped otherwise.
-    void stream(size_t rest, bool forward, Then then = Then::nothing) {
+    void stream(size_t rest, bool forward, AfterMessage then = AfterMessage::nothing) {
         rest_ = static_cast<uint32_t>(rest); // a message's length fits into 32 bits
         forwards_ = forward;
-        then_ = then;
+        after_message_ = then;
     }
     size_t rest() const { return rest_; }
     bool forwards() const { return rest_ > 0 && forwards_; }
     // Notes that `bytes` more bytes of the streamed message have arrived.
     void pass(size_t bytes) { rest_ -= static_cast<uint32_t>(bytes); }
-    void postpone(Then then) { then_ = then; }
-    Then due() { return rest_ > 0 ? Then::nothing : std::exchange(then_, Then::nothing); }
+    void postpone(AfterMessage then) { after_message_ = then; }
+    AfterMessage due() {
+        return rest_ > 0 ? AfterMessage::nothing : std::exchange(after_message_, AfterMessage::nothing);
+    }
 
     // -- The buffer of bytes that are not handled yet.
     bool empty() const { return kept_.empty(); }
@@ -82,7 +84,13 @@ class Intake {
     void drop(size_t bytes) { kept_.consume(bytes); }
     void clear() { kept_.clear(); }
     // Replaces the first `instead_of` bytes of the buffer with `bytes`, so that these are handled next.
-    void put_back(std::string_view bytes, size_t instead_of = 0);
+    void put_back(std::string_view bytes, size_t instead_of = 0) {
+        kept_.consume(instead_of);
+        const std::string behind(kept_.view());
+        kept_.clear();
+        kept_.append(bytes);
+        kept_.append(behind);
+    }
 
     // -- The classification of the first message, if that is a Query which had to wait.
     void keep_classified(StatementRef statement) { classified_ = std::move(statement); }
@@ -95,7 +103,7 @@ class Intake {
 
     // -- Handling. `process` gets the available bytes, which begin a message or continue the streamed one. It returns
     // the number of bytes handled, or 0 if it needs more input or must wait.
-    // take() handles bytes that have just been read. It returns true if the caller must call work_off() next.
+    // take() handles bytes that have just been read. It returns true if the caller must call drain() next.
     template <class Process> [[nodiscard]] bool take(std::string_view fresh, Process process) {
         cut_ = false;
         if (!kept_.empty()) {
@@ -105,23 +113,23 @@ class Intake {
         working_ = true;
         const size_t taken = process(fresh);
         working_ = false;
-        if (taken == kOver) {
+        if (taken == kSessionEnded) {
             return false;
         }
         if (taken < fresh.size()) {
             keep(fresh.substr(taken));
         }
         // A wait may have ended during process(), when the buffer was still empty and there was nothing to resume.
-        return may_go_on() && !kept_.empty() && (taken > 0 || std::exchange(again_, false));
+        return can_proceed() && !kept_.empty() && (taken > 0 || std::exchange(again_, false));
     }
-    template <class Process> void work_off(Process process) {
+    template <class Process> void drain(Process process) {
         if (working_) {
             return;
         }
         working_ = true;
-        while (may_go_on() && !kept_.empty()) {
+        while (can_proceed() && !kept_.empty()) {
             const size_t taken = process(kept_.view());
-            if (taken == kOver) {
+            if (taken == kSessionEnded) {
                 break;
             }
             drop(taken);
@@ -131,7 +139,7 @@ class Intake {
         }
         working_ = false;
     }
-    // Called when the last wait has ended. If take() or work_off() is running, it tries again by itself.
+    // Called when the last wait has ended. If take() or drain() is running, it tries again by itself.
     void go_on() { again_ = working_; }
 
     // Called when the client pauses within a batch. The messages so far are handled without waiting for the rest.
@@ -148,7 +156,7 @@ class Intake {
     [[no_unique_address]] Buffer kept_; // the following members use its padding
     uint32_t rest_ = 0;
     uint8_t waits_ = 0;
-    Then then_ = Then::nothing;
+    AfterMessage after_message_ = AfterMessage::nothing;
     bool forwards_ = false;
     bool working_ = false;
     bool again_ = false; // handle_input() was called while working_ was set
@@ -156,6 +164,6 @@ class Intake {
     bool ended_ = false;
 };
 
-using Wait = Intake::Wait;
+using Wait = ClientBuffer::Wait;
 
 } // namespace pgbalancer

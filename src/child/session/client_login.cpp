@@ -16,7 +16,7 @@ namespace pgbalancer {
 
 namespace {
 
-ParameterSet::Entries settings_of(const StartupMessage &startup) {
+ParameterSet::Entries startup_entries(const StartupMessage &startup) {
     const bool other_encoding = std::ranges::any_of(startup.settings, [](const auto &setting) {
         const auto &[name, value] = setting;
         return same_word(name, "client_encoding") && !same_word(value, "UTF8");
@@ -50,7 +50,7 @@ Login::Rules login_rules(Session &session) {
 }
 
 bool awaits_lookup(const Session &session) {
-    return session.phase() == Phase::authenticating && session.buffer.waits_for(Wait::exchange);
+    return session.phase() == Phase::authenticating && session.buffer.is_waiting_for(Wait::own_query);
 }
 
 // Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
@@ -59,7 +59,7 @@ bool count_client(Session &session) {
     const auto most = static_cast<uint32_t>(session.worker.config().max_client_conn);
     // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
     if (!session.registration.take_place(kAllClients, most) &&
-        !(session.worker.relieve_door(true) && session.registration.take_place(kAllClients, most))) {
+        !(session.worker.evict_slow_login(true) && session.registration.take_place(kAllClients, most))) {
         session.end(too_many_clients());
         return false;
     }
@@ -79,7 +79,7 @@ void cache_parameters(Session &session) {
     const ParameterSetRef &start = session.settings.at_start();
     session.pool()->remember_told(session.worker.config().application_name_add_host ? without_application_name(start)
                                                                                     : start,
-                                  session.settings.told());
+                                  session.settings.reported());
 }
 
 } // namespace
@@ -105,7 +105,7 @@ void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_v
     case Login::Outcome::encrypts: want_tls(session); break;
     case Login::Outcome::cancels: {
         const CancelRequest request = login_->cancel_request();
-        session.pause_input(Wait::exchange); // until on_cancel_done()
+        session.pause_input(Wait::own_query); // until on_cancel_done()
         session.worker.route_cancel(session, uint64_t{request.pid} << 32 | request.secret);
         break;
     }
@@ -184,7 +184,7 @@ bool ClientLogin::postpone_refusal(Session &session) {
     }
     login_->postpone_refusal(session.worker.now_ms() + delay_ms);
     session.phase_ = Phase::refused;
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
     return true;
 }
 
@@ -200,7 +200,7 @@ void ClientLogin::send_refusal(Session &session) {
 // Makes the login wait for auth_query, a host name or the role memberships.
 void ClientLogin::await_lookup(Session &session) {
     session.phase_ = Phase::authenticating;
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
 }
 
 void ClientLogin::on_fetched(Session &session, const FetchedSecret &answer) {
@@ -226,7 +226,7 @@ void ClientLogin::on_looked_up(Session &session, const std::string *host_name) {
 }
 
 void ClientLogin::check_password(Session &session) {
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
     if (!session.worker.checks().ask(login_->question(), session.index(), session.identity())) {
         session.end({"53300", "too many logins are waiting for a password check",
                      "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
@@ -244,7 +244,7 @@ void ClientLogin::resume_after_lookup(Session &session, Login::Outcome outcome, 
     const bool waits_again = session.phase() == Phase::refused || outcome == Login::Outcome::fetches ||
                              outcome == Login::Outcome::asks_host_name || outcome == Login::Outcome::awaits_members;
     if (!waits_again) {
-        session.resume(Wait::exchange);
+        session.resume(Wait::own_query);
     }
 }
 
@@ -318,7 +318,7 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
         const int slot =
             session.registration.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
-            session.registration.give_places_back(); // at once, not only after the client has read the error
+            session.registration.release_places(); // at once, not only after the client has read the error
             if (slot == SharedState::kLimitReached) {
                 session.end(
                     {"53300", fmt::format("too many connections for {} \"{}\"", limit.noun, limit.name), limit.detail});
@@ -372,7 +372,7 @@ void ClientLogin::start_replication(Session &session, const std::string &server_
 }
 
 ParameterSetRef ClientLogin::startup_settings(Session &session) {
-    ParameterSet::Entries settings = settings_of(login_->startup());
+    ParameterSet::Entries settings = startup_entries(login_->startup());
     clean_application_name(settings, session.worker.shared());
     if (const auto known = session.worker.config().application_name_add_host ? session.client_socket() : std::nullopt) {
         add_host(settings, *known);
@@ -398,27 +398,26 @@ void ClientLogin::ask_server(Session &session) {
         return;
     }
     if (told && entry == Pools::Entry::admitted) {
-        session.settings.note_told(told);
+        session.settings.note_reported(told);
         complete(session);
         return;
     }
     ensure_server(session);
-    if (session.server() != nullptr && session.buffer.may_go_on()) {
+    if (session.server() != nullptr && session.buffer.can_proceed()) {
         complete(session);
     }
 }
 
 void ClientLogin::complete(Session &session) {
     if (session.server() != nullptr) {
-        session.settings.note_told(session.server()->reported());
-        if (!session.is_replication() &&
-            !session.server()->stale()) { // a stale connection's defaults may be outdated: do not cache
-            cache_parameters(session);
+        session.settings.note_reported(session.server()->reported());
+        if (!session.is_replication() && !session.server()->stale()) {
+            cache_parameters(session); // not from a stale connection, whose defaults may be outdated
         }
     }
     std::string out;
     append_authentication(out, 0);
-    for (const auto &entry : session.settings.told()->entries()) {
+    for (const auto &entry : session.settings.reported()->entries()) {
         append_parameter_status(out, entry.name, entry.value);
     }
     // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(). Otherwise
@@ -504,7 +503,7 @@ int Registration::take_named_place(LimitKind kind, std::string_view name, uint32
     return slot;
 }
 
-void Registration::give_places_back() {
+void Registration::release_places() {
     for (int16_t &slot : slots_) {
         if (slot != kNone) {
             shared_.give_place_back(worker_, std::exchange(slot, kNone));
@@ -512,19 +511,19 @@ void Registration::give_places_back() {
     }
 }
 
-Registration::Luggage Registration::luggage() const {
+Registration::Transferred Registration::transferred() const {
     return {.cancel_key = cancel_key_,
             .slots = slots_,
             .worker = worker_,
             .generation = shared_.worker(worker_).generation.load(std::memory_order_relaxed)};
 }
 
-void Registration::arrive(const Luggage &luggage) {
-    cancel_key_ = luggage.cancel_key;
-    slots_ = luggage.slots;
+void Registration::arrive(const Transferred &transferred) {
+    cancel_key_ = transferred.cancel_key;
+    slots_ = transferred.slots;
     for (const int16_t slot : slots_) {
         if (slot != kNone) {
-            shared_.move_place(slot, luggage.worker, luggage.generation, worker_);
+            shared_.move_place(slot, transferred.worker, transferred.generation, worker_);
         }
     }
 }

@@ -42,7 +42,7 @@ class ClientLogin {
     void start_proxied(Session &session);
     void on_io(Session &session);
     void begin_tls(Session &session);
-    void shake_hands(Session &session); // called by TlsTurns when it is this session's turn
+    void shake_hands(Session &session); // called by TlsQueue when it is this session's turn
 
     // Handles the client's next login message. Returns the number of bytes consumed.
     size_t process(Session &session, std::string_view data);
@@ -91,7 +91,7 @@ void publish_client(Session &session, int64_t active_us);
 class Registration {
   public:
     // The registration of a client that moves to another worker. Plain data, which is sent with the client.
-    struct Luggage {
+    struct Transferred {
         uint64_t cancel_key;
         std::array<int16_t, 3> slots;
         int16_t worker; // the worker that the client comes from; `generation` is that worker's generation at the time
@@ -118,11 +118,11 @@ class Registration {
     [[nodiscard]] bool take_place(int slot, uint32_t limit);
     // Takes a place in the limit of a user or a database. Returns the result of SharedState::take_named_place().
     [[nodiscard]] int take_named_place(LimitKind kind, std::string_view name, uint32_t limit);
-    void give_places_back();
+    void release_places();
 
-    Luggage luggage() const;
+    Transferred transferred() const;
     // Takes over the key and places of a client that comes from another worker. Does not call show().
-    void arrive(const Luggage &luggage);
+    void arrive(const Transferred &transferred);
 
   private:
     static constexpr int16_t kNone = -1;
@@ -147,10 +147,10 @@ struct SessionId {
 // - Handshake steps. One step can take as long as a hundred queries, and many clients may need one at once. So only one
 //   step runs per turn of the event loop, and all other sockets are served in between.
 // - Reading data that OpenSSL has already taken from the socket.
-// Each worker has one TlsTurns. A session may close while it is queued.
-class TlsTurns {
+// Each worker has one TlsQueue. A session may close while it is queued.
+class TlsQueue {
   public:
-    explicit TlsTurns(ServingWorker &worker) : worker_(worker) {}
+    explicit TlsQueue(ServingWorker &worker) : worker_(worker) {}
 
     void queue_handshake(const Session &session);
     void queue_reading(const Session &session);

@@ -42,6 +42,7 @@ void ClientLogin::await_io(Session &session, short what) {
     session.io_.arm<&Session::on_login_io>(session.worker.loop(), session.descriptor(), what, &session);
 }
 
+// Handles a socket event before the startup packet: the proxy's header, the first byte, or a step of the TLS handshake.
 void ClientLogin::on_io(Session &session) {
     if (session.phase() == Phase::proxied) {
         on_proxy_header(session);
@@ -49,7 +50,7 @@ void ClientLogin::on_io(Session &session) {
         on_first_byte(session);
     } else {
         session.io_.disarm();
-        session.worker.tls_turns().queue_handshake(session);
+        session.worker.tls_queue().queue_handshake(session);
     }
 }
 
@@ -164,23 +165,23 @@ void ClientLogin::on_tls(Session &session) {
     session.wait_for(EV_READ);
 }
 
-void TlsTurns::queue_handshake(const Session &session) {
+void TlsQueue::queue_handshake(const Session &session) {
     handshakes_.push_back({session.index(), session.identity()});
     wake();
 }
 
-void TlsTurns::queue_reading(const Session &session) {
+void TlsQueue::queue_reading(const Session &session) {
     readers_.push_back({session.index(), session.identity()});
     wake();
 }
 
-void TlsTurns::wake() {
+void TlsQueue::wake() {
     if (!turn_.pending()) {
-        turn_.arm<&TlsTurns::on_turn>(worker_.loop(), std::chrono::microseconds(0), this);
+        turn_.arm<&TlsQueue::on_turn>(worker_.loop(), std::chrono::microseconds(0), this);
     }
 }
 
-void TlsTurns::on_turn() {
+void TlsQueue::on_turn() {
     for (const SessionId &id : std::exchange(readers_, {})) {
         if (Session *session = worker_.find(id)) {
             session->read_unread();

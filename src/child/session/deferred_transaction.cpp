@@ -54,7 +54,7 @@ VirtualTransaction::Answer VirtualTransaction::on_command(const Classification &
     if (deferred()) {
         const bool plain = what.kind == StatementKind::begin && what.access == TransactionAccess::unspecified &&
                            what.isolation == TransactionIsolation::unspecified && keeps(text) && !has_options(text);
-        return plain ? Answer::begun_before : Answer::none;
+        return plain ? Answer::already_begun : Answer::none;
     }
     if (fails_on_server()) {
         return Answer::none;
@@ -109,7 +109,7 @@ bool VirtualTransaction::run_command(Session &session, const StatementRef &state
     }
     switch (answer) {
     case Answer::none: return false;
-    case Answer::begun_before:
+    case Answer::already_begun:
         append_notice(out, "WARNING", "25001", "there is already a transaction in progress");
         append_command_complete(out, starts_transaction(text) ? "START TRANSACTION" : "BEGIN");
         break;
@@ -141,7 +141,7 @@ bool VirtualTransaction::answer_query(Session &session, const StatementRef &stat
 
 void VirtualTransaction::send_begin(Session &session) {
     VirtualTransaction::Opening opening = open();
-    session.this_lease.footprint.follow(sent_kind(StatementKind::begin));
+    session.this_lease.traces.follow(sent_kind(StatementKind::begin));
     // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
     std::string messages;
     MessageWriter w(messages);

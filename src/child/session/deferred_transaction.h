@@ -33,7 +33,7 @@ class VirtualTransaction {
     };
     enum class Answer : uint8_t {
         none, // a server must answer the command
-        begun_before,
+        already_begun,
         committed,
         rolled_back,
         aborted,   // an error: the transaction has failed before
@@ -74,7 +74,7 @@ class VirtualTransaction {
     // Called when the client has received an error in this transaction.
     void note_failure();
     void fail_here() { state_ = State::failed_here; }
-    void lose(State untold) { state_ = untold; }
+    void lose(State has_unsaved) { state_ = has_unsaved; }
     // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
 

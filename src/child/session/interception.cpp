@@ -25,7 +25,7 @@ namespace {
 
 // One statement as a client sent it: a Query, or the messages from Parse or Bind up to Execute. The fields are views of
 // the client's bytes, read before the session handles any of the messages.
-struct LoneStatement {
+struct SingleStatement {
     enum class Read : uint8_t {
         whole,
         incomplete, // more bytes must arrive first
@@ -71,37 +71,37 @@ bool read_format(FieldReader &fields, bool &binary) {
     return count <= 1 && code <= 1;
 }
 
-bool read_bind(FieldReader &fields, LoneStatement &lone) {
-    lone.portal = fields.string();
+bool read_bind(FieldReader &fields, SingleStatement &single) {
+    single.portal = fields.string();
     const std::string_view name = fields.string();
-    if ((!lone.messages.empty() && name != lone.name) || !read_format(fields, lone.binary_parameter)) {
+    if ((!single.messages.empty() && name != single.name) || !read_format(fields, single.binary_parameter)) {
         return false;
     }
     const uint16_t count = fields.u16();
     if (count == 1) {
-        lone.parameter = fields.bytes(fields.u32()); // NULL has the length -1, which makes `fields` fail
+        single.parameter = fields.bytes(fields.u32()); // NULL has the length -1, which makes `fields` fail
     }
-    return count <= 1 && read_format(fields, lone.binary_result);
+    return count <= 1 && read_format(fields, single.binary_result);
 }
 
-// Reads one message. Returns its letter for LoneStatement::messages, or 0 if the message does not fit the statement.
-char read_message(char type, FieldReader &fields, LoneStatement &lone) {
-    const bool bound = lone.messages.find('B') != std::string::npos;
+// Reads one message. Returns its letter for SingleStatement::messages, or 0 if the message does not fit the statement.
+char read_message(char type, FieldReader &fields, SingleStatement &single) {
+    const bool bound = single.messages.find('B') != std::string::npos;
     switch (type) {
     case 'P':
-        lone.name = fields.string();
+        single.name = fields.string();
         (void)fields.bytes(fields.rest().size()); // the caller has set text and types already
-        return lone.messages.empty() ? 'P' : '\0';
-    case 'B': return !bound && read_bind(fields, lone) ? 'B' : '\0';
+        return single.messages.empty() ? 'P' : '\0';
+    case 'B': return !bound && read_bind(fields, single) ? 'B' : '\0';
     case 'D':
         if (static_cast<char>(fields.u8()) != (bound ? 'P' : 'S') ||
-            fields.string() != (bound ? lone.portal : lone.name)) {
+            fields.string() != (bound ? single.portal : single.name)) {
             return '\0';
         }
         return bound ? 'd' : 'D';
     case 'E': {
-        const bool same = fields.string() == lone.portal;
-        lone.most_rows = fields.u32();
+        const bool same = fields.string() == single.portal;
+        single.most_rows = fields.u32();
         return bound && same ? 'E' : '\0';
     }
     default: return '\0';
@@ -124,7 +124,7 @@ void append_description(std::string &out, std::string_view column, bool binary) 
     }
 }
 
-LoneStatement::Read LoneStatement::read_batch(std::string_view data) {
+SingleStatement::Read SingleStatement::read_batch(std::string_view data) {
     is_query = false;
     BatchReader reader(data);
     while (!messages.ends_with('E')) {
@@ -143,7 +143,7 @@ LoneStatement::Read LoneStatement::read_batch(std::string_view data) {
     return FieldReader(types).u16() <= (parameter ? 1 : 0) ? Read::whole : Read::other;
 }
 
-std::optional<uint32_t> LoneStatement::integer_parameter(bool cast) const {
+std::optional<uint32_t> SingleStatement::integer_parameter(bool cast) const {
     const uint32_t type = parameter_type(types);
     if (!parameter || (type != kInt4 && !cast)) {
         return std::nullopt;
@@ -158,7 +158,7 @@ std::optional<uint32_t> LoneStatement::integer_parameter(bool cast) const {
     return is_integer && high == 0 ? std::optional(low) : std::nullopt;
 }
 
-void LoneStatement::append_preamble(std::string &out, std::string_view column) const {
+void SingleStatement::append_preamble(std::string &out, std::string_view column) const {
     if (is_query && !column.empty()) {
         append_description(out, column, false);
     }
@@ -181,7 +181,7 @@ void LoneStatement::append_preamble(std::string &out, std::string_view column) c
     }
 }
 
-void LoneStatement::append_true(std::string &out) const {
+void SingleStatement::append_true(std::string &out) const {
     MessageWriter(out).begin('D').u16(1).u32(1).u8(binary_result ? 1 : 't').end();
     if (most_rows == 1) {
         MessageWriter(out).begin('s').end(); // PortalSuspended: at the row limit, a server does not look for more rows
@@ -195,12 +195,12 @@ using Signal = Interception::Signal;
 // How long check_signal() waits for a server connection when the role may signal the target anyway.
 constexpr std::chrono::milliseconds kLongestWaitToCheck{1000};
 
-// Answers to signal_question().
+// Answers to signal_privilege_query().
 constexpr std::string_view kAllowed = "tt";
 constexpr std::string_view kRoleDenied = "tf";
 
 // Builds the query for whether the user may call the function and signal `role` (manual: Server Signaling Functions).
-std::string signal_question(bool terminates, std::string_view role) {
+std::string signal_privilege_query(bool terminates, std::string_view role) {
     const std::string function = terminates ? "2096" : "2171"; // function OIDs from pg_proc.dat
     return "SELECT pg_catalog.has_function_privilege(" + function + R"sql(::pg_catalog.oid, 'EXECUTE'),
   EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) CURRENT_USER AND rolsuper)
@@ -214,10 +214,10 @@ using CommandKind = DatabaseCommand::Does;
 
 // As in PostgreSQL's CountOtherDBBackends().
 constexpr int64_t kLongestWaitMs = 5000;
-constexpr std::chrono::milliseconds kLookAgainAfter{100};
+constexpr std::chrono::milliseconds kRetryInterval{100};
 
 // Builds a query for whether the database exists and the user has the privilege. If not, the server's error applies.
-std::string database_question(const DatabaseCommand &command) {
+std::string database_privilege_query(const DatabaseCommand &command) {
     const char *templates = command.does == CommandKind::copy   ? " OR datistemplate"
                             : command.does == CommandKind::drop ? " AND NOT datistemplate"
                                                                 : "";
@@ -233,9 +233,9 @@ std::string users_detail(uint32_t count) {
 }
 
 // Returns the state saved for this statement, or a new state if the statement is handled for the first time.
-Interception &interception_of(Session &session, const LoneStatement &lone) {
+Interception &interception_of(Session &session, const SingleStatement &single) {
     const std::hash<std::string_view> hash;
-    const uint64_t subject = hash(lone.text) ^ hash(lone.parameter.value_or(""));
+    const uint64_t subject = hash(single.text) ^ hash(single.parameter.value_or(""));
     if (!session.interception || session.interception->subject != subject) {
         session.interception = std::make_unique<Interception>(session);
         session.interception->subject = subject;
@@ -245,14 +245,14 @@ Interception &interception_of(Session &session, const LoneStatement &lone) {
 }
 
 // Answers the statement with true in `column`, or with `error`. `column` is empty for a statement without rows.
-Step answer_lone(Session &session, const LoneStatement &lone, std::string_view column, const Error *error,
-                 std::string_view detail = {}) {
+Step answer_statement(Session &session, const SingleStatement &single, std::string_view column, const Error *error,
+                      std::string_view detail = {}) {
     std::string out;
-    lone.append_preamble(out, column);
+    single.append_preamble(out, column);
     if (error == nullptr) {
-        lone.append_true(out);
+        single.append_true(out);
     }
-    if (lone.is_query) {
+    if (single.is_query) {
         session.statements.remove({});
     }
     if (session.server() == nullptr) {
@@ -260,9 +260,9 @@ Step answer_lone(Session &session, const LoneStatement &lone, std::string_view c
             bump(session.worker.counters().errors);
             append_error(out, "ERROR", error->sqlstate, error->message, detail);
             session.transaction.note_failure();
-            session.errors.skip_to_sync(!lone.is_query);
+            session.errors.skip_to_sync(!single.is_query);
         }
-        if (lone.is_query) {
+        if (single.is_query) {
             end_answer(session, out, session.transaction.status());
         }
         session.reply(out);
@@ -274,36 +274,36 @@ Step answer_lone(Session &session, const LoneStatement &lone, std::string_view c
     if (error != nullptr) {
         force_error(*session.server(), error->sqlstate, error->message, detail);
     }
-    if (lone.is_query) {
+    if (single.is_query) {
         end_query_by_sync(session);
     }
     return Step::done;
 }
 
-Step answer_cancelled(Session &session, const LoneStatement &lone, std::string_view column) {
+Step answer_cancelled(Session &session, const SingleStatement &single, std::string_view column) {
     const Error cancelled{"canceling statement due to user request", "57014"};
-    return answer_lone(session, lone, column, &cancelled);
+    return answer_statement(session, single, column, &cancelled);
 }
 
 // Returns nullopt if all earlier messages are answered and pgbalancer may answer the statement. Otherwise returns the
-// step to take instead. `column` is as in answer_lone().
-std::optional<Step> obstacle_to_answer(Session &session, const LoneStatement &lone, std::string_view column) {
+// step to take instead. `column` is as in answer_statement().
+std::optional<Step> obstacle_to_answer(Session &session, const SingleStatement &single, std::string_view column) {
     if (awaits_answers(session)) {
         return Step::wait;
     }
-    if (const std::optional<Error> failure = interception_of(session, lone).failure) {
-        return answer_lone(session, lone, column, &*failure);
+    if (const std::optional<Error> failure = interception_of(session, single).failure) {
+        return answer_statement(session, single, column, &*failure);
     }
-    if (session.this_lease.exchange.take_cancel()) {
-        return answer_cancelled(session, lone, column);
+    if (session.this_lease.own_query.take_cancel()) {
+        return answer_cancelled(session, single, column);
     }
     if (session.server() == nullptr) {
         return std::nullopt;
     }
     // Outside a transaction block the check would commit what has been run since the last Sync.
     const bool would_commit = session.server()->open_batch() && session.server()->transaction_status() == 'I' &&
-                              session.this_lease.footprint.sent() != 0 &&
-                              !session.this_lease.footprint.has_sent(sent_kind(StatementKind::begin));
+                              session.this_lease.traces.sent() != 0 &&
+                              !session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
     return would_commit || server_must_answer(session) ? std::optional(Step::next) : std::nullopt;
 }
 
@@ -317,14 +317,14 @@ Step check_at_server(Session &session, const std::string &sql) {
 
 Step retry_after(Session &session, std::chrono::milliseconds time) {
     session.interception->timer.arm<&Interception::end_pause>(session.worker.loop(), time, session.interception.get());
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
     return Step::wait;
 }
 
 // Checks the privilege on the server. Applications cancel slow statements, which may hold all server connections. A
 // role may always signal itself, and a superuser any role, so these skip the check if it would have to wait.
 Step check_signal(Session &session, const BackendSignal &signal, std::string_view role) {
-    const bool may_anyway = role == session.pool()->user() || session.settings.was_told("is_superuser", "on");
+    const bool may_anyway = role == session.pool()->user() || session.settings.was_reported("is_superuser", "on");
     if (session.server() == nullptr && may_anyway && !session.settings.has_role()) {
         const bool all_taken = session.worker.counters().active_connections.load(std::memory_order_relaxed) >=
                                session.worker.shared().sizes().max_pool;
@@ -337,20 +337,20 @@ Step check_signal(Session &session, const BackendSignal &signal, std::string_vie
                 session.worker.loop(), kLongestWaitToCheck, session.interception.get());
         }
     }
-    return check_at_server(session, signal_question(signal.terminates, role));
+    return check_at_server(session, signal_privilege_query(signal.terminates, role));
 }
 
-Step intercept_signal(Session &session, const LoneStatement &lone, const BackendSignal &signal) {
-    const std::optional<uint32_t> pid = signal.pid ? signal.pid : lone.integer_parameter(signal.cast);
-    if (!pid || *pid < kLowestOwnPid || (signal.pid && lone.parameter)) {
+Step intercept_signal(Session &session, const SingleStatement &single, const BackendSignal &signal) {
+    const std::optional<uint32_t> pid = signal.pid ? signal.pid : single.integer_parameter(signal.cast);
+    if (!pid || *pid < kLowestOwnPid || (signal.pid && single.parameter)) {
         return Step::next;
     }
-    if (const auto step = obstacle_to_answer(session, lone, signal.column)) {
+    if (const auto step = obstacle_to_answer(session, single, signal.column)) {
         return *step;
     }
-    Interception &state = interception_of(session, lone);
+    Interception &state = interception_of(session, single);
     if (state.signal == Signal::done) {
-        return answer_lone(session, lone, signal.column, nullptr);
+        return answer_statement(session, single, signal.column, nullptr);
     }
     const auto target = session.worker.shared().find_client(*pid);
     if (!target) {
@@ -364,66 +364,66 @@ Step intercept_signal(Session &session, const LoneStatement &lone, const Backend
         const Error denied{signal.terminates ? "permission denied to terminate process"
                                              : "permission denied to cancel query",
                            "42501"};
-        return answer_lone(session, lone, signal.column, &denied);
+        return answer_statement(session, single, signal.column, &denied);
     }
     if (*state.checked != kAllowed) {
         return Step::next; // the user may not call the function; the server reports that error
     }
     if (target->cancel_key == session.registration.cancel_key() && !signal.terminates) {
-        return answer_cancelled(session, lone, signal.column);
+        return answer_cancelled(session, single, signal.column);
     }
     state.cancel_key = target->cancel_key;
     state.terminates = signal.terminates;
     // Send the signal from a timer, because it may resume another session of this worker, or end this session.
     state.timer.arm<&Interception::send_signal>(session.worker.loop(), std::chrono::microseconds(0),
                                                 session.interception.get());
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
     return Step::wait;
 }
 
-Step intercept_database_command(Session &session, const LoneStatement &lone, const DatabaseCommand &command) {
+Step intercept_database_command(Session &session, const SingleStatement &single, const DatabaseCommand &command) {
     if (command.does == CommandKind::drop_by_force) {
         // The server checks the privilege. If the drop succeeds, on_command_complete() ends the database's clients.
         if (awaits_answers(session) || !ensure_server(session)) {
             return Step::wait;
         }
-        session.this_lease.to_settle().dropped_by_force = command.database;
+        session.this_lease.make_pending().dropped_by_force = command.database;
         return Step::next;
     }
     const uint32_t clients = session.worker.shared().count_clients(command.database, session.registration.cancel_key());
     const bool in_block =
-        session.transaction_status() != 'I' || session.this_lease.footprint.has_sent(sent_kind(StatementKind::begin));
+        session.transaction_status() != 'I' || session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
     const bool server_refuses = (in_block && command.does != CommandKind::rename) ||
                                 (command.database == session.pool()->database() && command.does != CommandKind::copy);
     if ((clients == 0 && !session.interception) || server_refuses) {
         return Step::next;
     }
-    if (const auto step = obstacle_to_answer(session, lone, {})) {
+    if (const auto step = obstacle_to_answer(session, single, {})) {
         return *step;
     }
-    const Interception &state = interception_of(session, lone);
+    const Interception &state = interception_of(session, single);
     if (clients == 0 || (state.checked && *state.checked != "t")) {
         return Step::next;
     }
     if (!state.checked) {
-        return check_at_server(session, database_question(command));
+        return check_at_server(session, database_privilege_query(command));
     }
     if (session.worker.now_ms() - state.since_ms < kLongestWaitMs) {
-        return retry_after(session, kLookAgainAfter);
+        return retry_after(session, kRetryInterval);
     }
     const Error in_use{fmt::format("{}database \"{}\" is being accessed by other users",
                                    command.does == CommandKind::copy ? "source " : "", command.database),
                        "55006"};
-    return answer_lone(session, lone, {}, &in_use, users_detail(clients));
+    return answer_statement(session, single, {}, &in_use, users_detail(clients));
 }
 
-Step intercept(Session &session, const LoneStatement &lone) {
+Step intercept(Session &session, const SingleStatement &single) {
     Step step = Step::next;
     if (!session.transaction.failed() && !session.destination.is_read() && !session.destination.is_chosen()) {
-        if (const auto signal = read_backend_signal(lone.text)) {
-            step = intercept_signal(session, lone, *signal);
-        } else if (const auto command = read_database_command(lone.text)) {
-            step = intercept_database_command(session, lone, *command);
+        if (const auto signal = read_backend_signal(single.text)) {
+            step = intercept_signal(session, single, *signal);
+        } else if (const auto command = read_database_command(single.text)) {
+            step = intercept_database_command(session, single, *command);
         }
     }
     if (step != Step::wait) {
@@ -435,30 +435,30 @@ Step intercept(Session &session, const LoneStatement &lone) {
 } // namespace
 
 Step intercept_query(Session &session, std::string_view text) {
-    LoneStatement lone;
-    lone.text = text;
-    return intercept(session, lone);
+    SingleStatement single;
+    single.text = text;
+    return intercept(session, single);
 }
 
 // `data` begins with the statement's Parse or Bind. On Step::done, the first `taken` bytes have been answered.
 Step intercept_batch(Session &session, const PreparedStatementRef &statement, std::string_view data, size_t &taken) {
-    LoneStatement lone;
-    lone.text = statement->text();
-    lone.types = statement->types();
-    const LoneStatement::Read read = lone.read_batch(data);
-    if (read != LoneStatement::Read::whole) {
-        return read == LoneStatement::Read::incomplete && !session.buffer.is_cut() ? Step::wait : Step::next;
+    SingleStatement single;
+    single.text = statement->text();
+    single.types = statement->types();
+    const SingleStatement::Read read = single.read_batch(data);
+    if (read != SingleStatement::Read::whole) {
+        return read == SingleStatement::Read::incomplete && !session.buffer.is_cut() ? Step::wait : Step::next;
     }
-    const bool parses = lone.messages.starts_with('P');
-    if (parses && session.statements.find_named(lone.name) != nullptr) {
+    const bool parses = single.messages.starts_with('P');
+    if (parses && session.statements.find_named(single.name) != nullptr) {
         return Step::next; // the statement name is in use, so the Parse fails in the usual way
     }
-    const Step step = intercept(session, lone);
+    const Step step = intercept(session, single);
     if (step == Step::done) {
         if (parses) {
-            session.statements.define({lone.name, statement});
+            session.statements.define({single.name, statement});
         }
-        taken = lone.bytes;
+        taken = single.bytes;
     }
     return step;
 }
@@ -470,14 +470,14 @@ void on_privilege_check(Session &session, const std::string *answer, const Error
     } else if (session.interception) {
         session.interception->failure = error;
     }
-    session.resume(Wait::exchange);
+    session.resume(Wait::own_query);
 }
 
 void on_signal_done(Session &session) {
     if (!session.interception || session.interception->signal != Signal::sent) {
         return;
     }
-    if (session.buffer.waits_for(Wait::exchange)) {
+    if (session.buffer.is_waiting_for(Wait::own_query)) {
         session.interception->signal = Signal::done;
         session.interception->end_pause();
     } else {
@@ -489,7 +489,7 @@ void on_signal_done(Session &session) {
 void Interception::end_pause() {
     // If replies are pending, the server connection was replaced during the pause. Its answer resumes the session.
     if (session.server() == nullptr || session.server()->expected().empty()) {
-        session.resume(Wait::exchange);
+        session.resume(Wait::own_query);
     }
 }
 

@@ -1,6 +1,6 @@
 // lease.h: what a session remembers about its leased server connection. All of it is discarded when the lease ends.
 //
-// A Lease consists of Footprint (traces.cpp), TableChanges (table_changes.cpp), Exchange (own_query.cpp) and a few
+// A Lease consists of Traces (traces.cpp), TableChanges (table_changes.cpp), OwnQuery (own_query.cpp) and a few
 // flags.
 #pragma once
 
@@ -32,10 +32,10 @@ class Session;
 
 // Records which statements were sent on a leased server connection, and which state they may leave there.
 //
-// src/sql (statement_classifier.cpp) decides from the text and the catalog what a statement may do; Footprint collects
+// src/sql (statement_classifier.cpp) decides from the text and the catalog what a statement may do; Traces collects
 // the results. At a *boundary*, the server reports that no transaction is open, and no reply is outstanding. Pure.
 // decide_boundary() decides what follows at a boundary, and decide_loss() what follows if the connection is lost.
-class Footprint {
+class Traces {
   public:
     // -- Since the last boundary.
     uint32_t effects() const { return effects_; }
@@ -47,8 +47,10 @@ class Footprint {
     uint32_t query_size() const { return query_size_; }
 
     // -- Since the connection was leased.
-    bool ever_may(uint32_t effects) const { return ((traces_ | effects_) & effects) != 0; }
-    uint32_t traces() const { return traces_; } // the effects of the statements before the last boundary
+    bool ever_had(uint32_t effects) const { return ((earlier_effects_ | effects_) & effects) != 0; }
+    uint32_t earlier_effects() const {
+        return earlier_effects_;
+    } // the effects of the statements before the last boundary
 
     // -- Called before a statement is sent.
     void follow(SentKinds next) { sent_ = followed_by(sent_, effects_, next); }
@@ -80,7 +82,7 @@ class Footprint {
     void end_batch() { failed_ = false; }
     // Called when all replies have arrived. `idle` means that no transaction is open.
     void note_ready(bool idle) { sent_ &= idle ? kSentTraces : ~(kSentEnds | kSentSeveral); }
-    // What was noted between two boundaries. After pass_boundary(), these effects remain only in traces().
+    // What was noted between two boundaries. After pass_boundary(), these effects remain only in earlier_effects().
     struct Passed {
         uint32_t effects; // without kPinTempObject if all temporary tables were dropped at commit
         bool failed;      // the last statement or batch has failed
@@ -88,7 +90,7 @@ class Footprint {
         bool used_temporary;
     };
     Passed pass_boundary();
-    // Returns and clears the effects after a read on a standby. They are not added to traces().
+    // Returns and clears the effects after a read on a standby. They are not added to earlier_effects().
     uint32_t forget_effects() { return std::exchange(effects_, 0); }
 
   private:
@@ -97,7 +99,7 @@ class Footprint {
 
     SentKinds sent_ = 0;
     uint32_t effects_ = 0;
-    uint32_t traces_ = 0;
+    uint32_t earlier_effects_ = 0;
     uint32_t end_portal_ = 0; // key of the portal with a bound, not yet executed end of a transaction; 0 if none
     uint16_t query_size_ = 1;
     StatementKind end_bound_ = StatementKind::unknown;
@@ -208,18 +210,18 @@ void raise_table_marks(Session &session, ServerConnection &server, int64_t time_
 // The state of a query that pgbalancer itself runs on a leased connection, and what is held back meanwhile.
 //
 // One query runs at a time, and the client's next message waits for the answer.
-class Exchange {
+class OwnQuery {
   public:
     // The query's purpose. It is `none` for applying the session's settings, and for an ordinary probe.
-    enum class Aim : uint8_t {
+    enum class Goal : uint8_t {
         none,
-        restore, // set the client's startup values again, or discard sequence values
-        numbers, // get the session's sequence values from another server connection
-        part,    // the session leaves its server connection unless the probe finds something
+        restore,   // set the client's startup values again, or discard sequence values
+        sequences, // get the session's sequence values from another server connection
+        unpin,     // the session leaves its server connection unless the probe finds something
     };
-    void set_aim(Aim aim) { aim_ = aim; }
-    bool aims_at(Aim aim) const { return aim_ == aim; }
-    bool reach(Aim aim) { return aim_ == aim && std::exchange(aim_, Aim::none) == aim; }
+    void set_goal(Goal goal) { goal_ = goal; }
+    bool has_goal(Goal goal) const { return goal_ == goal; }
+    bool finish_goal(Goal goal) { return goal_ == goal && std::exchange(goal_, Goal::none) == goal; }
 
     // -- The status of a ReadyForQuery that the client gets after the exchange. 0 if none is held back.
     void hold(char status) { held_ready_ = status; }
@@ -231,19 +233,19 @@ class Exchange {
         probe_ = settings == ProbedSettings::digest ? Probe::digest : Probe::all;
     }
     ProbedSettings settings() const { return probe_ == Probe::digest ? ProbedSettings::digest : ProbedSettings::all; }
-    Patience patience() const { return probe_ == Probe::patient ? Patience::ours : Patience::clients; }
+    ProbeTimeout timeout() const { return probe_ == Probe::untimed ? ProbeTimeout::none : ProbeTimeout::of_client; }
     // Called when the probe has failed. Returns false if sending it again is of no use.
-    [[nodiscard]] bool ask_again(std::string_view sqlstate);
+    [[nodiscard]] bool retry_probe(std::string_view sqlstate);
 
     // -- A cancel request that arrives during the exchange is meant for the client's statement, which is not sent yet.
     void postpone_cancel() { cancel_due_ = true; }
     bool take_cancel() { return std::exchange(cancel_due_, false); }
 
   private:
-    enum class Probe : uint8_t { digest, all, patient };
+    enum class Probe : uint8_t { digest, all, untimed };
 
     char held_ready_ = 0;
-    Aim aim_ = Aim::none;
+    Goal goal_ = Goal::none;
     Probe probe_ = Probe::all;
     bool cancel_due_ = false;
 };
@@ -257,18 +259,18 @@ void deliver_cancel(Session &session);
 void release_ready(Session &session);
 
 // Rarely needed state, which the session deals with at the next transaction boundary or later.
-struct Unsettled {
+struct PendingWork {
     // Not inlined, so that Lease::reset() stays short enough to be inlined.
-    [[gnu::noinline]] ~Unsettled() = default;
+    [[gnu::noinline]] ~PendingWork() = default;
 
     std::unique_ptr<PendingSetting> setting;
     std::set<uint64_t> altered_defaults; // SharedState::name_key() of roles and databases with changed defaults
     // Statements that may have moved a sequence, if the first of them ran while the catalog was unknown. If the catalog
     // later proves that none did, they no longer pin the session.
-    std::vector<StatementRef> doubted;
+    std::vector<StatementRef> unproven_sequence_use;
     std::unique_ptr<UnreadCalls> unread_calls; // the calls that the next probe asks about
     CodeNames opaque_names;                    // names in statements since the last probe that are opaque or run code
-    std::optional<uint64_t> judged_by;         // Database::facts_generation when the first kRunsCode was sent
+    std::optional<uint64_t> facts_generation;  // Database::facts_generation when the first kRunsCode was sent
     std::string probe_cause;                   // probe_cause() of the first statement that needs the next probe
     bool unread_code = false;                  // since the last probe, a statement was too long to classify
     bool defines_function = false;             // this transaction's DDL may create or replace a function
@@ -285,33 +287,33 @@ struct Lease {
         std::construct_at(this);
     }
 
-    Footprint footprint;
-    Exchange exchange;
+    Traces traces;
+    OwnQuery own_query;
 
     // Whether statements of the open transaction may leave state behind.
-    bool may_leave_state() const { return footprint.effects() != 0; }
+    bool may_leave_state() const { return traces.effects() != 0; }
     // Whether the lease has run a statement that is not known to be a read.
     bool changes_data() const { return changes.any(); }
 
     // Returns the SET or RESET in progress, or null if there is none.
-    PendingSetting *setting() const { return unsettled ? unsettled->setting.get() : nullptr; }
-    Unsettled &to_settle() {
-        if (!unsettled) {
-            unsettled = std::make_unique<Unsettled>();
+    PendingSetting *setting() const { return pending ? pending->setting.get() : nullptr; }
+    PendingWork &make_pending() {
+        if (!pending) {
+            pending = std::make_unique<PendingWork>();
         }
-        return *unsettled;
+        return *pending;
     }
-    std::unique_ptr<Unsettled> unsettled; // null if there is nothing to settle
+    std::unique_ptr<PendingWork> pending; // null if there is nothing to settle
 
     StatementsHere statements;
     TableChanges changes;
-    bool drew = false;         // a sequence may have been used since the last transaction boundary
-    bool hidden_reset = false; // a setting may have been reset although no text shows it, so a probe is needed
+    bool used_sequence = false; // a sequence may have been used since the last transaction boundary
+    bool hidden_reset = false;  // a setting may have been reset although no text shows it, so a probe is needed
 
     // -- What the session does next.
     bool barrier = false;        // send nothing more until the current statement or batch is answered
     bool settings_ahead = false; // settings were sent ahead; the server reports them with the next ReadyForQuery
-    bool go_on_after_ready = false;
+    bool resume_after_ready = false;
     bool sync_is_ours = false; // pgbalancer itself has sent the Sync that ends a read on a standby
     bool ends = false;         // the lease can end: all replies are forwarded, and nothing pins the session
 };

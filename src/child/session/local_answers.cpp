@@ -39,8 +39,8 @@ bool refuse_transaction(Session &session, bool more, const ClientError &error) {
     return true;
 }
 
-// Answers one such command in the extended protocol, alone in a batch: [Parse,] Bind, [Describe,] Execute, Sync.
-// Collects the messages and their replies. The session does not change until answer() is called.
+// Answers a transaction command, DEALLOCATE or SHOW POOL_… that is alone in its batch: [Parse,] Bind, [Describe,]
+// Execute, Sync. Collects the messages and their replies. The session does not change until answer() is called.
 class CommandBatch {
   public:
     explicit CommandBatch(Session &session)
@@ -60,7 +60,7 @@ class CommandBatch {
     // Whether the batch can be answered if Sync comes next.
     bool is_complete() const {
         if (!bound_) {
-            return is_poolers_ && parsed_;
+            return is_console_command_ && parsed_;
         }
         return executed_ && !(session_.transaction.failed() && kind() == StatementKind::begin);
     }
@@ -76,7 +76,7 @@ class CommandBatch {
     // Whether to wait for the rest of an incomplete batch. If the client has stalled, waiting is right only where
     // PostgreSQL would send no error or warning before Sync or Flush either.
     bool awaits_rest() const {
-        if (!session_.buffer.is_cut() || is_poolers_ || deallocated_ != nullptr) {
+        if (!session_.buffer.is_cut() || is_console_command_ || deallocated_ != nullptr) {
             return true;
         }
         const StatementKind kind = (bound_ ? bound_ : parsed_)->statement()->what().kind;
@@ -92,7 +92,9 @@ class CommandBatch {
     bool describe(FieldReader fields);
     bool execute(FieldReader fields);
     bool run();
-    bool is_poolers(std::string_view text) const { return !session_.transaction.failed() && is_pooler_command(text); }
+    bool is_console_command(std::string_view text) const {
+        return !session_.transaction.failed() && is_pooler_command(text);
+    }
     StatementKind kind() const { return bound_->statement()->what().kind; }
 
     Session &session_;
@@ -101,8 +103,8 @@ class CommandBatch {
     std::string_view name_; // the statement name in the Parse
     std::string out_;       // the answers so far
     const NamedStatement *deallocated_ = nullptr;
-    bool defers_;             // transaction commands are answered here
-    bool is_poolers_ = false; // the command is SHOW POOL_… or EXPLAIN ROUTE
+    bool defers_;                     // transaction commands are answered here
+    bool is_console_command_ = false; // the command is SHOW POOL_… or EXPLAIN ROUTE
     bool executed_ = false;
 };
 
@@ -112,13 +114,13 @@ bool CommandBatch::parse(FieldReader fields) {
     if (parsed_ || bound_ || !fields.ok()) {
         return false;
     }
-    is_poolers_ = is_poolers(text);
+    is_console_command_ = is_console_command(text);
     const bool transactional = defers_ && (!session_.transaction.none() || may_be_begin(text));
-    if (!transactional && !is_poolers_ && !may_be_deallocate(text)) {
+    if (!transactional && !is_console_command_ && !may_be_deallocate(text)) {
         return false;
     }
-    if (!name.empty() &&
-        ((!is_poolers_ && !session_.transaction.refuses()) || session_.statements.find_named(name) != nullptr)) {
+    if (!name.empty() && ((!is_console_command_ && !session_.transaction.refuses()) ||
+                          session_.statements.find_named(name) != nullptr)) {
         return false;
     }
     name_ = name;
@@ -141,9 +143,9 @@ bool CommandBatch::bind(FieldReader fields) {
     if (!bound_) {
         return false;
     }
-    is_poolers_ = is_poolers(bound_->text());
+    is_console_command_ = is_console_command(bound_->text());
     deallocated_ = deallocated_here(session_, bound_->statement()->what());
-    if (!is_poolers_ && deallocated_ == nullptr && !(defers_ && is_transaction_command(kind()))) {
+    if (!is_console_command_ && deallocated_ == nullptr && !(defers_ && is_transaction_command(kind()))) {
         return false;
     }
     out_.append(kBindComplete, sizeof kBindComplete);
@@ -153,12 +155,12 @@ bool CommandBatch::bind(FieldReader fields) {
 bool CommandBatch::describe(FieldReader fields) {
     const uint8_t kind = fields.u8();
     const std::string_view name = fields.string();
-    if (kind == 'S' && is_poolers_ && parsed_ && !bound_ && name == name_) {
+    if (kind == 'S' && is_console_command_ && parsed_ && !bound_ && name == name_) {
         MessageWriter(out_).begin('t').u16(0).end();
     } else if (kind != 'P' || !bound_ || executed_ || !name.empty()) {
         return false;
     }
-    if (is_poolers_) {
+    if (is_console_command_) {
         answer_pooler_command((bound_ ? bound_ : parsed_)->text(), console_view(session_)).append_description(out_);
     } else {
         MessageWriter(out_).begin('n').end();
@@ -176,7 +178,7 @@ bool CommandBatch::execute(FieldReader fields) {
 
 // Runs the command itself. Returns false if a server must run it.
 bool CommandBatch::run() {
-    if (is_poolers_) {
+    if (is_console_command_) {
         if (executed_) {
             answer_pooler_command(bound_->text(), console_view(session_)).append_rows(out_);
         }
@@ -360,7 +362,7 @@ void LocalErrors::fail_waiting(Session &session, const ClientError &error) {
             return;
         }
         const std::string_view text = until_nul(session.buffer.kept().substr(kHeaderBytes, header.body()));
-        if (session.worker.statements().classify(text, session.settings.lex_rules())->what().opens_transaction &&
+        if (classify_for(session, text)->what().opens_transaction &&
             !refuse_transaction(session, session.buffer.size() > header.total(), error)) {
             return;
         }
@@ -402,7 +404,7 @@ std::optional<size_t> LocalErrors::on_message(Session &session, MessageHeader he
 bool LocalErrors::scan_refused(Session &session, MessageHeader header, std::string_view data) {
     constexpr size_t kLongestNames = 8192; // bytes for a portal name and a statement name
     const std::string_view body = data.substr(kHeaderBytes, header.body());
-    const bool understood = header.total() <= kMaxUnderstoodBytes;
+    const bool understood = header.total() <= kMaxBufferedBytes;
     if (data.size() < header.total() && (header.type == 'P' ? understood : body.size() < kLongestNames)) {
         return false;
     }
@@ -411,8 +413,7 @@ bool LocalErrors::scan_refused(Session &session, MessageHeader header, std::stri
     if (header.type == 'P') {
         auto does = RefusedBatch::Does::nothing;
         if (understood) {
-            does = RefusedBatch::does(
-                session.worker.statements().classify(fields.string(), session.settings.lex_rules())->what());
+            does = RefusedBatch::does(classify_for(session, fields.string())->what());
         }
         refused_->parse(first, does);
     } else if (header.type == 'B') {
@@ -444,7 +445,7 @@ std::optional<size_t> LocalErrors::refuse_in_failed_transaction(Session &session
         }
         break;
     case 'Q':
-        if (header.total() <= kMaxUnderstoodBytes) {
+        if (header.total() <= kMaxBufferedBytes) {
             return {}; // answer_query() handles the Query
         }
         break;

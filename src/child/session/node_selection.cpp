@@ -280,7 +280,7 @@ Asker console_view(Session &session) {
             .client_encoding = session.settings.client_encoding(),
             .route = state,
             .node = session.server() != nullptr ? session.server()->node() : -1,
-            .reported = *session.settings.told()};
+            .reported = *session.settings.reported()};
 }
 
 // -- Counting.

@@ -35,7 +35,7 @@ constexpr std::string_view kTicket = "pgbalancer.ticket";
 
 // Builds the query for the primary's WAL insert position, which also covers commits that did not wait for the disk. The
 // server reads the system identifier from a file, so the query asks for it only if it is unknown (0).
-std::string position_question(uint64_t system_identifier) {
+std::string wal_position_query(uint64_t system_identifier) {
     const std::string identifier = system_identifier != 0
                                        ? std::to_string(system_identifier)
                                        : "(SELECT system_identifier FROM pg_catalog.pg_control_system())";
@@ -45,8 +45,8 @@ std::string position_question(uint64_t system_identifier) {
            identifier + " FROM pg_catalog.pg_current_wal_insert_lsn() l";
 }
 
-// Parses the answer to position_question(). Returns an empty ticket if the answer is invalid.
-LogTicket ticket_in(std::string_view answer) {
+// Parses the answer to wal_position_query(). Returns an empty ticket if the answer is invalid.
+LogTicket parse_ticket(std::string_view answer) {
     std::array<std::string_view, 5> columns;
     for (std::string_view &column : columns) {
         column = take_until(answer, kNextColumn);
@@ -80,18 +80,18 @@ void append_text_column(std::string &out, std::string_view name) {
 
 } // namespace
 
-bool News::want(const ClientWishes &wishes) {
+bool RouteReport::want(const ClientWishes &wishes) {
     of_route_ = wishes.report_route;
     of_ticket_ = wishes.report_ticket;
     return of_route_ || of_ticket_;
 }
 
-void News::note_place(std::string_view node, std::string_view role, const std::string &reason) {
+void RouteReport::note_place(std::string_view node, std::string_view role, const std::string &reason) {
     place_ = place_text(node, role, std::exchange(reason_, std::nullopt).value_or(reason),
                         std::exchange(writes_, false) ? "write" : "read");
 }
 
-void News::append(std::string &out, const LogTicket &ticket, bool session_unchanged) {
+void RouteReport::append(std::string &out, const LogTicket &ticket, bool session_unchanged) {
     if (std::exchange(ticket_due_, false)) {
         append_parameter_status(out, "pgbalancer.ticket", ticket_text(ticket));
     }
@@ -108,8 +108,7 @@ bool is_option_command(const CachedStatement &statement, std::string_view text) 
 }
 
 bool is_option_text(Session &session, std::string_view text) {
-    return may_be_setting_command(text) &&
-           is_option_command(*session.worker.statements().classify(text, session.settings.lex_rules()), text);
+    return may_be_setting_command(text) && is_option_command(*classify_for(session, text), text);
 }
 
 PoolerOptions::State &PoolerOptions::make_state() {
@@ -172,14 +171,14 @@ const LogTicket &PoolerOptions::current_ticket() {
 
 void PoolerOptions::ask_for_ticket(Session &session) {
     make_state().ticket.ask(monotonic_now_us());
-    run_own_query(session, position_question(session.worker.shared().system_identifier()), Purpose::ticket);
+    run_own_query(session, wal_position_query(session.worker.shared().system_identifier()), Purpose::ticket);
 }
 
 // Called with the primary's answer to ask_for_ticket(). `answer` is null if the query failed with `error`.
 void PoolerOptions::on_ticket(Session &session, const std::string *answer, const Error &error) {
-    session.buffer.over(Wait::exchange);
-    LogTicket told = answer != nullptr ? ticket_in(*answer) : LogTicket{};
-    if (session.this_lease.exchange.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
+    session.buffer.end_wait(Wait::own_query);
+    LogTicket told = answer != nullptr ? parse_ticket(*answer) : LogTicket{};
+    if (session.this_lease.own_query.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
         if (!told) {
             log_at(LogLevel::warning, "session {}: could not get the ticket of a commit: {}", session.index(),
                    error.message);
@@ -192,7 +191,7 @@ void PoolerOptions::on_ticket(Session &session, const std::string *answer, const
         deliver_cancel(session);
         return;
     }
-    (void)session.this_lease.exchange.take_cancel(); // a cancel request comes too late now, so drop it
+    (void)session.this_lease.own_query.take_cancel(); // a cancel request comes too late now, so drop it
     if (told) {
         note_ticket(session, told);
     } else {
@@ -207,7 +206,7 @@ void PoolerOptions::on_ticket(Session &session, const std::string *answer, const
 }
 
 void PoolerOptions::note_ticket(Session &session, const LogTicket &ticket) {
-    make_state().ticket.tell(ticket);
+    make_state().ticket.set(ticket);
     session.destination.memory().unnoted = false;
 }
 
@@ -215,7 +214,7 @@ void PoolerOptions::note_ticket(Session &session, const LogTicket &ticket) {
 
 // Records whether a statement writes or controls a transaction. Only the text counts: the catalog may not be known yet.
 void PoolerOptions::note_statement(const Classification &what) {
-    if (News *wanted = report()) {
+    if (RouteReport *wanted = report()) {
         wanted->note_statement((what.effects & kTransactionControl) != 0 ||
                                routing_need(what, what.effects, true).changes);
     }
@@ -223,7 +222,7 @@ void PoolerOptions::note_statement(const Classification &what) {
 
 // Records the node and the routing reason for the report. Called when the server sends ReadyForQuery.
 void PoolerOptions::note_node(Session &session) {
-    News *wanted = report();
+    RouteReport *wanted = report();
     if (wanted == nullptr || !wanted->of_route()) {
         return;
     }
@@ -238,7 +237,7 @@ void PoolerOptions::note_node(Session &session) {
 // Sends the wanted reports ahead of a server's ReadyForQuery. Returns false if that message must wait for the ticket.
 bool PoolerOptions::report_before_ready(Session &session, char status) {
     if (report()->ticket_due() && session.server()->quiet() && session.server()->transaction_status() == 'I') {
-        session.this_lease.exchange.hold(status);
+        session.this_lease.own_query.hold(status);
         session.this_lease.ends = false;
         ask_for_ticket(session);
         return false;
@@ -250,7 +249,7 @@ bool PoolerOptions::report_before_ready(Session &session, char status) {
 }
 
 void PoolerOptions::append_reports(Session &session, std::string &out) {
-    if (News *wanted = report()) {
+    if (RouteReport *wanted = report()) {
         wanted->append(out, current_ticket(), is_session_unchanged(session));
     }
 }

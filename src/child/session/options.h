@@ -25,23 +25,23 @@ struct SettingCommand;
 class CommitTicket {
   public:
     // Whether the ticket covers all commits up to `mark_us` (monotonic microseconds; 0 if there was no commit).
-    bool covers(int64_t mark_us) const { return mark_us <= told_us_; }
+    bool covers(int64_t mark_us) const { return mark_us <= received_us_; }
     void ask(int64_t now_us) { asked_us_ = now_us; }
-    void tell(const LogTicket &ticket) {
-        told_ = ticket;
-        told_us_ = asked_us_;
+    void set(const LogTicket &ticket) {
+        ticket_ = ticket;
+        received_us_ = asked_us_;
     }
     // Returns the newer of the cached ticket and `given`, the ticket that the session's reads must see.
-    const LogTicket &newest(const LogTicket &given) const { return told_.covers(given) ? told_ : given; }
+    const LogTicket &newest(const LogTicket &given) const { return ticket_.covers(given) ? ticket_ : given; }
 
   private:
-    LogTicket told_;
-    int64_t told_us_ = 0;
+    LogTicket ticket_;
+    int64_t received_us_ = 0;
     int64_t asked_us_ = 0;
 };
 
 // The reports that precede ReadyForQuery: where the last Query or batch ran, and the ticket of a commit.
-class News {
+class RouteReport {
   public:
     // Records which reports the client wants. Returns false if it wants none.
     bool want(const ClientWishes &wishes);
@@ -73,7 +73,7 @@ class PoolerOptions {
     struct State {
         PoolerSettings settings;
         CommitTicket ticket;
-        std::optional<News> report;
+        std::optional<RouteReport> report;
         std::string portal; // the last portal to which a command about one of these settings was bound
         PreparedStatementRef bound;
     };
@@ -97,7 +97,7 @@ class PoolerOptions {
     void on_ticket(Session &session, const std::string *answer, const Error &error);
 
     // -- Reports. report() is null if the client wants none.
-    News *report() const { return state_ && state_->report ? &*state_->report : nullptr; }
+    RouteReport *report() const { return state_ && state_->report ? &*state_->report : nullptr; }
     void note_statement(const Classification &what);
     void note_node(Session &session);
     bool report_before_ready(Session &session, char status);

@@ -11,19 +11,19 @@ namespace {
 
 void send_probe(Session &session) {
     Database &known = session.database();
-    const Unsettled *unsettled = session.this_lease.unsettled.get();
+    const PendingWork *pending = session.this_lease.pending.get();
     FunctionQuestion &check = session.server()->inspection().question;
     check = {};
-    if (unsettled != nullptr && (unsettled->unread_code || !unsettled->opaque_names.empty()) &&
+    if (pending != nullptr && (pending->unread_code || !pending->opaque_names.empty()) &&
         session.server()->node() == session.worker.pools().primary()) {
         const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
         check = known.functions.question_with_probe(session.server()->node(), session.worker.now_ms(), generation);
     }
     const ProbeQuestion question{.custom_settings = known.custom_settings,
                                  .role = session.settings.chose_role(),
-                                 .calls = unsettled != nullptr ? unsettled->unread_calls.get() : nullptr,
-                                 .patience = session.this_lease.exchange.patience(),
-                                 .settings = session.this_lease.exchange.settings(),
+                                 .calls = pending != nullptr ? pending->unread_calls.get() : nullptr,
+                                 .timeout = session.this_lease.own_query.timeout(),
+                                 .settings = session.this_lease.own_query.settings(),
                                  .watched = session.pool()->watched_settings()};
     if (question.is_one_statement() && !check) {
         const PreparedStatementRef probe = session.worker.own_statement(probe_query(question));
@@ -36,10 +36,9 @@ void send_probe(Session &session) {
 
 // Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
 uint16_t pins_for_code(Session &session, const FunctionAnswer &details) {
-    session.this_lease.unsettled->unread_code = false;
-    return details.keep_state.is_run_by(std::exchange(session.this_lease.unsettled->opaque_names, {}))
-               ? kPinnedByUnknown
-               : kNotPinned;
+    session.this_lease.pending->unread_code = false;
+    return details.keep_state.is_run_by(std::exchange(session.this_lease.pending->opaque_names, {})) ? kPinnedByUnknown
+                                                                                                     : kNotPinned;
 }
 
 // Stores the function check's answer. Returns true if functions have changed, so the probe may have missed some state.
@@ -60,22 +59,22 @@ void apply_probe(Session &session) {
         begin_probe(session, ProbedSettings::all);
         return;
     }
-    if (session.this_lease.exchange.settings() == ProbedSettings::digest) {
+    if (session.this_lease.own_query.settings() == ProbedSettings::digest) {
         const std::string *before = session.server()->digest();
         if (before == nullptr || *before != found.digest) {
             begin_probe(session, ProbedSettings::all);
             return;
         }
     }
-    if (session.this_lease.unsettled) {
-        session.this_lease.unsettled->unread_calls.reset();
+    if (session.this_lease.pending) {
+        session.this_lease.pending->unread_calls.reset();
         found.reasons |= pins_for_code(session, session.database().functions.details());
     }
     if (found.temp_schema) {
         session.server()->note_temp_schema();
     }
     session.set_pins(static_cast<uint16_t>((session.pins() & ~kProbedReasons) | found.reasons));
-    if (session.this_lease.exchange.settings() == ProbedSettings::digest) {
+    if (session.this_lease.own_query.settings() == ProbedSettings::digest) {
         return;
     }
     for (const ParameterSet::Entry &entry : found.settings) {
@@ -100,14 +99,14 @@ void apply_probe(Session &session) {
 
 } // namespace
 
-bool Exchange::ask_again(std::string_view sqlstate) {
+bool OwnQuery::retry_probe(std::string_view sqlstate) {
     if (probe_ == Probe::digest) {
         probe_ = Probe::all;
         return true;
     }
     // The probe was hit by a late cancel request for the client's statement, or by the client's statement_timeout.
     const bool cancelled = sqlstate == "57014" && probe_ == Probe::all;
-    probe_ = cancelled ? Probe::patient : Probe::all;
+    probe_ = cancelled ? Probe::untimed : Probe::all;
     return cancelled;
 }
 
@@ -121,12 +120,12 @@ void run_own_query(Session &session, std::string_view sql, Purpose purpose) {
 // again.
 void await_own_query(Session &session) {
     session.worker.to_servers().flush();
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
 }
 
 void count_probe(Session &session) {
     std::string cause =
-        session.this_lease.unsettled ? std::exchange(session.this_lease.unsettled->probe_cause, {}) : std::string();
+        session.this_lease.pending ? std::exchange(session.this_lease.pending->probe_cause, {}) : std::string();
     if (cause.empty()) {
         cause = "other";
     }
@@ -139,23 +138,23 @@ void count_probe(Session &session) {
 
 void begin_probe(Session &session, ProbedSettings settings) {
     // The digest does not cover the settings of a library that was loaded after they were listed.
-    const Unsettled *unsettled = session.this_lease.unsettled.get();
+    const PendingWork *pending = session.this_lease.pending.get();
     const bool may_load =
-        unsettled != nullptr && session.database().functions.details().load_library.is_run_by(unsettled->opaque_names);
-    session.this_lease.exchange.begin_probe(may_load ? ProbedSettings::all : settings);
+        pending != nullptr && session.database().functions.details().load_library.is_run_by(pending->opaque_names);
+    session.this_lease.own_query.begin_probe(may_load ? ProbedSettings::all : settings);
     send_probe(session);
 }
 
 // Called when a query of pgbalancer's own has ended. If it has failed, `report_body` is the body of its ErrorResponse.
 void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body) {
     if (purpose == Purpose::compare || purpose == Purpose::numbers) {
-        session.resume(Wait::exchange);
+        session.resume(Wait::own_query);
         deliver_cancel(session);
         return;
     }
     if (purpose == Purpose::fail) {
-        (void)session.this_lease.exchange.take_cancel(); // drop a postponed cancel: its statement fails anyway
-        session.resume(Wait::exchange);
+        (void)session.this_lease.own_query.take_cancel(); // drop a postponed cancel: its statement fails anyway
+        session.resume(Wait::own_query);
         return;
     }
     if (purpose == Purpose::reading && error == nullptr) {
@@ -164,10 +163,10 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
     if (error != nullptr && purpose == Purpose::probe) {
         // Error 42501 means that the session's current role may not read one of the watched settings.
         const bool denied = error->sqlstate == "42501" && !session.pool()->watched_settings().empty();
-        if (denied || session.this_lease.exchange.settings() == ProbedSettings::digest) {
+        if (denied || session.this_lease.own_query.settings() == ProbedSettings::digest) {
             session.pool()->watched_settings().clear();
         }
-        if (session.this_lease.exchange.ask_again(error->sqlstate) || denied) {
+        if (session.this_lease.own_query.retry_probe(error->sqlstate) || denied) {
             send_probe(session);
             return;
         }
@@ -189,15 +188,15 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
         }
         session.set_pins(session.pins() | kPinnedByUnknown); // the probe failed, so pin the session to be safe
     } else if (purpose == Purpose::probe) {
-        session.buffer.over(Wait::exchange);
+        session.buffer.end_wait(Wait::own_query);
         apply_probe(session);
-        if (session.buffer.waits_for(Wait::exchange)) {
+        if (session.buffer.is_waiting_for(Wait::own_query)) {
             return;
         }
-    } else if (!session.this_lease.exchange.reach(Exchange::Aim::restore)) {
+    } else if (!session.this_lease.own_query.finish_goal(OwnQuery::Goal::restore)) {
         session.server()->set_settings(session.settings.now());
     }
-    session.buffer.over(Wait::exchange);
+    session.buffer.end_wait(Wait::own_query);
     if (session.phase() == Phase::login) {
         session.login.complete(session);
         session.worker.to_clients().flush();
@@ -212,7 +211,7 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
 // Forwards a cancel request that arrived during an internal query. The request waits until no internal query runs,
 // because the client's statement is not sent before that.
 void deliver_cancel(Session &session) {
-    if (!session.buffer.waits_for(Wait::exchange) && session.this_lease.exchange.take_cancel() &&
+    if (!session.buffer.is_waiting_for(Wait::own_query) && session.this_lease.own_query.take_cancel() &&
         session.server() != nullptr && !session.server()->quiet()) {
         session.worker.pools().cancels().send(*session.server());
     }
@@ -220,20 +219,20 @@ void deliver_cancel(Session &session) {
 
 // Sends the ReadyForQuery that was held back during an internal query, and resumes the session.
 void release_ready(Session &session) {
-    if (session.this_lease.exchange.held_ready() != 0 && session.options.report() != nullptr &&
+    if (session.this_lease.own_query.held_ready() != 0 && session.options.report() != nullptr &&
         session.options.report()->ticket_due() && !session.options.knows_ticket(session) &&
         session.server()->transaction_status() == 'I') {
         session.options.ask_for_ticket(session);
         return;
     }
-    if (session.this_lease.exchange.held_ready() != 0) {
-        const char status = session.this_lease.exchange.release();
+    if (session.this_lease.own_query.held_ready() != 0) {
+        const char status = session.this_lease.own_query.release();
         send_answer(session, {}, status);
         session.worker.to_clients().flush();
         if (status == 'I' && session.pins() == kNotPinned && session.server()->quiet() && session.buffer.rest() == 0) {
             session.finish_lease();
         }
-    } else if (session.this_lease.exchange.reach(Exchange::Aim::part) && session.pins() == kNotPinned &&
+    } else if (session.this_lease.own_query.finish_goal(OwnQuery::Goal::unpin) && session.pins() == kNotPinned &&
                session.server()->quiet()) {
         session.finish_lease();
     }

@@ -336,11 +336,11 @@ std::vector<std::string> settings_reset_in(const Classification &what, std::stri
 
 // Returns the startup settings that a server connection needs to serve this session; empty if any connection will do.
 const ParameterSetRef &required_startup_settings(const Session &session) {
-    return session.settings.needs_birth() ? session.settings.at_start() : session.worker.no_settings();
+    return session.settings.requires_startup_settings() ? session.settings.at_start() : session.worker.no_settings();
 }
 
 void require_startup_settings(Session &session) {
-    if (session.settings.need_birth()) {
+    if (session.settings.require_startup_settings()) {
         session.pool()->not_plain();
     }
 }
@@ -359,8 +359,8 @@ void restore_startup(Session &session, const std::vector<std::string> &names, ch
     if (sql.empty()) {
         return;
     }
-    session.this_lease.exchange.hold(status);
-    session.this_lease.exchange.set_aim(Exchange::Aim::restore);
+    session.this_lease.own_query.hold(status);
+    session.this_lease.own_query.set_goal(OwnQuery::Goal::restore);
     run_own_query(session, sql, Purpose::settings);
 }
 

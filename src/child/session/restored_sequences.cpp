@@ -64,7 +64,7 @@ constexpr std::string_view kRestartEach = R"sql() k (s, v) LOOP
     END LOOP;
   END LOOP;)sql";
 
-constexpr std::string_view kTellLast = R"sql( THEN
+constexpr std::string_view kRestoreLastval = R"sql( THEN
     BEGIN
       IF pg_catalog.to_regclass('pg_temp.pgb_lastval') IS NULL THEN
         CREATE SEQUENCE pg_temp.pgb_lastval MINVALUE -9223372036854775808;
@@ -72,7 +72,7 @@ constexpr std::string_view kTellLast = R"sql( THEN
       END IF;
       PERFORM pg_catalog.setval('pg_temp.pgb_lastval', wanted, false), pg_catalog.nextval('pg_temp.pgb_lastval')
          FROM (SELECT )sql";
-constexpr std::string_view kLastTold = R"sql(::pg_catalog.int8) w (wanted);
+constexpr std::string_view kLastvalRestored = R"sql(::pg_catalog.int8) w (wanted);
       outcome := outcome OPERATOR(pg_catalog.||) 't';
     EXCEPTION WHEN query_canceled OR OTHERS THEN
       outcome := outcome OPERATOR(pg_catalog.||) 'n';
@@ -80,7 +80,7 @@ constexpr std::string_view kLastTold = R"sql(::pg_catalog.int8) w (wanted);
   END IF;)sql";
 
 // Makes lastval() undefined, by drawing from a temporary sequence whose creation is rolled back.
-constexpr std::string_view kNoLastNumber = R"sql(
+constexpr std::string_view kNoLastval = R"sql(
   IF latest IS NOT NULL THEN
     BEGIN
       CREATE SEQUENCE pg_temp.pgb_none;
@@ -124,15 +124,15 @@ std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, b
     if (numbers.last) {
         const std::string last = "'" + std::to_string(*numbers.last) + "'";
         sql.append("\n  IF latest IS NULL OR latest OPERATOR(pg_catalog.<>) ").append(last);
-        sql.append(kTellLast).append(last).append(kLastTold);
+        sql.append(kRestoreLastval).append(last).append(kLastvalRestored);
     } else {
-        sql.append(kNoLastNumber);
+        sql.append(kNoLastval);
     }
     return sql.append(kRestoreEnd);
 }
 
-std::optional<RestoredNumbers> read_restored_numbers(std::string_view text) {
-    RestoredNumbers restored;
+std::optional<RestoreResult> read_restored_numbers(std::string_view text) {
+    RestoreResult restored;
     text.remove_suffix(text.ends_with(kNextColumn) ? 1 : 0);
     for (const char letter : text) {
         switch (letter) {
@@ -157,10 +157,7 @@ Asked values_read_indirectly(const Session &session, const StatementRef &stateme
     if (what.kind == StatementKind::multiple) {
         Asked asked = Asked::nothing;
         for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
-            asked =
-                std::max(asked, values_read_indirectly(
-                                    session, session.worker.statements().classify(part, session.settings.lex_rules()),
-                                    part, unsearched));
+            asked = std::max(asked, values_read_indirectly(session, classify_for(session, part), part, unsearched));
         }
         return asked;
     }
@@ -202,7 +199,7 @@ SequenceClaim SessionSequences::restore(Session &session, Asked asked, std::stri
         session.buffer.await(Wait::ready);
         return SequenceClaim::wait;
     }
-    if (!unsearched.empty() || values_->untold()) {
+    if (!unsearched.empty() || values_->has_unsaved()) {
         if (!add_sources(unsearched, values_->from)) {
             return SequenceClaim::own; // too many sources for one query
         }
@@ -210,7 +207,7 @@ SequenceClaim SessionSequences::restore(Session &session, Asked asked, std::stri
     } else {
         session.worker.pools().restore_numbers(*session.server(), session, asked);
     }
-    session.buffer.await(Wait::exchange);
+    session.buffer.await(Wait::own_query);
     return SequenceClaim::wait;
 }
 
@@ -231,7 +228,7 @@ bool SessionSequences::restore_for_batch(Session &session, SequenceClaim sequenc
         (void)fields.string(); // skip the statement name of a Parse, or the portal name of a Bind
         const std::string_view second = fields.string();
         if (header.type == 'P' && fields.ok()) {
-            const StatementRef statement = session.worker.statements().classify(second, session.settings.lex_rules());
+            const StatementRef statement = classify_for(session, second);
             asked = std::max(asked, values_read_indirectly(session, statement, second, unsearched));
         } else if (header.type == 'B' && fields.ok()) {
             const ClientStatement *bound = session.statements.find(second);

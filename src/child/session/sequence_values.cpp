@@ -12,15 +12,14 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMostDoubted = 32;
+constexpr size_t kMaxUnproven = 32;
 constexpr int64_t kSequenceKeptMs = 1000;
 
 // Returns the sources of the first statement in `text` whose sources have not been looked up in the catalog yet.
 std::string unsearched_sources(Session &session, const StatementRef &statement, std::string_view text) {
     if (statement->what().kind == StatementKind::multiple) {
         for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
-            std::string sources = unsearched_sources(
-                session, session.worker.statements().classify(part, session.settings.lex_rules()), part);
+            std::string sources = unsearched_sources(session, classify_for(session, part), part);
             if (!sources.empty()) {
                 return sources;
             }
@@ -101,25 +100,25 @@ bool SessionSequences::will_be_read(const Session &session) const { return readi
 SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects, const StatementRef &statement,
                                              std::string_view text) {
     const bool asks = (effects & kReadsSequenceState) != 0;
-    if (asks && !session.this_lease.drew) { // currval() in the same transaction as nextval() needs no pin
+    if (asks && !session.this_lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
         session.database().sequence_askers.note_question(session.settings.at_start());
     }
-    const bool here = session.this_lease.drew || session.server()->has_numbers_of(session);
-    if (values_ && values_->untold() && !here) {
+    const bool here = session.this_lease.used_sequence || session.server()->has_numbers_of(session);
+    if (values_ && values_->has_unsaved() && !here) {
         if (session.worker.pools().fetch_numbers(session)) {
-            session.this_lease.exchange.set_aim(Exchange::Aim::numbers);
-            session.buffer.await(Wait::exchange);
+            session.this_lease.own_query.set_goal(OwnQuery::Goal::sequences);
+            session.buffer.await(Wait::own_query);
             return SequenceClaim::wait;
         }
         on_lost(session);
     }
-    const bool is_told = values_ && !values_->told.empty();
-    const bool misread = asks && !is_told && !here && !session.server()->drawn_here().any() &&
-                         session.server()->drawn_here().written_by_another(session.identity());
-    if (misread) {
-        session.database().facts_misled(session.worker.now_ms());
+    const bool has_saved = values_ && !values_->told.empty();
+    const bool may_see_others = asks && !has_saved && !here && !session.server()->drawn_here().any() &&
+                                session.server()->drawn_here().written_by_another(session.identity());
+    if (may_see_others) {
+        session.database().suspect_facts(session.worker.now_ms());
     } else if (!session.server()->drawn_here().any() || here) {
-        if (!is_told || session.server()->drawn_here().knows_all()) {
+        if (!has_saved || session.server()->drawn_here().knows_all()) {
             return SequenceClaim::own;
         }
         const SequenceClaim caught_up =
@@ -149,7 +148,7 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
     }
     session.server()->drawn_here().forget();
     session.server()->drawn_here().note_writer(0);
-    session.this_lease.exchange.set_aim(Exchange::Aim::restore);
+    session.this_lease.own_query.set_goal(OwnQuery::Goal::restore);
     run_own_query(session, "DISCARD SEQUENCES", Purpose::settings);
     return SequenceClaim::wait;
 }
@@ -158,18 +157,18 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
 // that, the server reports what the session has drawn here, and from which sequences this statement will draw.
 SequenceClaim SessionSequences::refresh(Session &session, bool asks, const StatementRef &statement,
                                         std::string_view text) {
-    const bool untold = values_->untold();
+    const bool has_unsaved = values_->has_unsaved();
     std::string sources =
-        (!asks || !untold) && statement ? unsearched_sources(session, statement, text) : std::string();
-    if ((sources.empty() && !(asks && untold)) || session.server()->transaction_status() == 'E') {
+        (!asks || !has_unsaved) && statement ? unsearched_sources(session, statement, text) : std::string();
+    if ((sources.empty() && !(asks && has_unsaved)) || session.server()->transaction_status() == 'E') {
         return SequenceClaim::own;
     }
-    if (untold && !add_sources(sources, values_->from)) {
+    if (has_unsaved && !add_sources(sources, values_->from)) {
         return SequenceClaim::own; // too many sources for one query
     }
     if (session.server()->quiet()) {
         session.worker.pools().ask_for_numbers(*session.server(), session, std::move(sources));
-        session.buffer.await(Wait::exchange);
+        session.buffer.await(Wait::own_query);
         return SequenceClaim::wait;
     }
     if (session.server()->ends_by_itself()) {
@@ -189,11 +188,12 @@ void SessionSequences::note_statement(Session &session, const StatementRef &stat
     if ((effects & kMovesSequences) == 0) {
         return;
     }
-    const size_t doubted = session.this_lease.unsettled ? session.this_lease.unsettled->doubted.size() : 0;
-    const bool first = doubted == 0 && !session.database().facts.loaded() && may_read_sequences(session) &&
-                       !session.this_lease.footprint.ever_may(kMovesSequences);
-    if (first || (doubted > 0 && doubted < kMostDoubted)) {
-        session.this_lease.to_settle().doubted.push_back(statement);
+    const size_t unproven_sequence_use =
+        session.this_lease.pending ? session.this_lease.pending->unproven_sequence_use.size() : 0;
+    const bool first = unproven_sequence_use == 0 && !session.database().facts.loaded() &&
+                       may_read_sequences(session) && !session.this_lease.traces.ever_had(kMovesSequences);
+    if (first || (unproven_sequence_use > 0 && unproven_sequence_use < kMaxUnproven)) {
+        session.this_lease.make_pending().unproven_sequence_use.push_back(statement);
     }
 }
 
@@ -206,7 +206,7 @@ void SessionSequences::note_use(Session &session, const Classification &what, ui
     }
     if (what.kind == StatementKind::discard && (what.name == "all" || what.name == "sequences")) {
         values_.reset();
-        session.this_lease.drew = false;
+        session.this_lease.used_sequence = false;
         session.worker.pools().disown(session, session.server());
         return;
     }
@@ -223,19 +223,19 @@ void SessionSequences::note_use(Session &session, const Classification &what, ui
     }
     DrawnNumbers &used = make_values();
     used.hidden = !add_sources(used.from, sources) || hidden || used.hidden;
-    session.this_lease.drew = true;
+    session.this_lease.used_sequence = true;
 }
 
 void SessionSequences::note_hidden_use(Session &session) {
     make_values().hidden = true;
-    session.this_lease.drew = true;
+    session.this_lease.used_sequence = true;
 }
 
 // -- Saving the values, and putting them into statements.
 
 // Whether the values on the session's last server connection must be read before they are discarded.
 bool SessionSequences::need_saving(const Session &session) const {
-    return session.worker.config().sequence_pin && session.phase() == Phase::ready && values_ && values_->untold();
+    return session.worker.config().sequence_pin && session.phase() == Phase::ready && values_ && values_->has_unsaved();
 }
 
 // Takes the values that were read from a server connection and then discarded there.
@@ -244,9 +244,9 @@ void SessionSequences::on_saved(Session &session, SequenceNumbers numbers) {
     values_->from.clear();
     values_->hidden = false;
     values_->earlier = false;
-    session.this_lease.drew = false;
-    if (session.this_lease.exchange.reach(Exchange::Aim::numbers)) {
-        session.resume(Wait::exchange);
+    session.this_lease.used_sequence = false;
+    if (session.this_lease.own_query.finish_goal(OwnQuery::Goal::sequences)) {
+        session.resume(Wait::own_query);
         deliver_cancel(session);
     }
 }
@@ -263,7 +263,7 @@ void SessionSequences::on_lost(Session &session) {
 // because an error is better than an outdated value.
 SequenceNumbers SessionSequences::still_valid(const Session &session) const {
     SequenceNumbers left;
-    if (!values_->untold()) {
+    if (!values_->has_unsaved()) {
         return values_->told;
     }
     const auto *known = values_->hidden ? nullptr : session.database().sequence_sources.find(values_->from);
@@ -293,8 +293,7 @@ std::string SessionSequences::substitute(const Session &session, const Statement
     std::string all;
     bool any = false;
     for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
-        const std::string other =
-            answer(session.worker.statements().classify(part, session.settings.lex_rules()), part);
+        const std::string other = answer(classify_for(session, part), part);
         any = any || !other.empty();
         all.append(other.empty() ? part : other);
     }
@@ -305,7 +304,7 @@ std::string SessionSequences::substitute(const Session &session, const Statement
 // Returns an empty string if no value is known.
 std::string SessionSequences::substitute_call(std::string_view body) const {
     constexpr uint32_t kInt8Up = 1910; // the OID of int8up() in pg_proc.dat
-    if (!values_ || values_->untold()) {
+    if (!values_ || values_->has_unsaved()) {
         return {};
     }
     FieldReader fields(body);
@@ -335,12 +334,12 @@ std::string SessionSequences::substitute_call(std::string_view body) const {
 // Forgets draws for ON COMMIT DROP tables, whose sequences are dropped with them. `effects` are those of the ended
 // transaction. Returns them without kSerialInsert if nothing else has drawn.
 uint32_t SessionSequences::forget_transient(Session &session, uint32_t effects) {
-    if (!session.this_lease.unsettled || session.this_lease.unsettled->transient_tables.empty()) {
+    if (!session.this_lease.pending || session.this_lease.pending->transient_tables.empty()) {
         return effects;
     }
-    const std::vector<std::string> tables = std::exchange(session.this_lease.unsettled->transient_tables, {});
+    const std::vector<std::string> tables = std::exchange(session.this_lease.pending->transient_tables, {});
     // After DDL or opaque code, a table of that name may have been altered or replaced, so keep the draws.
-    if (!session.this_lease.drew || !values_ || session.pins() != kNotPinned ||
+    if (!session.this_lease.used_sequence || !values_ || session.pins() != kNotPinned ||
         (effects & (kDdl | kOpaque | kPinTempObject)) != 0) {
         return effects;
     }
@@ -349,13 +348,13 @@ uint32_t SessionSequences::forget_transient(Session &session, uint32_t effects) 
             remove_source(values_->from, SourceKind::filled, table);
         }
     }
-    session.this_lease.drew = values_->untold();
-    return session.this_lease.drew ? effects : effects & ~kSerialInsert;
+    session.this_lease.used_sequence = values_->has_unsaved();
+    return session.this_lease.used_sequence ? effects : effects & ~kSerialInsert;
 }
 
 // Records that the server connection has this session's sequence values, if the ended transaction has used a sequence.
 void SessionSequences::end_transaction(Session &session) {
-    if (std::exchange(session.this_lease.drew, false)) {
+    if (std::exchange(session.this_lease.used_sequence, false)) {
         if (values_) {
             values_->earlier = true;
         }
@@ -375,29 +374,31 @@ bool sequences_pin_session(const Session &session) {
 
 // Re-examines statements that ran while the catalog was unknown. If the catalog now proves that they advanced no
 // sequence, the sequence pin ends, and the probes skipped meanwhile are due. Returns the effects to settle.
-uint32_t release_doubted(Session &session, uint32_t effects) {
-    if (!session.this_lease.unsettled || session.this_lease.unsettled->doubted.empty() ||
+uint32_t release_unproven_pin(Session &session, uint32_t effects) {
+    if (!session.this_lease.pending || session.this_lease.pending->unproven_sequence_use.empty() ||
         !current_facts(session).loaded()) {
         return effects;
     }
     const CatalogFacts &facts = session.database().facts;
-    const std::vector<StatementRef> doubted = std::exchange(session.this_lease.unsettled->doubted, {});
-    if (doubted.size() == kMostDoubted || std::ranges::any_of(doubted, [&facts](const StatementRef &statement) {
+    const std::vector<StatementRef> unproven_sequence_use =
+        std::exchange(session.this_lease.pending->unproven_sequence_use, {});
+    if (unproven_sequence_use.size() == kMaxUnproven ||
+        std::ranges::any_of(unproven_sequence_use, [&facts](const StatementRef &statement) {
             return (statement->effects(facts) & kMovesSequences) != 0;
         })) {
         return effects;
     }
     session.set_pins(session.pins() & static_cast<uint16_t>(~kPinnedBySequence));
-    return (effects | session.this_lease.footprint.traces()) & ~kMovesSequences;
+    return (effects | session.this_lease.traces.earlier_effects()) & ~kMovesSequences;
 }
 
 // Whether the session is idle, is pinned only by sequence values, and can give up its connection. If saved values may
 // not be enough (needs_values_on_server()), the session must also have been silent for kSequenceKeptMs, which makes a
 // currval() unlikely. `urgent` skips that delay, because another session has waited too long.
 bool SessionSequences::can_unpin(const Session &session, bool urgent) {
-    return session.pins() == kPinnedBySequence && session.phase() == Phase::ready && session.buffer.may_go_on() &&
+    return session.pins() == kPinnedBySequence && session.phase() == Phase::ready && session.buffer.can_proceed() &&
            session.server()->quiet() && session.server()->transaction_status() == 'I' &&
-           session.this_lease.footprint.effects() == 0 && session.buffer.empty() && session.buffer.rest() == 0 &&
+           session.this_lease.traces.effects() == 0 && session.buffer.empty() && session.buffer.rest() == 0 &&
            (urgent || !needs_values_on_server(session) ||
             session.worker.now_ms() - session.activity_ms() >= kSequenceKeptMs);
 }
@@ -405,11 +406,11 @@ bool SessionSequences::can_unpin(const Session &session, bool urgent) {
 // Ends a pin by sequence values. No probe ran during the pin, so other possible state is probed before the lease ends.
 void SessionSequences::unpin(Session &session) {
     session.set_pins(kNotPinned);
-    if ((session.this_lease.footprint.traces() & kProbedEffects) == 0) {
+    if ((session.this_lease.traces.earlier_effects() & kProbedEffects) == 0) {
         session.finish_lease();
         return;
     }
-    session.this_lease.exchange.set_aim(Exchange::Aim::part);
+    session.this_lease.own_query.set_goal(OwnQuery::Goal::unpin);
     begin_probe(session, ProbedSettings::all);
 }
 

@@ -92,7 +92,7 @@ inline uint32_t with_hidden_sequence_use(const StatementRef &statement, uint32_t
 bool may_read_sequences(const Session &session);
 uint32_t sequence_effects(const Session &session, const StatementRef &statement);
 bool sequences_pin_session(const Session &session);
-uint32_t release_doubted(Session &session, uint32_t effects);
+uint32_t release_unproven_pin(Session &session, uint32_t effects);
 
 // -- Restoring values on a server (restored_sequences.cpp).
 Asked values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
@@ -103,13 +103,13 @@ Asked values_read_indirectly(const Session &session, const StatementRef &stateme
 // blocks other sessions meanwhile. So the query waits a few milliseconds at a time, and retries for one second.
 std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, bool in_transaction);
 
-struct RestoredNumbers {
+struct RestoreResult {
     bool last = true;       // lastval() is right; if false, the query ran DISCARD SEQUENCES, so currval() fails too
     bool denied = false;    // the session's role does not own one of the sequences
     bool failed = false;    // a sequence could not be restored this time
     bool temporary = false; // the value of lastval() comes from a temporary sequence
 };
 
-std::optional<RestoredNumbers> read_restored_numbers(std::string_view text);
+std::optional<RestoreResult> read_restored_numbers(std::string_view text);
 
 } // namespace pgbalancer

@@ -98,15 +98,15 @@ struct Interrupted {
 };
 
 Interrupted interrupted(const Session &session, const ServerConnection &server, const Owed &owed) {
-    const Footprint &footprint = session.this_lease.footprint;
+    const Traces &traces = session.this_lease.traces;
     // Whether a COMMIT or ROLLBACK tag proves that the transaction ended. ROLLBACK TO has the same tag as ROLLBACK.
     using ToldEnd = ServerConnection::ToldEnd;
-    const bool over_by_tag = footprint.has_sent(kSentEnds) && !footprint.may(kChain) &&
-                             !footprint.has_sent(sent_kind(StatementKind::savepoint));
+    const bool over_by_tag =
+        traces.has_sent(kSentEnds) && !traces.may(kChain) && !traces.has_sent(sent_kind(StatementKind::savepoint));
     // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding back a ReadyForQuery
     // with status 'I'. The server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
     const bool ended = over_by_tag && server.told_end() == ToldEnd::last && !owed.work;
-    const bool holds_ready = session.this_lease.exchange.held_ready() != 0;
+    const bool holds_ready = session.this_lease.own_query.held_ready() != 0;
     const bool over = ended || (holds_ready && server.transaction_status() == 'I');
     // Statements that ran after the transaction's end, up to Sync, were a separate transaction.
     const bool another = over_by_tag && server.told_end() == ToldEnd::before;
@@ -114,18 +114,18 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
     Interrupted was;
     was.in_block =
         owed.failing ||
-        (!another && (server.transaction_status() != 'I' || footprint.has_sent(sent_kind(StatementKind::begin))));
+        (!another && (server.transaction_status() != 'I' || traces.has_sent(sent_kind(StatementKind::begin))));
     was.failed = owed.failing || (!another && server.transaction_status() == 'E');
     // An unanswered end command ends the block. It is the last statement; otherwise `several` would apply.
     constexpr SentKinds kPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
                                      sent_kind(StatementKind::prepare_transaction);
-    was.ends_block = owed.any && footprint.has_sent(kPlainEnds) && !footprint.may(kChain);
-    was.rolls_back = was.failed || footprint.has_sent(sent_kind(StatementKind::rollback));
+    was.ends_block = owed.any && traces.has_sent(kPlainEnds) && !traces.may(kChain);
+    was.rolls_back = was.failed || traces.has_sent(sent_kind(StatementKind::rollback));
     // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
-    was.several = footprint.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
+    was.several = traces.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
     // A Query is committed when the last of its statements is answered.
     const bool completed =
-        server.told_end() != ToldEnd::no || server.completed() >= (owed.one ? footprint.query_size() : uint32_t{1});
+        server.told_end() != ToldEnd::no || server.completed() >= (owed.one ? traces.query_size() : uint32_t{1});
     was.loss = decide_loss({.pinned = session.pins() != kNotPinned,
                             .probing = owed.probing || (ended && !was.rolls_back),
                             .in_block = was.in_block,
@@ -136,8 +136,8 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
                             .several = was.several,
                             .completed = completed,
                             .farewell = server.farewell(),
-                            .sent = footprint.sent(),
-                            .effects = footprint.effects()});
+                            .sent = traces.sent(),
+                            .effects = traces.effects()});
     if (over && was.loss != Loss::session) {
         was.loss = Loss::finished;
     }
@@ -226,7 +226,7 @@ void try_elsewhere(Session &session) {
 void send_owed_replies(Session &session, const ServerConnection &server, const Lease &lost, const Interrupted &was) {
     Loss loss = was.loss;
     const char status = session.transaction.status();
-    bool told = lost.footprint.failed() || server.skipping(); // the first batch has already had its error
+    bool told = lost.traces.failed() || server.skipping(); // the first batch has already had its error
     const ExpectationQueue &expected = server.expected();
     std::string out;
     const auto fail = [&] {
@@ -243,8 +243,9 @@ void send_owed_replies(Session &session, const ServerConnection &server, const L
     const bool done = loss == Loss::finished;
     // `open` means that the next Sync needs an error first. A server that shuts down may answer every statement of the
     // first batch without committing. A ReadyForQuery alone would then look like a success.
-    const bool in_vain = may_have_written(lost.footprint.sent(), lost.footprint.effects()) || status == 'E';
-    bool open = loss == Loss::unknown || ((loss == Loss::rolled_back || loss == Loss::terminated) && in_vain);
+    const bool may_look_committed = may_have_written(lost.traces.sent(), lost.traces.effects()) || status == 'E';
+    bool open =
+        loss == Loss::unknown || ((loss == Loss::rolled_back || loss == Loss::terminated) && may_look_committed);
     for (size_t i = 0; i < expected.size(); i++) {
         const Expectation &e = expected.at(i);
         if (e.purpose != Purpose::client || e.reply == Reply::copy_end) {
@@ -262,7 +263,7 @@ void send_owed_replies(Session &session, const ServerConnection &server, const L
             told = false;
         }
     }
-    if (lost.exchange.held_ready() != 0) {
+    if (lost.own_query.held_ready() != 0) {
         if (!done && server.transaction_status() != 'E') {
             fail();
         }
@@ -306,7 +307,7 @@ void on_server_lost(Session &session, const ServerConnection &server) {
         return;
     }
     lose_transaction(session, was);
-    if (owed.any || lost.exchange.held_ready() != 0) {
+    if (owed.any || lost.own_query.held_ready() != 0) {
         send_owed_replies(session, server, lost, was);
     } else if (server.skipping()) {
         session.errors.skip_to_sync(true);
@@ -380,7 +381,7 @@ Loss decide_loss(const LossView &view) {
 
 void Session::on_server_closed(ServerConnection &server, std::string_view why) {
     detach();
-    if (this_lease.drew) {
+    if (this_lease.used_sequence) {
         sequences.on_lost(*this);
     }
     if (phase_ == Phase::ready && read_can_go_elsewhere(*this, server)) {

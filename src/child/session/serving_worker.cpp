@@ -15,13 +15,13 @@ namespace {
 
 constexpr uint64_t kNeverSeen = UINT64_MAX; // a value that SharedState::changes() never has
 
-// relieve_door() disconnects only clients that have been logging in for at least this long.
-constexpr int64_t kPatienceMs = 1000;
-// relieve_door() examines at most this many session slots. When many clients log in, a sample is enough.
-constexpr size_t kLooks = 64;
+// evict_slow_login() disconnects only clients that have been logging in for at least this long.
+constexpr int64_t kSlowClientMs = 1000;
+// evict_slow_login() examines at most this many session slots. When many clients log in, a sample is enough.
+constexpr size_t kMaxExamined = 64;
 
 // Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.
-void refuse_unheard(const UniqueFd &fd, const ClientError &error) {
+void refuse_before_startup(const UniqueFd &fd, const ClientError &error) {
     char unread[1024]; // unread bytes would turn the close into a TCP reset, which can overtake the error
     (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
     std::string out;
@@ -36,9 +36,9 @@ ClientError too_many_logins() {
 }
 
 // The most cancel requests that a worker sends to peer pgbalancers in one tick.
-constexpr int kMostDistantCancels = 50;
+constexpr int kMaxPeerCancels = 50;
 // How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
-constexpr int64_t kDistantCancelMs = 200;
+constexpr int64_t kPeerCancelMs = 200;
 // The sender waits this much longer than connect_timeout, and then gives up: the target's worker may have died.
 constexpr int64_t kLostCancelMs = 2000;
 
@@ -47,7 +47,7 @@ bool is_unauthenticated(const Session &session) { return session.phase() <= Phas
 } // namespace
 
 ServingWorker::ServingWorker(WorkerContext context)
-    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().bell), tls_turns_(*this) {}
+    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().bell), tls_queue_(*this) {}
 
 ServingWorker::~ServingWorker() {
     for (auto &session : sessions_) {
@@ -60,8 +60,8 @@ ServingWorker::~ServingWorker() {
 }
 
 void ServingWorker::start_serving() {
-    taken_up_ = shared().changes();
-    changes_ = write_lease().watched() ? kNeverSeen : taken_up_;
+    applied_ = shared().changes();
+    changes_ = write_lease().watched() ? kNeverSeen : applied_;
     look_at_nodes();
     if (write_lease().watched()) {
         write_lease().look();
@@ -75,15 +75,15 @@ void ServingWorker::look_at_nodes() {
     pools_.take_up_hold();
 }
 
-void ServingWorker::take_up_changes() {
+void ServingWorker::apply_changes() {
     if (write_lease().watched()) {
         write_lease().look();
-        if (taken_up_ == shared().changes()) {
+        if (applied_ == shared().changes()) {
             return;
         }
     }
-    taken_up_ = shared().changes();
-    changes_ = write_lease().watched() ? kNeverSeen : taken_up_;
+    applied_ = shared().changes();
+    changes_ = write_lease().watched() ? kNeverSeen : applied_;
     const uint32_t version = topology().version();
     topology().refresh(shared(), config());
     if (version != topology().version()) {
@@ -129,7 +129,7 @@ void ServingWorker::on_checked(uint32_t session, uint64_t identity, const LoginA
     }
 }
 
-std::optional<uint32_t> ServingWorker::find_place() {
+std::optional<uint32_t> ServingWorker::find_free_index() {
     if (!free_sessions_.empty()) {
         const uint32_t index = free_sessions_.back();
         free_sessions_.pop_back();
@@ -150,7 +150,7 @@ Session &ServingWorker::add_session(uint32_t index, UniqueFd fd, std::unique_ptr
 }
 
 // Closes the session that has been silent longest among those that have not authenticated.
-void ServingWorker::end_a_stranger() {
+void ServingWorker::close_unauthenticated() {
     Session *oldest = nullptr;
     for (const auto &session : sessions_) {
         if (session != nullptr && is_unauthenticated(*session) &&
@@ -164,10 +164,10 @@ void ServingWorker::end_a_stranger() {
 }
 
 bool ServingWorker::take_over(UniqueFd fd, std::string_view state) {
-    auto index = find_place();
+    auto index = find_free_index();
     if (!index) {
-        end_a_stranger();
-        index = find_place();
+        close_unauthenticated();
+        index = find_free_index();
     }
     if (!index) {
         SessionTransfer::discard(*this, state);
@@ -190,7 +190,7 @@ void ServingWorker::take_client(UniqueFd fd) {
 
 void ServingWorker::take_tls_client(UniqueFd fd, const TlsClientBody &about) {
     const auto client = about.proxied ? about.client : PeerSocket::of_peer(fd.get());
-    const auto index = client ? find_place() : std::nullopt;
+    const auto index = client ? find_free_index() : std::nullopt;
     if (!index) { // no slot is free, or the client has disconnected
         bump(counters().disconnections);
         return;
@@ -222,12 +222,12 @@ void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
     bump(counters().connections);
     const bool proxied = this->proxied().trusts(address); // behind a proxy, the client's address is not known yet
     std::optional<ClientError> full = proxied ? std::nullopt : too_many_from(address);
-    if (!full && !has_room_at_door()) {
+    if (!full && !has_login_slot()) {
         full = too_many_logins();
     }
-    const auto index = !full ? find_place() : std::nullopt;
+    const auto index = !full ? find_free_index() : std::nullopt;
     if (!index) {
-        refuse_unheard(fd, full ? *full : too_many_clients());
+        refuse_before_startup(fd, full ? *full : too_many_clients());
         bump(counters().disconnections);
         return;
     }
@@ -255,28 +255,30 @@ std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &addre
                        "The address has reached pgbalancer's max_login_connections_per_address.", "Try again later."};
 }
 
-bool ServingWorker::is_door_full() {
+bool ServingWorker::are_login_slots_full() {
     const int most = config().max_login_connections;
     return shared().logging_in_total() >= static_cast<uint64_t>(most == 0 ? config().max_client_conn : most);
 }
 
 bool ServingWorker::is_full() {
-    return is_door_full() || shared().places_taken(kAllClients) >= static_cast<uint32_t>(config().max_client_conn);
+    return are_login_slots_full() ||
+           shared().places_taken(kAllClients) >= static_cast<uint32_t>(config().max_client_conn);
 }
 
-bool ServingWorker::has_room_at_door() {
-    if (!is_door_full() || relieve_door(false)) {
+bool ServingWorker::has_login_slot() {
+    if (!are_login_slots_full() || evict_slow_login(false)) {
         return true;
     }
     note_refusal("max_login_connections", PeerAddress());
     return false;
 }
 
-bool ServingWorker::relieve_door(bool counted) {
-    for (size_t i = 0; i < kLooks && i < sessions_.size(); i++) {
-        next_to_leave_ = (next_to_leave_ + 1) % sessions_.size();
-        Session *session = sessions_[next_to_leave_].get();
-        if (session != nullptr && is_unauthenticated(*session) && now_ms() - session->login.came_ms() >= kPatienceMs &&
+bool ServingWorker::evict_slow_login(bool counted) {
+    for (size_t i = 0; i < kMaxExamined && i < sessions_.size(); i++) {
+        next_to_evict_ = (next_to_evict_ + 1) % sessions_.size();
+        Session *session = sessions_[next_to_evict_].get();
+        if (session != nullptr && is_unauthenticated(*session) &&
+            now_ms() - session->login.came_ms() >= kSlowClientMs &&
             (!counted || session->phase() >= Phase::authenticating)) {
             note_refusal(counted ? "max_client_conn" : "max_login_connections", PeerAddress());
             session->end(too_many_logins());
@@ -311,7 +313,7 @@ void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool termi
                    .session = sender.index()}};
     awaited_cancels_.push_back({request.sender, now_ms() + config().connect_timeout.count() + kLostCancelMs});
     if (!pass_cancel(request)) {
-        cancel_again({.request = request, .by_client = is_unauthenticated(sender)});
+        retry_cancel({.request = request, .by_client = is_unauthenticated(sender)});
     }
 }
 
@@ -328,7 +330,7 @@ void ServingWorker::terminate_clients(std::string_view database) {
 
 // Retries a cancel request whose key no worker has, because the session may be in a handover. If the retry finds no
 // session either, the session has ended or belongs to another pgbalancer.
-void ServingWorker::cancel_again(const LateCancel &cancel) {
+void ServingWorker::retry_cancel(const LateCancel &cancel) {
     late_cancels_.push_back(cancel);
     if (!late_cancels_event_.pending()) {
         late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), kHandoverTime, this);
@@ -345,13 +347,13 @@ void ServingWorker::on_late_cancels() {
 
 bool ServingWorker::send_to_peers(const CancelBody &request) {
     // The number of requests is limited: a client needs no login to send wrong keys, and each goes to all peers.
-    if (!config().use_watchdog || distant_cancels_ >= kMostDistantCancels) {
+    if (!config().use_watchdog || peer_cancels_ >= kMaxPeerCancels) {
         return false;
     }
-    distant_cancels_++;
+    peer_cancels_++;
     for (AwaitedCancel &awaited : awaited_cancels_) {
         if (awaited.sender.identity == request.sender.identity) {
-            awaited.until_ms = now_ms() + kDistantCancelMs;
+            awaited.until_ms = now_ms() + kPeerCancelMs;
         }
     }
     return control().send_body(ControlType::distant_cancel,
@@ -380,7 +382,7 @@ void ServingWorker::on_cancel_message(const CancelBody &body) {
     Session *target = session(body.session);
     const uint64_t key = uint64_t{body.key_pid} << 32 | body.key_secret;
     if (target == nullptr || key == 0 || target->registration.cancel_key() != key) {
-        cancel_again({.request = body});
+        retry_cancel({.request = body});
     } else if (body.terminates) {
         target->terminate();
         on_cancel_done(body.sender);
@@ -411,7 +413,7 @@ void ServingWorker::on_cancel_done(const CancelSender &sender) {
 }
 
 void ServingWorker::tick_cancels() {
-    distant_cancels_ = 0;
+    peer_cancels_ = 0;
     std::vector<CancelSender> overdue;
     for (const AwaitedCancel &awaited : awaited_cancels_) {
         if (now_ms() >= awaited.until_ms) {

@@ -26,12 +26,12 @@ inline constexpr std::chrono::milliseconds kHandoverTime{5};
 class ServingWorker : public Worker {
   public:
     Pools &pools() { return pools_; }
-    TlsTurns &tls_turns() { return tls_turns_; }
+    TlsQueue &tls_queue() { return tls_queue_; }
 
     // Applies the changes that other processes have published so far. Call this whenever a client's message arrives.
     void catch_up() {
         if (shared().changes() != changes_) {
-            take_up_changes();
+            apply_changes();
         }
     }
 
@@ -43,7 +43,7 @@ class ServingWorker : public Worker {
     bool is_full();
     // Ends one session that is slow to log in, to make room. With `counted`, only a session that counts against
     // max_client_conn qualifies. Returns false if no such session was found.
-    bool relieve_door(bool counted);
+    bool evict_slow_login(bool counted);
 
     // Takes a session from another worker. Returns false if `state` is invalid or no session slot is free.
     [[nodiscard]] bool take_over(UniqueFd fd, std::string_view state);
@@ -54,7 +54,6 @@ class ServingWorker : public Worker {
         Session *found = session(id.index);
         return found != nullptr && found->identity() == id.identity ? found : nullptr;
     }
-    uint32_t session_slots() const { return static_cast<uint32_t>(sessions_.size()); }
     // Calls `visit` for each session. `visit` may close sessions, and new sessions may be added meanwhile.
     template <class Visit> void for_each_session(Visit visit) {
         for (uint32_t i = 0; i < sessions_.size(); i++) {
@@ -108,13 +107,13 @@ class ServingWorker : public Worker {
     void forget_closed_sessions() { graveyard_.clear(); }
 
   private:
-    void take_up_changes();
-    std::optional<uint32_t> find_place();
+    void apply_changes();
+    std::optional<uint32_t> find_free_index();
     Session &add_session(uint32_t index, UniqueFd fd, std::unique_ptr<Login> login);
-    void end_a_stranger();
+    void close_unauthenticated();
     std::unique_ptr<Login> make_login(const PeerAddress &address, bool has_asked_for_tls);
-    bool is_door_full();
-    bool has_room_at_door();
+    bool are_login_slots_full();
+    bool has_login_slot();
     void note_refusal(const char *limit, const PeerAddress &address);
     bool pass_cancel(CancelBody request);
     struct LateCancel {
@@ -125,23 +124,23 @@ class ServingWorker : public Worker {
         CancelSender sender;
         int64_t until_ms;
     };
-    void cancel_again(const LateCancel &cancel);
+    void retry_cancel(const LateCancel &cancel);
     void on_late_cancels();
     bool send_to_peers(const CancelBody &request);
 
-    uint64_t changes_ = 0; // as taken_up_, but kNeverSeen while the write lease is watched, so catch_up() always checks
-    uint64_t taken_up_ = 0; // SharedState::changes() when the changes were last applied
+    uint64_t changes_ = 0; // as applied_, but kNeverSeen while the write lease is watched, so catch_up() always checks
+    uint64_t applied_ = 0; // SharedState::changes() when the changes were last applied
     std::vector<LateCancel> late_cancels_;
     std::vector<AwaitedCancel> awaited_cancels_;
-    int distant_cancels_ = 0; // cancel requests sent to peers since the last tick
+    int peer_cancels_ = 0; // cancel requests sent to peers since the last tick
     TimerEvent late_cancels_event_;
     Pools pools_;
-    TlsTurns tls_turns_;
+    TlsQueue tls_queue_;
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
     std::vector<std::unique_ptr<Session>> graveyard_;
     size_t session_count_ = 0;
-    size_t next_to_leave_ = 0; // the session slot at which relieve_door() stopped searching
+    size_t next_to_evict_ = 0; // the session slot at which evict_slow_login() stopped searching
     LogThrottle refusals_{60'000};
     uint64_t last_identity_ = 0;
     std::vector<Offer> offered_;

@@ -32,9 +32,6 @@ void Session::start() {
     }
 }
 
-// Handles a socket event before the startup packet: the proxy's header, the first byte, or a step of the TLS handshake.
-void Session::on_login_io(short) { login.on_io(*this); }
-
 void Session::change_interest(short what) {
     if (io_.interest() != what) {
         if (what == 0) {
@@ -55,7 +52,7 @@ void Session::update_interest() {
         return;
     }
     const bool closing = phase_ == Phase::closing;
-    const short read = closing || buffer.ended() || !buffer.may_go_on() ? short{0} : short{EV_READ};
+    const short read = closing || buffer.ended() || !buffer.can_proceed() ? short{0} : short{EV_READ};
     wait_for(static_cast<short>(read | (blocked() || closing ? EV_WRITE : 0)));
 }
 
@@ -91,7 +88,7 @@ void Session::on_io(short what) {
             if (server_ != nullptr) {
                 server_->resume_reading();
             }
-            if (buffer.waits_for(Wait::client)) {
+            if (buffer.is_waiting_for(Wait::client)) {
                 resume(Wait::client);
             }
         }
@@ -109,7 +106,7 @@ void Session::read_some() {
         on_client_gone();
         return;
     }
-    if (!buffer.may_go_on() || phase_ == Phase::closing) {
+    if (!buffer.can_proceed() || phase_ == Phase::closing) {
         update_interest();
         return;
     }
@@ -129,7 +126,7 @@ void Session::on_received(const char *bytes, ssize_t result) {
         if (reads_much() && is_open()) {
             read_some();
         }
-    } else if (takes && result != -EINTR && buffer.may_go_on()) {
+    } else if (takes && result != -EINTR && buffer.can_proceed()) {
         errno = static_cast<int>(-result);
         on_nothing_read(result);
     } else {
@@ -143,7 +140,7 @@ void Session::on_received(const char *bytes, ssize_t result) {
 // Schedules a read if OpenSSL has buffered data, because no socket event announces that data.
 void Session::read_more_soon() {
     if (tls_ != nullptr && tls_->has_unread()) {
-        worker.tls_turns().queue_reading(*this);
+        worker.tls_queue().queue_reading(*this);
     }
 }
 
@@ -157,7 +154,7 @@ void Session::on_nothing_read(ssize_t n) {
     if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK || errno == EINTR)) {
         return;
     }
-    if (n == 0 && must_finish_first()) {
+    if (n == 0 && must_finish_first(*this)) {
         // The client may have closed only its sending side. Answer its requests first, as PostgreSQL would.
         buffer.end();
         wait_for(blocked() ? EV_WRITE : short{0});
@@ -195,7 +192,7 @@ void Session::pause_input(Wait reason) {
 
 // Ends one reason to wait. If it was the last one, the session handles its buffered input.
 void Session::resume(Wait reason) {
-    if (!buffer.over(reason) || !buffer.may_go_on() || !is_open()) {
+    if (!buffer.end_wait(reason) || !buffer.can_proceed() || !is_open()) {
         return;
     }
     buffer.go_on();
@@ -208,27 +205,28 @@ void Session::resume(Wait reason) {
 // Handles the buffered input if nothing holds it up, or ends the session if its client has hung up.
 void Session::handle_input() {
     if (buffer.ended() && !(destination.is_retried() && server_ == nullptr)) {
-        if (!must_finish_first()) {
+        if (!must_finish_first(*this)) {
             on_client_gone();
         }
         return;
     }
-    if (phase_ == Phase::ready && buffer.may_go_on()) {
+    if (phase_ == Phase::ready && buffer.can_proceed()) {
         process_buffered();
         update_interest();
     }
 }
 
 // Called when the server needs more input before it can answer: it skips messages until Sync, or has begun COPY IN.
+// Waiting for its ReadyForQuery would never end.
 void Session::on_server_needs_input() {
-    if (buffer.over(Wait::ready)) {
-        this_lease.go_on_after_ready = true;
+    if (buffer.end_wait(Wait::ready)) {
+        this_lease.resume_after_ready = true;
     }
 }
 
 bool Session::may_send_sync() {
     if (buffer.forwards()) {
-        buffer.postpone(Intake::Then::barrier_and_sync);
+        buffer.postpone(ClientBuffer::AfterMessage::barrier_and_sync);
         return false;
     }
     return true;
@@ -236,11 +234,11 @@ bool Session::may_send_sync() {
 
 void Session::on_replies_drained() {
     activity_ms_ = worker.now_ms(); // the client's idle time starts now
-    if (buffer.waits_for(Wait::queue) && server_ != nullptr && !server_->queue_full()) {
+    if (buffer.is_waiting_for(Wait::queue) && server_ != nullptr && !server_->queue_full()) {
         resume(Wait::queue);
     }
     resume(Wait::outcome);
-    if (std::exchange(this_lease.go_on_after_ready, false) || buffer.ended()) {
+    if (std::exchange(this_lease.resume_after_ready, false) || buffer.ended()) {
         handle_input();
     }
 }
@@ -258,8 +256,8 @@ int Session::wanted_node() const {
 void Session::on_lease(ServerConnection &server) {
     attach(server);
     if (phase_ == Phase::login) {
-        buffer.over(Wait::lease);
-        if (buffer.may_go_on()) {
+        buffer.end_wait(Wait::lease);
+        if (buffer.can_proceed()) {
             login.complete(*this);
             worker.to_clients().flush();
         }
@@ -275,7 +273,7 @@ void Session::look_again() {
     }
     asks_again_ = true;
     if (phase_ == Phase::login) {
-        buffer.over(Wait::lease);
+        buffer.end_wait(Wait::lease);
         login.ask_server(*this);
         handle_input();
     } else {
@@ -284,8 +282,7 @@ void Session::look_again() {
     asks_again_ = false;
 }
 
-// Repeats the step that needs a server connection. With `keeps_time`, the time that the session has waited still
-// counts.
+// Repeats the step that needs a server connection. With `keeps_time`, the time waited so far still counts.
 void Session::ask_again(bool keeps_time) {
     asks_again_ = keeps_time;
     if (phase_ == Phase::login) {
@@ -299,7 +296,7 @@ void Session::ask_again(bool keeps_time) {
 void Session::stop_waiting() {
     if (waiting()) {
         worker.pools().withdraw(*this);
-        buffer.over(Wait::lease);
+        buffer.end_wait(Wait::lease);
     }
 }
 
@@ -308,7 +305,7 @@ void Session::give_up_waiting(ClientError error) {
         return;
     }
     stop_waiting();
-    buffer.over(Wait::hold);
+    buffer.end_wait(Wait::hold);
     // The detail may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
     if (phase_ == Phase::ready) {
         error.detail = in_client_encoding(error.detail, settings.client_encoding());
@@ -317,7 +314,7 @@ void Session::give_up_waiting(ClientError error) {
 }
 
 void Session::on_lease_failed(std::string_view report_body) {
-    buffer.over(Wait::lease);
+    buffer.end_wait(Wait::lease);
     server_ = nullptr;
     end_with_report(*this, report_body);
 }
@@ -336,14 +333,14 @@ void Session::set_pins(uint16_t pins) {
 // Takes the server connection from the session, and returns it, or null. The caller gives it back or abandons it.
 ServerConnection *Session::detach() {
     ServerConnection *server = std::exchange(server_, nullptr);
-    this_lease.statements.mean_the_same();
+    this_lease.statements.use_shared_context();
     if (server != nullptr) {
         drop(worker.counters().active_connections);
         worker.topology().lease_ends(server->node());
         if (this_lease.changes.any()) {
             this_lease.changes.assume_committed(*this, *server);
         }
-        if (this_lease.footprint.may(kDdl)) { // the DDL may have been committed, too
+        if (this_lease.traces.may(kDdl)) { // the DDL may have been committed, too
             this_lease.changes.publish_ddl(*this);
         }
         publish_altered_defaults(*this); // changed defaults may have been committed, too
@@ -354,8 +351,8 @@ ServerConnection *Session::detach() {
 // -- The end of the session.
 
 // Whether the server has requests that will finish without more client input. False while a message is being streamed.
-bool Session::must_finish_first() const {
-    return server_ != nullptr && buffer.rest() == 0 && server_->ends_by_itself();
+bool must_finish_first(const Session &session) {
+    return session.server() != nullptr && session.buffer.rest() == 0 && session.server()->ends_by_itself();
 }
 
 // The client has hung up, or the connection broke.
@@ -375,7 +372,7 @@ void Session::on_client_gone() {
 // Whether the client of a long statement has disconnected. A closed socket looks like one that closed only its sending
 // side and awaits the answer. So this function sends a ParameterStatus that the client already knows. A live client
 // ignores it; a closed socket answers with a reset, which the next call sees.
-bool Session::has_vanished() {
+bool Session::has_disconnected() {
     pollfd state{.fd = fd_.get(), .events = POLLRDHUP, .revents = 0};
     if (poll(&state, 1, 0) <= 0) {
         return false;
@@ -384,7 +381,7 @@ bool Session::has_vanished() {
         return true;
     }
     static constexpr std::string_view kKnown = "server_version";
-    const std::string *value = settings.told()->find(kKnown);
+    const std::string *value = settings.reported()->find(kKnown);
     if (value != nullptr && !blocked() && !server_->mid_reply()) {
         std::string out;
         append_parameter_status(out, kKnown, *value);
@@ -400,13 +397,13 @@ bool Session::is_worth_finishing(const ServerConnection &server) const {
         return false;
     }
     const bool in_block =
-        server.transaction_status() != 'I' || this_lease.footprint.has_sent(sent_kind(StatementKind::begin));
-    return will_be_committed(this_lease.footprint.sent(), in_block, server.ends_by_itself() && !buffer.forwards());
+        server.transaction_status() != 'I' || this_lease.traces.has_sent(sent_kind(StatementKind::begin));
+    return will_be_committed(this_lease.traces.sent(), in_block, server.ends_by_itself() && !buffer.forwards());
 }
 
 bool Session::leaves_unknown_state() const {
     return (pins_ & (kPinnedByLoad | kPinnedByUnknown)) != 0 ||
-           this_lease.footprint.ever_may(kPinLoad | kPinSession | kPinTempObject);
+           this_lease.traces.ever_had(kPinLoad | kPinSession | kPinTempObject);
 }
 
 void Session::close() {
@@ -431,7 +428,7 @@ void Session::close() {
         server->abandon();
     }
     registration.hide();
-    registration.give_places_back();
+    registration.release_places();
     if (pool_ != nullptr) {
         pool_->session_removed();
     }
@@ -503,11 +500,11 @@ bool Session::cancel(const CancelSender &sender) {
         give_up_waiting({"57014", "canceling statement due to user request"});
         return false;
     }
-    if (this_lease.exchange.held_ready() != 0) {
+    if (this_lease.own_query.held_ready() != 0) {
         return false; // the statement has finished, so PostgreSQL would ignore the cancel too
     }
-    if (buffer.waits_for(Wait::exchange)) {
-        this_lease.exchange.postpone_cancel(); // the cancel is for the client's statement, which is not sent yet
+    if (buffer.is_waiting_for(Wait::own_query)) {
+        this_lease.own_query.postpone_cancel(); // the cancel is for the client's statement, which is not sent yet
         return false;
     }
     // pgbalancer does not know what a replication connection runs, so its cancel requests are always forwarded.

@@ -59,7 +59,7 @@ class Session final : public Endpoint {
     ServingWorker &worker;
     ClientLogin login;
     Registration registration;
-    Intake buffer;
+    ClientBuffer buffer;
     ClientSettings settings;
     ClientStatements statements; // as they will be once the server has run all messages sent so far
     VirtualTransaction transaction;
@@ -99,7 +99,7 @@ class Session final : public Endpoint {
     void process_buffered();
     void update_interest();
     void read_unread();
-    bool has_vanished();
+    bool has_disconnected();
 
     // -- Ending the session.
     void end(const ClientError &error); // sends an ErrorResponse with severity FATAL, then closes
@@ -114,7 +114,6 @@ class Session final : public Endpoint {
     void on_cancel_done();
 
     // -- The lease.
-    bool on_query(std::string_view message);
     bool lease(std::string_view data);
     bool request_server();
     void ask_again(bool keeps_time);
@@ -124,7 +123,7 @@ class Session final : public Endpoint {
     void finish_lease();
 
     // -- Called by the pools.
-    bool waiting() const { return buffer.waits_for(Wait::lease); }
+    bool waiting() const { return buffer.is_waiting_for(Wait::lease); }
     // The index of the node on which the session needs a connection; -1 stands for the primary until one is known.
     int wanted_node() const;
     void on_lease(ServerConnection &server);
@@ -159,7 +158,7 @@ class Session final : public Endpoint {
     friend class SessionTransfer;
 
     // The socket (session.cpp)
-    void on_login_io(short);
+    void on_login_io(short) { login.on_io(*this); }
     void on_io(short what);
     void on_blocked() override;
     void wait_for(short what) {
@@ -172,7 +171,6 @@ class Session final : public Endpoint {
     void on_received(const char *bytes, ssize_t result) override;
     void read_more_soon();
     void on_nothing_read(ssize_t n);
-    bool must_finish_first() const;
     void on_client_gone();
 
     // The steps of a statement (statement.cpp). The inline ones run for every Query, and only that file calls them.
@@ -180,6 +178,7 @@ class Session final : public Endpoint {
     size_t process(std::string_view data);
     size_t next_message(MessageHeader header, std::string_view data);
     bool must_wait(char type);
+    bool on_query(std::string_view message);
     inline Step run_on_server(const StatementRef &statement, std::string_view text, std::string_view message);
     inline StatementRef classify(std::string_view text);
     inline Step answer_here(const StatementRef &statement, std::string_view text);
@@ -208,6 +207,7 @@ inline void open_deferred_transaction(Session &session) {
     }
 }
 
+bool must_finish_first(const Session &session);
 void end_with_report(Session &session, std::string_view report_body);
 
 // -- Time limits (time_limits.cpp).

@@ -22,7 +22,7 @@ struct PlainState {
     int64_t activity_ms;
     int64_t waiting_since_ms; // since when the session waits for a server connection; 0 if it does not wait
     RouteSession route;
-    Registration::Luggage registration;
+    Registration::Transferred registration;
     uint64_t nodes;      // the Topology::nodes_generation() for which route.chosen is valid; 0 if it is outdated
     bool asks_sequences; // the session's application is known to call currval() or lastval()
     bool has_own;        // `settings` and `ticket` are in use
@@ -140,13 +140,14 @@ bool SessionTransfer::may_leave(Session &session) {
     const bool idle = (session.phase() == Phase::ready || (session.phase() == Phase::login && waits_only)) &&
                       session.server() == nullptr && session.transaction.none() && !session.blocked() &&
                       !session.waits_to_send() &&
-                      (waits_only || (session.buffer.may_go_on() && session.buffer.empty())) &&
+                      (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) &&
                       !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
                       session.buffer.rest() == 0 && !session.destination.is_retried();
     return idle && (session.tls_ == nullptr || session.tls_->terms() != nullptr) && session.pins() == kNotPinned &&
-           !session.sequences.any_on_servers() && !session.statements.real_names() && !session.settings.needs_birth() &&
-           !session.settings.chose_role() && session.statements.named().size() <= kMostStatements &&
-           session.statements.settled() && !session.settings.has_custom();
+           !session.sequences.any_on_servers() && !session.statements.real_names() &&
+           !session.settings.requires_startup_settings() && !session.settings.chose_role() &&
+           session.statements.named().size() <= kMostStatements && session.statements.settled() &&
+           !session.settings.has_custom();
 }
 
 std::string SessionTransfer::serialize(Session &session, size_t most) {
@@ -159,7 +160,7 @@ std::string SessionTransfer::serialize(Session &session, size_t most) {
                          .activity_ms = session.activity_ms(),
                          .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
                          .route = session.destination.memory(),
-                         .registration = session.registration.luggage(),
+                         .registration = session.registration.transferred(),
                          .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
                          .asks_sequences = session.database().sequence_askers.has_asked(session.settings.at_start()),
                          .has_own = own != nullptr,
@@ -173,7 +174,7 @@ std::string SessionTransfer::serialize(Session &session, size_t most) {
     out.text(session.buffer.kept());
     out.set(*session.settings.at_start());
     out.set(*session.settings.now());
-    out.set(*session.settings.told());
+    out.set(*session.settings.reported());
     const std::vector<std::string> &custom = session.database().custom_settings;
     out.plain(static_cast<uint32_t>(custom.size()));
     for (const std::string &name : custom) {
@@ -211,9 +212,9 @@ void SessionTransfer::discard(ServingWorker &worker, std::string_view state) {
     StateReader in(state);
     const auto plain = in.plain<PlainState>();
     if (in.ok()) {
-        Registration nobodys(worker.shared(), worker.index(), 0); // temporary, and never shown: slot 0 is arbitrary
-        nobodys.arrive(plain.registration);
-        nobodys.give_places_back();
+        Registration temporary(worker.shared(), worker.index(), 0); // temporary, and never shown: slot 0 is arbitrary
+        temporary.arrive(plain.registration);
+        temporary.release_places();
     }
 }
 

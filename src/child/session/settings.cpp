@@ -96,22 +96,22 @@ void note_custom_settings(Session &session, const Classification &what, std::str
             session.server()->note_custom_setting(name); // there may be no later probe to record this name
         }
         if (!session.database().add_custom_setting(std::move(name))) {
-            session.this_lease.footprint.add(kPinSession);
+            session.this_lease.traces.add(kPinSession);
         }
     }
     if (sets_unknown_custom_setting(text)) {
-        session.this_lease.footprint.add(kPinSession);
+        session.this_lease.traces.add(kPinSession);
     }
 }
 
 // Records a SET or RESET. The session adopts the new value when the statement has succeeded.
 void note_setting(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
-    std::unique_ptr<PendingSetting> &setting = session.this_lease.to_settle().setting;
+    std::unique_ptr<PendingSetting> &setting = session.this_lease.make_pending().setting;
     if (setting) {
         setting->alone = false;
     } else {
         const bool first = session.server()->quiet() && session.server()->transaction_status() == 'I' &&
-                           session.this_lease.footprint.effects() == effects;
+                           session.this_lease.traces.effects() == effects;
         setting = std::make_unique<PendingSetting>();
         const std::string bare = first && !what.name.empty() ? without_comments(text) : std::string();
         setting->alone = first && tells_what_it_sets(what, effects, bare, session.settings.has_role()) &&
@@ -136,11 +136,11 @@ void note_setting(Session &session, const Classification &what, uint32_t effects
 void ClientSettings::arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &told) {
     at_start_ = std::move(at_start);
     now_ = std::move(now);
-    note_told(told);
+    note_reported(told);
 }
 
 std::string_view ClientSettings::client_encoding() const {
-    const std::string *encoding = told_->find("client_encoding");
+    const std::string *encoding = reported_->find("client_encoding");
     return encoding != nullptr ? std::string_view(*encoding) : "UTF8";
 }
 
@@ -235,31 +235,33 @@ std::string ClientSettings::to_restore(const std::vector<std::string> &names) co
     return sql;
 }
 
-bool ClientSettings::need_birth() { return !at_start_->empty() && !std::exchange(needs_birth_, true); }
+bool ClientSettings::require_startup_settings() {
+    return !at_start_->empty() && !std::exchange(requires_startup_settings_, true);
+}
 
 // -- What was reported to the client.
 
-bool ClientSettings::was_told(std::string_view name, std::string_view value) const {
-    const std::string *before = told_->find(name);
+bool ClientSettings::was_reported(std::string_view name, std::string_view value) const {
+    const std::string *before = reported_->find(name);
     return before != nullptr && *before == value;
 }
 
-void ClientSettings::note_told(std::string_view name, std::string_view value) {
-    note_told(told_->table().with(*told_, name, value));
+void ClientSettings::note_reported(std::string_view name, std::string_view value) {
+    note_reported(reported_->table().with(*reported_, name, value));
 }
 
-void ClientSettings::note_told(const ParameterSetRef &reported) {
-    told_ = reported;
-    const std::string *scs = told_->find("standard_conforming_strings");
-    const std::string *encoding = told_->find("client_encoding");
+void ClientSettings::note_reported(const ParameterSetRef &reported) {
+    reported_ = reported;
+    const std::string *scs = reported_->find("standard_conforming_strings");
+    const std::string *encoding = reported_->find("client_encoding");
     lex_rules_.standard_conforming_strings = scs == nullptr || *scs != "off";
     lex_rules_.ascii_is_ascii = encoding == nullptr || !encoding_embeds_ascii(*encoding);
 }
 
-std::string ClientSettings::tell(const ParameterSetRef &reported) {
+std::string ClientSettings::report_changes(const ParameterSetRef &reported) {
     std::vector<const ParameterSet::SharedEntry *> changed;
     for (const auto &entry : reported->entries()) {
-        if (!was_told(entry.name, entry.value)) {
+        if (!was_reported(entry.name, entry.value)) {
             changed.push_back(&entry);
         }
     }
@@ -270,7 +272,7 @@ std::string ClientSettings::tell(const ParameterSetRef &reported) {
     for (const auto *entry : changed) {
         append_parameter_status(messages, entry->name, entry->value);
     }
-    note_told(reported);
+    note_reported(reported);
     return messages;
 }
 
@@ -336,7 +338,7 @@ void note_session_state(Session &session, const Classification &what, uint32_t e
         prepare_by_client_names(session, what);
     }
     const bool sets = (effects & (kSetsSetting | kResets)) != 0;
-    if (sets || may_set_out_of_sight(what.kind)) {
+    if (sets || may_set_indirectly(what.kind)) {
         note_custom_settings(session, what, text);
     } else if (PendingSetting *setting = session.this_lease.setting()) {
         setting->alone = false;
@@ -349,13 +351,13 @@ void note_session_state(Session &session, const Classification &what, uint32_t e
 // Scans `text`, the next part of a large streamed Query, for custom settings. Most of such a Query is data that may
 // look like anything, so no names are learned. A name that the probe does not ask for pins the session instead.
 void note_settings_in_large(Session &session, std::string_view text, bool more) {
-    std::string &large = *session.this_lease.unsettled->large;
+    std::string &large = *session.this_lease.pending->large;
     large.append(text);
     const size_t end = large.size() - std::min(large.size(), more ? kLongestSet : 0);
     const auto &asked = session.database().custom_settings;
     for (const std::string &name : custom_settings_before(end, large)) {
         if (std::ranges::find(asked, name) == asked.end()) {
-            session.this_lease.footprint.add(kPinSession);
+            session.this_lease.traces.add(kPinSession);
         }
     }
     large.erase(0, end);
@@ -375,12 +377,12 @@ void on_ready_in_pipeline(Session &session) {
 // Called at a ReadyForQuery inside a transaction block. After a RESET, that ReadyForQuery is held back.
 void on_ready_in_block(Session &session, char status) {
     if (PendingSetting *setting = session.this_lease.setting(); setting != nullptr && status == 'E') {
-        session.this_lease.unsettled->setting.reset(); // the transaction has failed, so the SET will be rolled back
+        session.this_lease.pending->setting.reset(); // the transaction has failed, so the SET will be rolled back
     } else if (setting != nullptr && !setting->resets.empty()) {
         setting->alone = false;
         restore_startup(session, std::exchange(setting->resets, {}), status);
     }
-    if (session.this_lease.exchange.held_ready() == 0) {
+    if (session.this_lease.own_query.held_ready() == 0) {
         report_settings(session); // otherwise the report follows when the startup values are restored
     }
 }
@@ -390,31 +392,31 @@ bool note_parameter_status(Session &session, std::string_view name, std::string_
     if (session.phase() != Phase::ready) {
         return false; // complete() reports all parameters
     }
-    if (session.settings.was_told(name, value)) {
+    if (session.settings.was_reported(name, value)) {
         return false;
     }
-    if (session.this_lease.footprint.may(kOpaque | kRunsCode)) {
+    if (session.this_lease.traces.may(kOpaque | kRunsCode)) {
         session.this_lease.statements
-            .mean_something_else(); // a function may have changed a setting that affects parsing
+            .use_private_context(); // a function may have changed a setting that affects parsing
     }
-    if ((session.this_lease.footprint.may(kResets) && !server_has_startup_settings(session)) ||
-        session.this_lease.exchange.aims_at(Exchange::Aim::restore)) {
+    if ((session.this_lease.traces.may(kResets) && !server_has_startup_settings(session)) ||
+        session.this_lease.own_query.has_goal(OwnQuery::Goal::restore)) {
         return false; // the startup value is about to be restored; report_settings() reports the final value
     }
     if (may_be_hidden_reset(session, name, value)) {
         session.this_lease.hidden_reset = true;
         return false; // report_settings() reports the final value here, too
     }
-    session.settings.note_told(name, value);
+    session.settings.note_reported(name, value);
     return true;
 }
 
 // Sends the client a ParameterStatus for each value that the server connection has and the client does not know yet.
 void report_settings(Session &session) {
-    if (session.phase() != Phase::ready || session.settings.told() == session.server()->reported()) {
+    if (session.phase() != Phase::ready || session.settings.reported() == session.server()->reported()) {
         return;
     }
-    const std::string out = session.settings.tell(session.server()->reported());
+    const std::string out = session.settings.report_changes(session.server()->reported());
     if (!out.empty()) {
         session.reply(out);
     }
@@ -467,8 +469,8 @@ ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef 
         return {};
     }
     const std::string name = setting_in_statement(*statement).value;
-    const bool is_told_so = name.size() <= kMaxShownBytes && std::ranges::all_of(name, is_plain);
-    return is_told_so ? told->table().with(*told, kSetting, name) : ParameterSetRef();
+    const bool is_reported_unchanged = name.size() <= kMaxShownBytes && std::ranges::all_of(name, is_plain);
+    return is_reported_unchanged ? told->table().with(*told, kSetting, name) : ParameterSetRef();
 }
 
 } // namespace pgbalancer

@@ -25,7 +25,7 @@ class SharedState;
 
 class ClientSettings {
   public:
-    explicit ClientSettings(const ParameterSetRef &none) : at_start_(none), now_(none), told_(none) {}
+    explicit ClientSettings(const ParameterSetRef &none) : at_start_(none), now_(none), reported_(none) {}
 
     // start_with() is called at login, arrive() when the client comes from another worker.
     void start_with(const ParameterSetRef &settings) { at_start_ = now_ = settings; }
@@ -35,12 +35,12 @@ class ClientSettings {
     const ParameterSetRef &at_start() const { return at_start_; }
     const ParameterSetRef &now() const { return now_; }
     // The values that ParameterStatus messages have reported to the client: name → value.
-    const ParameterSetRef &told() const { return told_; }
+    const ParameterSetRef &reported() const { return reported_; }
     // The rules for reading the client's SQL text, derived from the reported settings.
     const LexRules &lex_rules() const { return lex_rules_; }
     std::string_view client_encoding() const;
-    const std::string *application_name() const { return told_->find("application_name"); }
-    bool speaks_utf8() const { return client_encoding() == "UTF8"; }
+    const std::string *application_name() const { return reported_->find("application_name"); }
+    bool uses_utf8() const { return client_encoding() == "UTF8"; }
 
     // Whether the startup settings contain `name`. Case is ignored, so a name from a ParameterStatus can be used.
     bool started_with(std::string_view name) const;
@@ -64,29 +64,30 @@ class ClientSettings {
     std::string to_restore(const std::vector<std::string> &names) const;
 
     // -- What was reported to the client.
-    bool was_told(std::string_view name, std::string_view value) const;
-    void note_told(std::string_view name, std::string_view value);
-    void note_told(const ParameterSetRef &reported);
+    bool was_reported(std::string_view name, std::string_view value) const;
+    void note_reported(std::string_view name, std::string_view value);
+    void note_reported(const ParameterSetRef &reported);
     // Returns ParameterStatus messages for the values that the client does not know yet, and records them as told.
-    std::string tell(const ParameterSetRef &reported);
+    std::string report_changes(const ParameterSetRef &reported);
 
     // Whether the client started with a role and may have left it with SET ROLE NONE.
     bool chose_role() const { return chose_role_; }
     void note_role(bool may_be_chosen) { chose_role_ = may_be_chosen && at_start_->find("role") != nullptr; }
 
     // Whether the session may use only server connections that were opened with its startup settings.
-    bool needs_birth() const { return needs_birth_; }
-    // Turns needs_birth() on. Returns false if it was on already, or if the client has no startup settings.
-    bool need_birth();
+    bool requires_startup_settings() const { return requires_startup_settings_; }
+    // Turns requires_startup_settings() on. Returns false if it was on already, or if the client has no startup
+    // settings.
+    bool require_startup_settings();
 
   private:
     ParameterSetRef keeping_custom(ParameterSet::Entries entries) const;
 
     ParameterSetRef at_start_;
     ParameterSetRef now_;
-    ParameterSetRef told_;
-    LexRules lex_rules_; // derived from told_
-    bool needs_birth_ = false;
+    ParameterSetRef reported_;
+    LexRules lex_rules_; // derived from reported_
+    bool requires_startup_settings_ = false;
     bool followed_login_trigger_ = false;
     bool chose_role_ = false;
 };
@@ -117,7 +118,7 @@ ParameterSetRef without_application_name(const ParameterSetRef &settings);
 ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef &settings);
 
 // Whether a statement of this kind can change settings that its text does not show.
-inline bool may_set_out_of_sight(StatementKind kind) {
+inline bool may_set_indirectly(StatementKind kind) {
     return kind == StatementKind::do_block || kind == StatementKind::unknown;
 }
 

@@ -25,7 +25,7 @@ void empty(std::string &text) {
 }
 
 // The effects of a read that leave no state on its server connection.
-constexpr uint32_t kTraceless =
+constexpr uint32_t kLeavesNoState =
     kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
 
 // Records which standby the session read from, and when. The standby can only have shown data written before now.
@@ -48,8 +48,7 @@ void learn_refusal(Session &session, std::string_view batch) {
     while (reader.next() == BatchReader::Step::message) {
         FieldReader fields(reader.body());
         if (reader.type() == 'Q') {
-            const StatementRef statement =
-                session.worker.statements().classify(fields.string(), session.settings.lex_rules());
+            const StatementRef statement = classify_for(session, fields.string());
             session.worker.routing().refuse_standbys(*statement, facts);
             return;
         }
@@ -187,12 +186,12 @@ bool end_read(Session &session) {
     session.destination.end();
     note_standby_read(session, *session.server());
     session.buffer.statement_ended(); // the next message is handled when the lease has ended
-    if ((session.this_lease.footprint.forget_effects() & ~kTraceless) != 0 || may_have_run_new_code(session)) {
+    if ((session.this_lease.traces.forget_effects() & ~kLeavesNoState) != 0 || may_have_run_new_code(session)) {
         session.server()
             ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
     }
     session.this_lease.ends = true;
-    const bool failed = session.this_lease.footprint.failed();
+    const bool failed = session.this_lease.traces.failed();
     if (session.this_lease.sync_is_ours) {
         session.errors.skip_to_sync(failed);
         if (failed) {
@@ -262,7 +261,7 @@ void run_on_primary(Session &session, ServerConnection &server) {
     if (guard.why() == Refusal::lasting) {
         learn_refusal(session, std::string_view(guard.batch()).substr(answered));
     }
-    session.buffer.put_back(guard.rest(session.settings.lex_rules(), session.settings.speaks_utf8()), left);
+    session.buffer.put_back(guard.rest(session.settings.lex_rules(), session.settings.uses_utf8()), left);
 }
 
 } // namespace pgbalancer

@@ -24,24 +24,10 @@ bool starts_work(char type) { return type != 'S' && type != 'H' && type != 'd' &
 
 // Whether the message must wait for the previous answer. While other sessions wait, a session runs one statement or
 // batch at a time. Otherwise a pipelining client could keep its server connection forever.
-bool must_give_way(const Session &session, char type) {
+bool must_yield(const Session &session, char type) {
     return session.server() != nullptr && session.worker.pools().waiting() > 0 && session.pins() == kNotPinned &&
            starts_work(type) && session.server()->ends_by_itself() &&
            session.worker.pools().is_wanted(*session.server());
-}
-
-// Handles a complete message. `data` begins with `message`, and includes what the client has sent after it.
-inline bool handle_whole(Session &session, std::string_view message, std::string_view data) {
-    switch (message[0]) {
-    case 'Q': return session.on_query(message);
-    case 'P': return on_parse(session, message, data);
-    case 'D': return on_describe(session, message, data);
-    case 'E': return on_execute(session, message);
-    case 'C': return on_close(session, message);
-    case 'S': return on_sync(session, message);
-    case 'H': return on_flush(session, message);
-    default: return on_copy_end(session, message); // CopyDone or CopyFail
-    }
 }
 
 // Handles a Query that names prepared statements, is about other clients, or resets settings amid other statements.
@@ -56,14 +42,6 @@ inline bool handle_whole(Session &session, std::string_view message, std::string
 
 } // namespace
 
-void Intake::put_back(std::string_view bytes, size_t instead_of) {
-    kept_.consume(instead_of);
-    const std::string behind(kept_.view());
-    kept_.clear();
-    kept_.append(bytes);
-    kept_.append(behind);
-}
-
 // -- 1. receive: the client's bytes reach its buffer.
 
 // Handles bytes that have just been read from the client. Bytes that cannot be handled yet stay in the buffer.
@@ -74,7 +52,7 @@ void Session::receive(std::string_view fresh) {
     const auto handler = [this](std::string_view bytes) {
         const size_t taken = process(bytes);
         worker.to_servers().flush();
-        return is_open() ? taken : Intake::kOver;
+        return is_open() ? taken : ClientBuffer::kSessionEnded;
     };
     if (is_open() && buffer.take(fresh, handler)) {
         process_buffered();
@@ -82,11 +60,11 @@ void Session::receive(std::string_view fresh) {
 }
 
 void Session::process_buffered() {
-    buffer.work_off([this](std::string_view bytes) {
+    buffer.drain([this](std::string_view bytes) {
         const size_t taken = process(bytes);
         worker.to_servers().flush();
         worker.to_clients().flush();
-        return is_open() ? taken : Intake::kOver;
+        return is_open() ? taken : ClientBuffer::kSessionEnded;
     });
 }
 
@@ -108,7 +86,7 @@ size_t Session::process(std::string_view data) {
         return taken; // the bytes after the login are processed later, from the buffer
     }
     size_t pos = 0;
-    while (pos < data.size() && buffer.may_go_on() && phase_ == Phase::ready) {
+    while (pos < data.size() && buffer.can_proceed() && phase_ == Phase::ready) {
         if (buffer.rest() > 0) {
             pos += continue_streaming(*this, data.substr(pos));
             continue;
@@ -145,14 +123,13 @@ size_t Session::process(std::string_view data) {
 // Handles the message at the start of `data`. Returns the number of bytes consumed, or 0 if the message must wait.
 size_t Session::next_message(MessageHeader header, std::string_view data) {
     if (const FrontendCheck check = check_frontend_header(header); check != FrontendCheck::ok) {
-        end({"08P01",
-             check == FrontendCheck::bad_length
-                 ? "invalid message length"
-                 : "invalid frontend message type " + std::to_string(static_cast<unsigned char>(header.type))});
+        const bool bad_length = check == FrontendCheck::bad_length;
+        const std::string type = std::to_string(static_cast<unsigned char>(header.type));
+        end({"08P01", bad_length ? "invalid message length" : "invalid frontend message type " + type});
         return 0;
     }
     if (header.type == 'X') {
-        if (must_finish_first()) {
+        if (must_finish_first(*this)) {
             buffer.await(Wait::ready); // answer the earlier requests before closing
         } else {
             on_client_gone();
@@ -173,7 +150,7 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
     case 'F': return on_function_call(*this, header, data);
     case 'Q':
     case 'P':
-        if (header.total() > kMaxUnderstoodBytes) {
+        if (header.total() > kMaxBufferedBytes) {
             return on_large_message(*this, header, data);
         }
         break;
@@ -184,18 +161,30 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
             return *taken;
         }
     }
-    if (data.size() < header.total() || !handle_whole(*this, data.substr(0, header.total()), data)) {
+    if (data.size() < header.total()) {
         return 0;
     }
-    if (server_ != nullptr && server_->queue_full()) {
+    const std::string_view message = data.substr(0, header.total());
+    bool handled = false;
+    switch (header.type) {
+    case 'Q': handled = on_query(message); break;
+    case 'P': handled = on_parse(*this, message, data); break;
+    case 'D': handled = on_describe(*this, message, data); break;
+    case 'E': handled = on_execute(*this, message); break;
+    case 'C': handled = on_close(*this, message); break;
+    case 'S': handled = on_sync(*this, message); break;
+    case 'H': handled = on_flush(*this, message); break;
+    default: handled = on_copy_end(*this, message); break; // CopyDone or CopyFail
+    }
+    if (handled && server_ != nullptr && server_->queue_full()) {
         buffer.await(Wait::queue);
     }
-    return header.total();
+    return handled ? header.total() : 0;
 }
 
 // Makes the next message wait for the previous answer, or for the end of a hold. Returns true if it must wait.
 bool Session::must_wait(char type) {
-    if (destination.is_under_way() || must_give_way(*this, type)) {
+    if (destination.is_under_way() || must_yield(*this, type)) {
         buffer.await(Wait::ready);
         return true;
     }
@@ -256,9 +245,13 @@ bool Session::on_query(std::string_view message) {
 inline StatementRef Session::classify(std::string_view text) {
     StatementRef statement = buffer.take_classified();
     if (!statement) {
-        statement = worker.statements().classify(text, settings.lex_rules());
+        statement = classify_for(*this, text);
     }
     return statement;
+}
+
+StatementRef classify_for(const Session &session, std::string_view text) {
+    return session.worker.statements().classify(text, session.settings.lex_rules());
 }
 
 // -- 4. answer_here: BEGIN, DEALLOCATE and the pgbalancer.* settings may need no server.
@@ -327,7 +320,7 @@ bool Session::request_server() {
         return false;
     }
     attach(*server);
-    return buffer.may_go_on();
+    return buffer.can_proceed();
 }
 
 // -- 7. prepare_server: the settings are replayed once per lease; sequence values and BEGIN before the statement.
@@ -365,7 +358,7 @@ void Session::attach(ServerConnection &server) {
 [[gnu::always_inline]] inline void Session::send(const StatementRef &statement, uint32_t effects, std::string_view text,
                                                  std::string_view message) {
     const bool first = server_->quiet() && server_->transaction_status() == 'I';
-    const std::string with_numbers =
+    const std::string substituted =
         sequences.can_substitute(effects) ? sequences.substitute(*this, statement, text) : std::string();
     note_effects(*this, statement, effects, text);
     if (first && (effects & kTransactionControl) != 0 && !server_->quiet()) {
@@ -377,14 +370,14 @@ void Session::attach(ServerConnection &server) {
     keep_route(*this);
     count_statement_sent(*this, statement, text);
     const Classification &what = statement->what();
-    this_lease.footprint.note_query(
+    this_lease.traces.note_query(
         what.kind == StatementKind::multiple ? std::reduce(what.verbs.begin(), what.verbs.end()) : uint16_t{1});
     server_->expect(Reply::query, Purpose::client, preparing(*this).drop_unnamed());
-    if (with_numbers.empty()) {
+    if (substituted.empty()) {
         server_->send(message);
     } else {
         std::string other;
-        append_query(other, with_numbers);
+        append_query(other, substituted);
         server_->send_copy(other);
     }
     await_barrier(*this);
@@ -407,29 +400,28 @@ void Session::on_command_complete(std::string_view tag) {
         statements.remove(*this_lease.statements.deallocating);
         this_lease.statements.deallocating.reset();
     }
-    if (tag == "DROP DATABASE" && this_lease.unsettled && !this_lease.unsettled->dropped_by_force.empty()) {
-        worker.terminate_clients(std::exchange(this_lease.unsettled->dropped_by_force, {}));
+    if (tag == "DROP DATABASE" && this_lease.pending && !this_lease.pending->dropped_by_force.empty()) {
+        worker.terminate_clients(std::exchange(this_lease.pending->dropped_by_force, {}));
     }
-    if (this_lease.footprint.complete(tag)) {
+    if (this_lease.traces.complete(tag)) {
         this_lease.changes.note_hidden_ddl(*this);
     }
-    if (tag == "PREPARE TRANSACTION" && this_lease.footprint.ever_may(kDdl)) {
+    if (tag == "PREPARE TRANSACTION" && this_lease.traces.ever_had(kDdl)) {
         worker.shared().ddl_prepared().store(true, std::memory_order_relaxed);
     }
-    if (tag == "COMMIT" && this_lease.changes.any() &&
-        worker.notes_changes()) { // a client may act before ReadyForQuery
-        raise_table_marks(*this, *server_, monotonic_now_us());
+    if (tag == "COMMIT" && this_lease.changes.any() && worker.notes_changes()) {
+        raise_table_marks(*this, *server_, monotonic_now_us()); // a client may act before ReadyForQuery
     }
-    if (this_lease.footprint.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
+    if (this_lease.traces.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
         server_->forget_statements();
         statements.remove_named();
     }
 }
 
 void Session::on_error(const ServerReport &report) {
-    this_lease.footprint.note_error();
-    if (this_lease.unsettled) {
-        this_lease.unsettled->dropped_by_force.clear();
+    this_lease.traces.note_error();
+    if (this_lease.pending) {
+        this_lease.pending->dropped_by_force.clear();
     }
     bump(worker.counters().errors);
     bump(worker.shared().node_counters(worker.index(), server_->node()).errors);
@@ -455,7 +447,7 @@ bool Session::relay(char status) {
     if (destination.is_read()) {
         return end_read(*this);
     }
-    if (this_lease.settings_ahead && !this_lease.footprint.may(kResets)) { // after a RESET, changes are reported later
+    if (this_lease.settings_ahead && !this_lease.traces.may(kResets)) { // after a RESET, changes are reported later
         this_lease.settings_ahead = false;
         report_settings(*this);
     }
@@ -464,25 +456,25 @@ bool Session::relay(char status) {
         if (status == 'I') {
             bump(worker.counters().transactions);
         }
-        this_lease.footprint.end_batch();
+        this_lease.traces.end_batch();
         on_ready_in_pipeline(*this);
         return true; // more pipelined requests are in progress
     }
     if (buffer.forwards()) {
         // CopyData of a failed COPY is still streaming. The server must get all of it before any internal query.
-        buffer.postpone(Intake::Then::ready);
-        this_lease.exchange.hold(status);
+        buffer.postpone(ClientBuffer::AfterMessage::ready);
+        this_lease.own_query.hold(status);
         return false;
     }
-    this_lease.footprint.note_ready(status == 'I');
+    this_lease.traces.note_ready(status == 'I');
     const bool barred = buffer.statement_ended(); // the next message follows after the reply or the internal query
     if (status == 'I') {
         return settle();
     }
-    this_lease.footprint.end_batch();
+    this_lease.traces.end_batch();
     on_ready_in_block(*this, status);
-    this_lease.go_on_after_ready = barred && this_lease.exchange.held_ready() == 0;
-    return this_lease.exchange.held_ready() == 0;
+    this_lease.resume_after_ready = barred && this_lease.own_query.held_ready() == 0;
+    return this_lease.own_query.held_ready() == 0;
 }
 
 // -- 10. settle: the transaction has left nothing, state to replay, or a pin. Then the connection goes back.
@@ -491,16 +483,15 @@ bool Session::relay(char status) {
 // Returns whether ReadyForQuery may be passed on at once.
 inline bool Session::settle() {
     bump(worker.counters().transactions);
-    if (this_lease.footprint.effects() != 0 || pins_ != kNotPinned) {
+    if (this_lease.traces.effects() != 0 || pins_ != kNotPinned) {
         return settle_traces(*this);
     }
-    this_lease.footprint.end_batch();
+    this_lease.traces.end_batch();
     this_lease.ends = true;
     return true;
 }
 
-// Returns the server connection to the pool. The connection calls this once all replies are forwarded and Lease::ends
-// is set.
+// Returns the server connection to the pool. The connection calls this when it finds Lease::ends set after a reply.
 void Session::finish_lease() {
     ServerConnection *server = detach();
     if (server == nullptr) {

@@ -22,7 +22,7 @@ class Session;
 struct Asker;
 
 // A Query or Parse up to this size is buffered and classified. A larger one is streamed and assumed to do anything.
-inline constexpr size_t kMaxUnderstoodBytes = size_t{256} * 1024;
+inline constexpr size_t kMaxBufferedBytes = size_t{256} * 1024;
 
 // The result of one step in handling a message.
 enum class Step : uint8_t {
@@ -31,6 +31,8 @@ enum class Step : uint8_t {
     wait, // the session must wait; the message is handled again later
 };
 
+// Classifies a text by the session's rules for quoting and encoding.
+StatementRef classify_for(const Session &session, std::string_view text);
 void await_barrier(Session &session);
 // Called when the client's transaction has ended, on a server or not.
 void end_transaction(Session &session, bool committed);
@@ -49,7 +51,7 @@ void prepare_by_client_names(Session &session, const Classification &what);
 
 // -- Messages that are not buffered (streamed_messages.cpp).
 size_t start_streaming(Session &session, MessageHeader header, std::string_view data, bool forward,
-                       Intake::Then then = Intake::Then::nothing);
+                       ClientBuffer::AfterMessage then = ClientBuffer::AfterMessage::nothing);
 size_t continue_streaming(Session &session, std::string_view data);
 void on_streamed(Session &session);
 size_t on_copy_data(Session &session, MessageHeader header, std::string_view data);

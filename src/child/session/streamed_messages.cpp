@@ -7,7 +7,8 @@
 namespace pgbalancer {
 
 // Forwards the message, or drops it, piece by piece as its bytes arrive.
-size_t start_streaming(Session &session, MessageHeader header, std::string_view data, bool forward, Intake::Then then) {
+size_t start_streaming(Session &session, MessageHeader header, std::string_view data, bool forward,
+                       ClientBuffer::AfterMessage then) {
     const size_t n = std::min(data.size(), header.total());
     if (forward) {
         session.server()->send(data.substr(0, n));
@@ -21,7 +22,7 @@ size_t start_streaming(Session &session, MessageHeader header, std::string_view 
 size_t continue_streaming(Session &session, std::string_view data) {
     const size_t n = std::min(session.buffer.rest(), data.size());
     if (session.buffer.forwards() && session.server() != nullptr) {
-        if (session.this_lease.unsettled && session.this_lease.unsettled->large) {
+        if (session.this_lease.pending && session.this_lease.pending->large) {
             note_settings_in_large(session, data.substr(0, n), n < session.buffer.rest());
         }
         session.server()->send(data.substr(0, n));
@@ -39,18 +40,18 @@ void on_streamed(Session &session) {
     if (session.buffer.rest() > 0 || session.server() == nullptr) {
         return;
     }
-    if (session.this_lease.unsettled) {
-        session.this_lease.unsettled->large.reset();
+    if (session.this_lease.pending) {
+        session.this_lease.pending->large.reset();
     }
     switch (session.buffer.due()) {
-    case Intake::Then::nothing: break;
-    case Intake::Then::barrier_and_sync: session.server()->send_sync(); [[fallthrough]];
-    case Intake::Then::barrier: session.buffer.await(Wait::ready); break;
-    case Intake::Then::ready: {
+    case ClientBuffer::AfterMessage::nothing: break;
+    case ClientBuffer::AfterMessage::barrier_and_sync: session.server()->send_sync(); [[fallthrough]];
+    case ClientBuffer::AfterMessage::barrier: session.buffer.await(Wait::ready); break;
+    case ClientBuffer::AfterMessage::ready: {
         session.worker.to_servers().flush();
-        const char status = session.this_lease.exchange.release();
+        const char status = session.this_lease.own_query.release();
         if (session.relay(status)) {
-            session.this_lease.exchange.hold(status);
+            session.this_lease.own_query.hold(status);
             release_ready(session);
         }
         break;
@@ -76,7 +77,7 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
     if (data.size() < std::min(header.total(), kHeaderBytes + 4) || !ensure_server(session)) {
         return 0;
     }
-    Intake::Then then = Intake::Then::nothing;
+    ClientBuffer::AfterMessage then = ClientBuffer::AfterMessage::nothing;
     if (!session.server()->skipping()) {
         const uint32_t function = FieldReader(data.substr(kHeaderBytes, header.body())).u32();
         const bool asks = function == kLastval || function == kCurrval;
@@ -87,13 +88,13 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
         }
         const std::string answer =
             asks ? session.sequences.substitute_call(data.substr(kHeaderBytes, header.body())) : std::string();
-        then = session.transaction.deferred() ? Intake::Then::barrier : Intake::Then::nothing; // as in send()
+        then = session.transaction.deferred() ? ClientBuffer::AfterMessage::barrier
+                                              : ClientBuffer::AfterMessage::nothing; // as in send()
         open_deferred_transaction(session);
         note_unknown_statement(session,
                                sent_kind(StatementKind::write)); // a FunctionCall neither begins nor ends a transaction
         if (function == kSetConfig) {
-            session.this_lease.footprint.add(
-                kPinSession); // the arguments are not read, so the setting's name is unknown
+            session.this_lease.traces.add(kPinSession); // the arguments are not read, so the setting's name is unknown
         }
         keep_route(session);
         bump(count_route(session).others);
@@ -122,7 +123,7 @@ size_t on_large_message(Session &session, MessageHeader header, std::string_view
     note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
     if (header.type == 'P') {
         // Pin the session: no copy of the text is kept, so the statement cannot be prepared on another connection.
-        session.this_lease.footprint.add(kPinSession);
+        session.this_lease.traces.add(kPinSession);
         uint32_t note = 0;
         if (data[kHeaderBytes] == '\0') {
             note = session.server()->change_unnamed(session.statements.unnamed(), {.exists = true, .statement = {}});
@@ -134,10 +135,11 @@ size_t on_large_message(Session &session, MessageHeader header, std::string_view
         keep_route(session);
         bump(count_route(session).others);
         session.server()->expect(Reply::query, Purpose::client, preparing(session).drop_unnamed());
-        session.this_lease.to_settle().large = std::make_unique<std::string>();
+        session.this_lease.make_pending().large = std::make_unique<std::string>();
         note_settings_in_large(session, data.substr(0, header.total()), data.size() < header.total());
     }
-    return start_streaming(session, header, data, true, is_barrier ? Intake::Then::barrier : Intake::Then::nothing);
+    return start_streaming(session, header, data, true,
+                           is_barrier ? ClientBuffer::AfterMessage::barrier : ClientBuffer::AfterMessage::nothing);
 }
 
 } // namespace pgbalancer

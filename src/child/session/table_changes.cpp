@@ -19,12 +19,12 @@ namespace {
 constexpr int64_t kMarkAheadUs = 200000;
 
 bool has_temporary_objects(const Session &session) {
-    return (session.pins() & kPinnedByTempObject) != 0 || session.this_lease.footprint.ever_may(kPinTempObject);
+    return (session.pins() & kPinnedByTempObject) != 0 || session.this_lease.traces.ever_had(kPinTempObject);
 }
 
 bool is_temporary(Session &session, const std::string &relation) {
-    return session.this_lease.to_settle().temporary_tables.has(relation, session.database().facts,
-                                                               has_temporary_objects(session));
+    return session.this_lease.make_pending().temporary_tables.has(relation, session.database().facts,
+                                                                  has_temporary_objects(session));
 }
 
 } // namespace
@@ -85,7 +85,7 @@ void TableChanges::note_ddl(Session &session, const Classification &what, bool c
     const CatalogFacts &facts = session.database().facts;
     may_have_made_code_ |= what.temporary_code;
     if (!what.transient.empty()) {
-        std::ranges::copy(what.transient, std::back_inserter(session.this_lease.to_settle().transient_tables));
+        std::ranges::copy(what.transient, std::back_inserter(session.this_lease.make_pending().transient_tables));
     }
     if (what.ddl_scope == DdlScope::shared_objects || what.ddl_scope == DdlScope::both) {
         begin(session);
@@ -102,13 +102,13 @@ void TableChanges::note_ddl(Session &session, const Classification &what, bool c
         return;
     }
     for (const std::string &name : what.temporary) {
-        session.this_lease.to_settle().temporary_tables.add(name);
+        session.this_lease.make_pending().temporary_tables.add(name);
     }
 }
 
 void TableChanges::note_catalog_change(Session &session) {
     of_catalog_ = may_have_made_code_ = true;
-    session.this_lease.footprint.add(kDdl);
+    session.this_lease.traces.add(kDdl);
     note_unknown_tables(session);
 }
 
@@ -177,8 +177,7 @@ void raise_table_marks(Session &session, ServerConnection &server, int64_t time_
 // Raises the marks at each tick while a statement that may commit is running. DDL is left out: an index that takes an
 // hour to build must not keep all reads on the primary.
 void TableChanges::mark_running_commit(Session &session) {
-    if (session.server() != nullptr && !of_catalog_ &&
-        (!in_block_ || may_commit(session.this_lease.footprint.sent()))) {
+    if (session.server() != nullptr && !of_catalog_ && (!in_block_ || may_commit(session.this_lease.traces.sent()))) {
         raise_table_marks(session, *session.server(), monotonic_now_us() + kMarkAheadUs);
     }
 }
@@ -188,7 +187,7 @@ void TableChanges::mark_running_commit(Session &session) {
 // Called before the server's ReadyForQuery is passed on. `quiet` means that no further request is in progress.
 void TableChanges::on_ready(Session &session, char status, bool quiet) {
     // After COMMIT AND CHAIN, or COMMIT; BEGIN in one Query, changes are committed although a transaction is open.
-    if (any_ && session.worker.notes_changes() && (status == 'I' || may_commit(session.this_lease.footprint.sent()))) {
+    if (any_ && session.worker.notes_changes() && (status == 'I' || may_commit(session.this_lease.traces.sent()))) {
         if (of_catalog_ && (status != 'I' || !quiet)) { // publish_ddl() would come too late
             session.database().version.facts.fetch_add(1, std::memory_order_acq_rel);
         }
@@ -196,7 +195,7 @@ void TableChanges::on_ready(Session &session, char status, bool quiet) {
         note_write(session.destination.memory(), now_us, in_block_);
         session.worker.shared().note_write(now_us);
         raise_table_marks(session, *session.server(), now_us);
-        if (News *report = session.options.report()) {
+        if (RouteReport *report = session.options.report()) {
             report->note_commit();
         }
     }
@@ -234,7 +233,7 @@ void TableChanges::end(Session &session, ServerConnection &server) {
 void TableChanges::publish_ddl(Session &session) {
     Database &known = session.database();
     session.worker.shared().ddl_generation().fetch_add(1, std::memory_order_acq_rel);
-    if (session.this_lease.unsettled && std::exchange(session.this_lease.unsettled->defines_function, false)) {
+    if (session.this_lease.pending && std::exchange(session.this_lease.pending->defines_function, false)) {
         known.functions.note_own_ddl(known.version.functions.fetch_add(1, std::memory_order_acq_rel) + 1);
     }
     if (std::exchange(of_catalog_, false)) {

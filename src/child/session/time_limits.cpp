@@ -12,11 +12,11 @@ namespace {
 
 constexpr std::chrono::milliseconds kFlushAfter{500};
 // An incomplete batch is handled after this time. Drivers send a batch in one piece, so this client may await a reply.
-constexpr std::chrono::milliseconds kBatchIsCutAfter{100};
+constexpr std::chrono::milliseconds kPartialBatchTimeout{100};
 // When a statement has run this long without traffic, the session checks whether the client is still connected.
-constexpr std::chrono::milliseconds kMissedAfter{500};
+constexpr std::chrono::milliseconds kCheckClientAfter{500};
 // A closing session gives up if the client reads none of the remaining output for this long.
-constexpr std::chrono::milliseconds kLastMessageAwaited{10000};
+constexpr std::chrono::milliseconds kClosingTimeout{10000};
 
 // Whether `limit` has passed since `since_ms`. A limit of 0 means no limit.
 bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) {
@@ -25,7 +25,7 @@ bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) 
 
 // True if the client is silent within a message, within a COPY, or after all its requests were answered.
 bool awaits_client(const Session &session) {
-    if (!session.buffer.may_go_on()) {
+    if (!session.buffer.can_proceed()) {
         return false;
     }
     return session.server() == nullptr || session.buffer.forwards() || session.server()->expected().empty() ||
@@ -69,7 +69,7 @@ void limit_waiting(Session &session, int64_t now_ms) {
 
 // Replies are outstanding that the server may keep back until a Sync comes.
 bool in_open_batch(const Session &session) {
-    return session.buffer.may_go_on() && session.server() != nullptr && !session.buffer.forwards() &&
+    return session.buffer.can_proceed() && session.server() != nullptr && !session.buffer.forwards() &&
            !session.server()->expected().empty() && !session.server()->ends_by_itself() &&
            !session.server()->copying_in();
 }
@@ -86,15 +86,15 @@ void flush_open_batch(Session &session) {
 
 // Whether complete messages are buffered because the first of them cannot be handled without the end of the batch.
 bool awaits_rest_of_batch(const Session &session) {
-    return session.buffer.may_go_on() && !session.buffer.is_cut() && session.buffer.rest() == 0 &&
+    return session.buffer.can_proceed() && !session.buffer.is_cut() && session.buffer.rest() == 0 &&
            session.buffer.size() >= kHeaderBytes &&
            session.buffer.size() >= read_header(session.buffer.kept().data()).total();
 }
 
 // Acts on a session that has had no traffic with its client for some time.
-void limit_silence(Session &session, int64_t now_ms) {
+void limit_idle_time(Session &session, int64_t now_ms) {
     const auto lasts = [&](std::chrono::milliseconds limit) { return is_over(now_ms, session.activity_ms(), limit); };
-    if (awaits_rest_of_batch(session) && lasts(kBatchIsCutAfter)) {
+    if (awaits_rest_of_batch(session) && lasts(kPartialBatchTimeout)) {
         // Handle the incomplete batch without looking ahead. PostgreSQL sends an error, a notice or CopyInResponse
         // without a Sync or Flush, and the client may be waiting for that.
         session.buffer.cut();
@@ -109,7 +109,7 @@ void limit_silence(Session &session, int64_t now_ms) {
         } else if (!in_transaction && lasts(session.worker.config().client_idle_limit)) {
             session.end({"57P05", "terminating connection due to idle-session timeout"});
         }
-    } else if (session.server() != nullptr && lasts(kMissedAfter) && session.has_vanished()) {
+    } else if (session.server() != nullptr && lasts(kCheckClientAfter) && session.has_disconnected()) {
         log_at(LogLevel::info, "session {}: client disconnected while a statement was running", session.index());
         session.close();
     } else if (in_open_batch(session) && lasts(kFlushAfter)) {
@@ -125,15 +125,15 @@ bool is_active_since(const Session &session, int64_t ms) {
 }
 
 // Whether the session waits for a server connection, or for a hold on its own connection to end.
-bool is_kept_waiting(const Session &session) { return session.waiting() || session.buffer.waits_for(Wait::hold); }
+bool is_kept_waiting(const Session &session) { return session.waiting() || session.buffer.is_waiting_for(Wait::hold); }
 
 // For shutdown: whether the session can end now without interrupting a transaction.
 bool at_boundary(const Session &session) {
     return session.phase() != Phase::ready ||
            (session.server() == nullptr && session.transaction.none() && session.buffer.empty() &&
-            session.buffer.may_go_on() && !session.blocked()) ||
+            session.buffer.can_proceed() && !session.blocked()) ||
            (session.server() != nullptr && session.pins() != 0 && session.server()->quiet() &&
-            session.server()->transaction_status() == 'I' && session.buffer.empty() && session.buffer.may_go_on() &&
+            session.server()->transaction_status() == 'I' && session.buffer.empty() && session.buffer.can_proceed() &&
             !session.is_replication());
 }
 
@@ -156,7 +156,7 @@ void check_limits(Session &session, int64_t now_ms) {
             log_at(LogLevel::info, "session {}: client {} did not authenticate in time", session.index(),
                    session.client_address());
             session.close(); // like PostgreSQL, without an error message
-        } else if (session.buffer.waits_for(Wait::exchange) && has_hung_up(session)) {
+        } else if (session.buffer.is_waiting_for(Wait::own_query) && has_hung_up(session)) {
             session.close(); // the client has disconnected, so the awaited answer is not needed
         }
         break;
@@ -183,11 +183,11 @@ void check_limits(Session &session, int64_t now_ms) {
         if (is_kept_waiting(session)) {
             limit_waiting(session, now_ms);
         } else if (!session.is_replication()) {
-            limit_silence(session, now_ms);
+            limit_idle_time(session, now_ms);
         }
         break;
     case Phase::closing:
-        if (is_over(now_ms, session.activity_ms(), kLastMessageAwaited)) {
+        if (is_over(now_ms, session.activity_ms(), kClosingTimeout)) {
             session.close();
         }
         break;

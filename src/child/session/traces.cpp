@@ -19,14 +19,14 @@ uint32_t portal_key(std::string_view name) { return static_cast<uint32_t>(std::h
 
 // Whether the statement may change how later statements are parsed, for example by setting search_path. A setting that
 // a function changes is noticed later, when the server reports it.
-bool changes_meaning(const Classification &what, uint32_t effects, std::string_view text) {
+bool changes_parse_context(const Classification &what, uint32_t effects, std::string_view text) {
     if ((effects & (kPinTempObject | kDdl)) != 0) {
         return true; // names may now refer to other tables, in this session or until a rollback
     }
     switch (what.kind) {
-    case StatementKind::set_local: return decides_meaning(what.name);
+    case StatementKind::set_local: return affects_parsing(what.name);
     case StatementKind::set:
-    case StatementKind::reset: return what.name.empty() || what.name == "all" || decides_meaning(what.name);
+    case StatementKind::reset: return what.name.empty() || what.name == "all" || affects_parsing(what.name);
     case StatementKind::multiple: return !what.only_queries;
     case StatementKind::unknown: return true;
     default:
@@ -35,7 +35,7 @@ bool changes_meaning(const Classification &what, uint32_t effects, std::string_v
     }
 }
 
-std::set<uint64_t> whose_defaults(const Classification &what) {
+std::set<uint64_t> defaults_keys(const Classification &what) {
     if (what.kind != StatementKind::ddl || what.concerned.empty()) {
         return {SharedState::kEverybody};
     }
@@ -49,9 +49,9 @@ bool ends_changes(StatementKind kind) {
 }
 
 void note_parse_context(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
-    if (changes_meaning(what, effects, text) ||
-        (session.this_lease.statements.means_something_else() && ends_changes(what.kind))) {
-        session.this_lease.statements.mean_something_else();
+    if (changes_parse_context(what, effects, text) ||
+        (session.this_lease.statements.has_private_context() && ends_changes(what.kind))) {
+        session.this_lease.statements.use_private_context();
     }
 }
 
@@ -60,7 +60,7 @@ inline void note_commit_prepared(Session &session, StatementKind kind) {
     if (kind == StatementKind::commit_prepared &&
         session.worker.shared().ddl_prepared().load(std::memory_order_relaxed)) {
         session.this_lease.changes.note_hidden_ddl(session);
-        session.this_lease.to_settle().defines_function = true;
+        session.this_lease.make_pending().defines_function = true;
         announce_new_code(session);
     }
 }
@@ -69,24 +69,24 @@ inline void note_commit_prepared(Session &session, StatementKind kind) {
 void note_effects_on_others(Session &session, const Classification &what, uint32_t effects) {
     if ((effects & kNeedsIdleDatabase) != 0) {
         // Have the pooled connections closed. PostgreSQL waits five seconds for that (CountOtherDBBackends).
-        for (const uint64_t whose : whose_defaults(what)) {
+        for (const uint64_t whose : defaults_keys(what)) {
             session.worker.shared().renew(Renewal::role, whose);
         }
     }
     // Afterwards another database may have the name, so the workers forget its catalog facts.
     if ((effects & (kAltersDefaults | kNeedsIdleDatabase)) != 0) {
-        session.this_lease.to_settle().altered_defaults.merge(whose_defaults(what));
+        session.this_lease.make_pending().altered_defaults.merge(defaults_keys(what));
     }
 }
 
 // Notes which functions a statement defines, and which it may run (function_watch.h).
 void note_code(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
     Database &known = session.database();
-    Unsettled &unsettled = session.this_lease.to_settle();
+    PendingWork &pending = session.this_lease.make_pending();
     const bool calls_ddl = (effects & ~what.effects & kDdl) != 0;
     const bool may_be_ddl = (effects & kDdl) != 0 || what.kind == StatementKind::unknown;
     if (calls_ddl || (may_be_ddl && may_define_function(text))) {
-        unsettled.defines_function = true;
+        pending.defines_function = true;
         // No function check sees a temporary function, or one that is dropped in the same transaction.
         known.add_settings_of_functions(custom_settings_in_ddl(text));
         announce_new_code(session);
@@ -95,13 +95,13 @@ void note_code(Session &session, const Classification &what, uint32_t effects, s
         (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty())) {
         return;
     }
-    if ((effects & kRunsCode) != 0 && !unsettled.judged_by) {
-        unsettled.judged_by = known.facts_generation;
+    if ((effects & kRunsCode) != 0 && !pending.facts_generation) {
+        pending.facts_generation = known.facts_generation;
     }
-    unsettled.opaque_names.add_statement(what, text);
+    pending.opaque_names.add_statement(what, text);
     if ((effects & kOpaque) != 0 &&
-        (known.too_many_settings || known.functions.details().keep_state.is_run_by(unsettled.opaque_names))) {
-        session.this_lease.footprint.add(kPinSession);
+        (known.too_many_settings || known.functions.details().keep_state.is_run_by(pending.opaque_names))) {
+        session.this_lease.traces.add(kPinSession);
     }
 }
 
@@ -111,13 +111,13 @@ void note_unread_calls(Session &session, const Classification &what) {
         return; // the session has a pin that no probe can clear
     }
     const CatalogFacts &facts = session.database().facts;
-    const bool sure = facts.loaded() && !session.this_lease.footprint.ever_may(kDdl);
+    const bool sure = facts.loaded() && !session.this_lease.traces.ever_had(kDdl);
     for (const auto *names : {&what.functions, &what.builtins}) {
         for (const std::string &name : *names) {
             if (sure && (names == &what.builtins || facts.knows_function(name))) {
                 continue;
             }
-            std::unique_ptr<UnreadCalls> &calls = session.this_lease.to_settle().unread_calls;
+            std::unique_ptr<UnreadCalls> &calls = session.this_lease.make_pending().unread_calls;
             if (!calls) {
                 calls = std::make_unique<UnreadCalls>();
             }
@@ -128,7 +128,7 @@ void note_unread_calls(Session &session, const Classification &what) {
 
 } // namespace
 
-void Footprint::note(const Classification &what, uint32_t effects, bool catalog_known) {
+void Traces::note(const Classification &what, uint32_t effects, bool catalog_known) {
     const uint32_t seen = catalog_known ? effects : what.effects;
     const bool unseen_calls = !catalog_known && !what.functions.empty();
     sent_ |= (seen & kProbedEffects) != 0 || unseen_calls ? kSentTraces : 0;
@@ -138,13 +138,13 @@ void Footprint::note(const Classification &what, uint32_t effects, bool catalog_
     unknown_ = unknown_ || what.kind == StatementKind::unknown;
 }
 
-void Footprint::note_unread(SentKinds kinds) {
+void Traces::note_unread(SentKinds kinds) {
     follow(kinds);
     effects_ |= kOpaque | kMayUnpin;
     unknown_ = true;
 }
 
-void Footprint::note_end_bound(std::string_view portal, StatementKind kind) {
+void Traces::note_end_bound(std::string_view portal, StatementKind kind) {
     constexpr SentKinds kEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
                                 sent_kind(StatementKind::prepare_transaction);
     if ((sent_kind(kind) & kEnds) != 0) {
@@ -155,14 +155,14 @@ void Footprint::note_end_bound(std::string_view portal, StatementKind kind) {
     }
 }
 
-void Footprint::note_end_executed(std::string_view portal) {
+void Traces::note_end_executed(std::string_view portal) {
     if (end_portal_ == portal_key(portal)) {
         sent_ |= sent_kind(end_bound_);
         end_portal_ = 0;
     }
 }
 
-bool Footprint::complete(std::string_view tag) {
+bool Traces::complete(std::string_view tag) {
     static constexpr std::string_view kDdlTags[] = {"CREATE", "ALTER",    "DROP",     "GRANT", "REVOKE", "COMMENT",
                                                     "IMPORT", "REASSIGN", "SECURITY", "DO",    "CALL"};
     const bool unread_ddl =
@@ -172,12 +172,12 @@ bool Footprint::complete(std::string_view tag) {
     return unread_ddl;
 }
 
-Footprint::Passed Footprint::pass_boundary() {
+Traces::Passed Traces::pass_boundary() {
     const bool used_temporary = may(kPinTempObject);
     // ON COMMIT DROP tables are gone now. But after DDL, something detached from such a table may still exist.
     const uint32_t gone = std::exchange(lasting_temporary_, false) || may(kDdl) ? kNoEffect : kPinTempObject;
     const uint32_t effects = std::exchange(effects_, 0) & ~gone;
-    traces_ |= effects;
+    earlier_effects_ |= effects;
     unknown_ = false;
     return {.effects = effects,
             .failed = std::exchange(failed_, false),
@@ -204,7 +204,7 @@ uint32_t effects_of(Session &session, const StatementRef &statement) {
 // Records all that a statement may leave behind. Call before the statement is sent.
 void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text) {
     const Classification &what = statement->what();
-    session.this_lease.footprint.follow(sent_kind(what));
+    session.this_lease.traces.follow(sent_kind(what));
     session.this_lease.changes.note_statement(session, statement, effects, text);
     session.options.note_statement(what);
     note_parse_context(session, what, effects, text);
@@ -219,19 +219,19 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     Database &known = session.database();
     if (!known.facts.loaded()) {
         known.facts_wanted = true;
-        known.unjudged++;
+        known.run_without_facts++;
     }
     note_unread_calls(session, what);
     if ((effects & (kOpaque | kRunsCode | kDdl)) != 0) {
         note_code(session, what, effects, text);
     }
-    if ((effects & kProbedEffects) != 0 && session.this_lease.to_settle().probe_cause.empty()) {
-        session.this_lease.unsettled->probe_cause = probe_cause(what, effects, known.facts);
+    if ((effects & kProbedEffects) != 0 && session.this_lease.make_pending().probe_cause.empty()) {
+        session.this_lease.pending->probe_cause = probe_cause(what, effects, known.facts);
     }
     session.sequences.note_statement(session, statement, effects, text);
-    session.this_lease.footprint.note(what, effects, known.facts.loaded());
+    session.this_lease.traces.note(what, effects, known.facts.loaded());
     constexpr uint32_t kOfSession = kSetsSetting | kResets | kDeallocatesAll | kNamesPrepared;
-    if ((effects & kOfSession) != 0 || may_set_out_of_sight(what.kind)) {
+    if ((effects & kOfSession) != 0 || may_set_indirectly(what.kind)) {
         note_session_state(session, what, effects, text);
     }
 }
@@ -239,18 +239,18 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
 // Like note_effects(), for a statement whose text is not known. It may do anything.
 void note_unknown_statement(Session &session, SentKinds kinds) {
     session.this_lease.changes.note_unread(session);
-    session.this_lease.statements.mean_something_else();
+    session.this_lease.statements.use_private_context();
     session.options.note_statement(Classification{});
-    session.this_lease.footprint.note_unread(kinds);
-    session.this_lease.to_settle().unread_code = true;
-    session.this_lease.unsettled->defines_function = true;
+    session.this_lease.traces.note_unread(kinds);
+    session.this_lease.make_pending().unread_code = true;
+    session.this_lease.pending->defines_function = true;
     session.sequences.note_hidden_use(session);
 }
 
 // Warns other sessions that a function is being defined. They can run it after the commit, even before publish_ddl().
 void announce_new_code(Session &session) {
-    if (session.this_lease.changes.of_catalog() && session.this_lease.unsettled &&
-        session.this_lease.unsettled->defines_function) {
+    if (session.this_lease.changes.of_catalog() && session.this_lease.pending &&
+        session.this_lease.pending->defines_function) {
         session.database().version.defining_ms.store(session.worker.now_ms(), std::memory_order_release);
     }
 }
@@ -260,41 +260,41 @@ void announce_new_code(Session &session) {
 // Whether a function that was judged by its text may have been replaced before it ran. Call once per transaction.
 bool may_have_run_new_code(Session &session) {
     constexpr int64_t kAnnouncedMs = 1000; // ten ticks
-    const auto judged_by =
-        session.this_lease.unsettled ? std::exchange(session.this_lease.unsettled->judged_by, {}) : std::nullopt;
-    if (!judged_by) {
+    const auto facts_generation =
+        session.this_lease.pending ? std::exchange(session.this_lease.pending->facts_generation, {}) : std::nullopt;
+    if (!facts_generation) {
         return false;
     }
     const CatalogVersionShm &version = session.database().version;
     return session.this_lease.changes.of_catalog() ||
            session.worker.now_ms() - version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs ||
-           *judged_by != version.facts.load(std::memory_order_acquire);
+           *facts_generation != version.facts.load(std::memory_order_acquire);
 }
 
 // Deals with the state that statements have left since the last transaction ended: nothing, replay, probe or pin.
 // Returns whether ReadyForQuery may be passed on at once.
 bool settle_traces(Session &session) {
     if (std::exchange(session.this_lease.statements.deallocating, nullptr)) {
-        session.this_lease.footprint.add(
-            kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
+        session.this_lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
     }
     if (may_have_run_new_code(session)) {
-        session.this_lease.footprint.add(kOpaque);
+        session.this_lease.traces.add(kOpaque);
     }
-    const Footprint::Passed passed = session.this_lease.footprint.pass_boundary();
+    const Traces::Passed passed = session.this_lease.traces.pass_boundary();
     // After the session's own DDL, a statement may have run a function or trigger that the catalog facts do not know.
     const bool new_code =
-        session.this_lease.unsettled && session.this_lease.unsettled->defines_function && (passed.effects & kDdl) != 0;
-    const uint32_t effects = session.sequences.forget_transient(session, release_doubted(session, passed.effects)) |
-                             (new_code ? kOpaque : kNoEffect);
+        session.this_lease.pending && session.this_lease.pending->defines_function && (passed.effects & kDdl) != 0;
+    const uint32_t effects =
+        session.sequences.forget_transient(session, release_unproven_pin(session, passed.effects)) |
+        (new_code ? kOpaque : kNoEffect);
     const std::unique_ptr<PendingSetting> pending =
-        session.this_lease.unsettled ? std::move(session.this_lease.unsettled->setting) : nullptr;
+        session.this_lease.pending ? std::move(session.this_lease.pending->setting) : nullptr;
     const Boundary boundary =
         decide_boundary({.pins = session.pins(),
                          .effects = effects,
                          .failed = passed.failed,
                          .loaded = passed.loaded,
-                         .sequences_tie = (effects & kMovesSequences) != 0 && sequences_pin_session(session),
+                         .sequences_pin = (effects & kMovesSequences) != 0 && sequences_pin_session(session),
                          .hidden_reset = session.this_lease.hidden_reset,
                          .restores = server_has_startup_settings(session),
                          .began_with_role = session.settings.at_start()->find("role") != nullptr,
@@ -316,12 +316,12 @@ bool settle_traces(Session &session) {
     case Boundary::Next::unchanged: session.this_lease.ends = true; return true;
     case Boundary::Next::take_reset:
         session.server()->set_settings(session.settings.reset(pending->name, server_has_startup_settings(session)));
-        session.this_lease.exchange.hold('I');
+        session.this_lease.own_query.hold('I');
         apply_settings(session);
-        if (!session.buffer.may_go_on()) {
+        if (!session.buffer.can_proceed()) {
             return false;
         }
-        (void)session.this_lease.exchange.release();
+        (void)session.this_lease.own_query.release();
         session.this_lease.ends = true;
         return true;
     default: break;
@@ -332,14 +332,14 @@ bool settle_traces(Session &session) {
     case Boundary::Next::compare:
     case Boundary::Next::probe:
         count_probe(session);
-        session.this_lease.exchange.hold('I');
+        session.this_lease.own_query.hold('I');
         begin_probe(session, boundary.next == Boundary::Next::compare && session.server()->digest() != nullptr
                                  ? ProbedSettings::digest
                                  : ProbedSettings::all);
         return false;
     case Boundary::Next::restore:
         restore_startup(session, pending->resets, 'I');
-        if (session.this_lease.exchange.held_ready() != 0) {
+        if (session.this_lease.own_query.held_ready() != 0) {
             return false;
         }
         break;
@@ -349,14 +349,14 @@ bool settle_traces(Session &session) {
         report_settings(session); // report the values that note_parameter_status() held back
     }
     session.this_lease.ends = session.pins() == kNotPinned;
-    session.this_lease.go_on_after_ready = !session.this_lease.ends;
+    session.this_lease.resume_after_ready = !session.this_lease.ends;
     return true;
 }
 
 // Makes all workers replace the connections of the roles and databases whose defaults the session has changed.
 void publish_altered_defaults(Session &session) {
-    if (session.this_lease.unsettled) {
-        for (const uint64_t whose : std::exchange(session.this_lease.unsettled->altered_defaults, {})) {
+    if (session.this_lease.pending) {
+        for (const uint64_t whose : std::exchange(session.this_lease.pending->altered_defaults, {})) {
             session.worker.shared().renew(Renewal::role, whose);
             if (whose == SharedState::kEverybody) { // pg_reload_conf() is among these statements
                 session.worker.shared().note_server_reload();

@@ -175,9 +175,9 @@ namespace {
 
 // Even with constant DDL, the catalog queries of one worker and database take at most a tenth of a server core.
 constexpr int64_t kFactsTimeShare = 10;
-// facts_misled() ignores facts younger than this. Otherwise a client that calls currval() without having a value would
+// suspect_facts() ignores facts younger than this. Otherwise a client that calls currval() without having a value would
 // cause constant rereading.
-constexpr int64_t kFactsBelievedMs = 1000;
+constexpr int64_t kFactsTrustedMs = 1000;
 // On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
 constexpr int64_t kQueryMs = 20;
 constexpr int64_t kRowsPerMs = 40;
@@ -187,7 +187,7 @@ constexpr size_t kMaxSettingsOfFunctions = 2000;
 
 } // namespace
 
-bool Database::facts_wait_for_budget() const { return unjudged < kProbesPerQueryMs * cost_ms; }
+bool Database::facts_wait_for_budget() const { return run_without_facts < kProbesPerQueryMs * cost_ms; }
 
 void Database::finish_facts(int64_t now_ms) {
     facts.finish();
@@ -195,7 +195,7 @@ void Database::finish_facts(int64_t now_ms) {
     facts_loading = false;
     facts_ms = now_ms;
     cost_ms = std::clamp<int64_t>(now_ms - asked_ms, 1, kQueryMs + static_cast<int64_t>(facts.rows()) / kRowsPerMs);
-    unjudged = 0;
+    run_without_facts = 0;
     retry_ms = std::max(retry_ms, asked_ms + kFactsTimeShare * cost_ms);
 }
 
@@ -204,8 +204,8 @@ void Database::abandon_facts() {
     facts_loading = false;
 }
 
-void Database::facts_misled(int64_t now_ms) {
-    if (now_ms - facts_ms >= kFactsBelievedMs) {
+void Database::suspect_facts(int64_t now_ms) {
+    if (now_ms - facts_ms >= kFactsTrustedMs) {
         facts_generation = UINT64_MAX;
         facts_wanted = true;
     }
@@ -236,7 +236,7 @@ void Database::add_settings_of_functions(const std::vector<std::string> &names) 
 }
 
 bool Database::asks_sequences(const ParameterSetRef &startup) const {
-    return facts.asks_sequences() || sequence_askers.all_ask() || sequence_askers.has_asked(startup);
+    return facts.asks_sequences() || sequence_askers.all_read() || sequence_askers.has_asked(startup);
 }
 
 } // namespace pgbalancer

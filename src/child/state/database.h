@@ -133,7 +133,7 @@ struct Database {
     CatalogVersionShm &version;
     uint64_t facts_generation = 0; // version.facts when the last catalog query was sent
     int64_t cost_ms = 0;           // server time of the last catalog query; 0 = there was none
-    int64_t unjudged = 0;          // statements that have run without facts since that query
+    int64_t run_without_facts = 0; // statements that have run without facts since that query
     int64_t facts_ms = 0;          // when the facts were last read
     int64_t asked_ms = 0;          // when the last catalog query was sent
     int64_t retry_ms = 0;          // no catalog query is sent before this time
@@ -147,13 +147,13 @@ struct Database {
     bool facts_wait_for_budget() const;
     void finish_facts(int64_t now_ms);         // call after the last row of the catalog query
     void abandon_facts();                      // call if the remaining rows will not come
-    void facts_misled(int64_t now_ms);         // the facts seem outdated by an unreported change: read them again
+    void suspect_facts(int64_t now_ms);        // the facts seem outdated by an unreported change: read them again
     bool add_custom_setting(std::string name); // returns false if there are too many names; no probe asks for this one
     // Adds the names that a function check has found. They may exceed the limit for the names in clients' statements.
     void add_settings_of_functions(const std::vector<std::string> &names);
     bool too_many_settings = false; // functions set more than a probe can ask for
     FunctionWatch functions;
-    SequenceAskers sequence_askers;
+    SequenceReaders sequence_askers;
     SequenceSources sequence_sources;
     // Whether a session with these startup settings may call currval() or lastval(): another session with the same
     // settings (the same application) has done so, or an object in the catalog calls them.

@@ -142,8 +142,8 @@ ParameterSetRef ParameterSetTable::intern(ParameterSet::Entries entries) {
     for (ParameterSet::Entry &entry : unique) {
         const std::string &name = keep(std::move(entry.name));
         set->entries_.push_back({name, keep(std::move(entry.value))});
-        if (decides_meaning(name)) {
-            set->meaning_.append(name).append(1, '\0').append(set->entries_.back().value).append(1, '\0');
+        if (affects_parsing(name)) {
+            set->parse_context_.append(name).append(1, '\0').append(set->entries_.back().value).append(1, '\0');
         }
         if (name == "default_transaction_isolation") {
             set->default_isolation_ = isolation_named(set->entries_.back().value);
@@ -167,7 +167,7 @@ ParameterSetRef ParameterSetTable::without(const ParameterSet &set, std::string_
     return intern(std::move(entries));
 }
 
-bool decides_meaning(std::string_view name) {
+bool affects_parsing(std::string_view name) {
     return std::binary_search(std::begin(kParseSettings), std::end(kParseSettings), name);
 }
 

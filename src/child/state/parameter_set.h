@@ -39,7 +39,7 @@ class ParameterSet {
     bool empty() const { return entries_.empty(); }
     // For a set of settings: those that affect how a statement's names and literals are parsed, joined into one string.
     // Sets that agree in these settings have the same string.
-    const std::string &meaning() const { return meaning_; }
+    const std::string &meaning() const { return parse_context_; }
     // For a set of settings: its default_transaction_isolation, or `unspecified` if the set has none.
     TransactionIsolation default_isolation() const { return default_isolation_; }
 
@@ -49,7 +49,7 @@ class ParameterSet {
     friend class ParameterSetTable;
     friend class ParameterSetRef;
     std::vector<SharedEntry> entries_;
-    std::string meaning_;
+    std::string parse_context_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
     uint64_t hash_ = 0;
     ParameterSetTable *table_ = nullptr;
@@ -124,7 +124,7 @@ std::string quote_literal(std::string_view text);
 std::string unconverted_literal(std::string_view bytes);
 std::string quote_setting_name(std::string_view name);
 // Whether the setting is part of ParameterSet::meaning(). `name` must be in lower case.
-bool decides_meaning(std::string_view name);
+bool affects_parsing(std::string_view name);
 // Returns the statement that sets a parameter. `value` has the form that PostgreSQL prints, or accepts at startup.
 std::string setting_statement(std::string_view name, std::string_view value);
 // Like setting_statement(), but quotes the value with unconverted_literal().

@@ -358,14 +358,14 @@ void ClientStatements::described(const Note &note, uint64_t shape) {
     }
 }
 
-void StatementsHere::mean_something_else() {
+void StatementsHere::use_private_context() {
     const uint64_t number = random_u64();
-    own_meaning_ = std::make_unique<std::string>(1, kPrivateMark);
-    own_meaning_->append(reinterpret_cast<const char *>(&number), sizeof number);
+    private_context_ = std::make_unique<std::string>(1, kPrivateMark);
+    private_context_->append(reinterpret_cast<const char *>(&number), sizeof number);
 }
 
 uint32_t StatementsHere::version_of(const ClientStatement &known) const {
-    return !own_meaning_ || known.statement->settings() == *own_meaning_ ? known.version : 0;
+    return !private_context_ || known.statement->settings() == *private_context_ ? known.version : 0;
 }
 
 StatementsHere::Need StatementsHere::need_of(const ClientStatement &known, There there) {

@@ -354,12 +354,12 @@ class StatementsHere {
   public:
     // Returns the key under which texts are parsed now: the session's private key, or else ParameterSet::meaning().
     const std::string &meaning(const ParameterSet &settings) const {
-        return own_meaning_ ? *own_meaning_ : settings.meaning();
+        return private_context_ ? *private_context_ : settings.meaning();
     }
     // Takes a new private key, because the session has set or defined something that other sessions do not see.
-    void mean_something_else();
-    bool means_something_else() const { return own_meaning_ != nullptr; }
-    void mean_the_same() { own_meaning_.reset(); }
+    void use_private_context();
+    bool has_private_context() const { return private_context_ != nullptr; }
+    void use_shared_context() { private_context_.reset(); }
     // Returns the version to record when the statement is parsed here now. If it gets a private meaning that it was not
     // defined with, the version is 0, so that it is used only once.
     uint32_t version_of(const ClientStatement &known) const;
@@ -397,7 +397,7 @@ class StatementsHere {
   private:
     static constexpr char kPrivateMark = '\0'; // begins a private key; no setting's name begins with a NUL
 
-    std::unique_ptr<std::string> own_meaning_; // the private key, a random string; null if there is none
+    std::unique_ptr<std::string> private_context_; // the private key, a random string; null if there is none
     const PreparedStatement *compared_ = nullptr;
 };
 

@@ -110,7 +110,7 @@ void append_settings(std::string &sql, const ProbeQuestion &question) {
 WITH s AS MATERIALIZED (SELECT name, setting, context, source OPERATOR(pg_catalog.=) 'session' AS own FROM pg_catalog.pg_settings)
 SELECT 'setting', name, setting FROM s
  WHERE own AND name OPERATOR(pg_catalog.<>) ALL (ARRAY['transaction_isolation', 'transaction_read_only', 'transaction_deferrable')sql";
-    sql += question.patience == Patience::ours ? ", 'statement_timeout'])" : "])";
+    sql += question.timeout == ProbeTimeout::none ? ", 'statement_timeout'])" : "])";
     sql += R"sql(
 UNION ALL
 SELECT 'foreign setting', '', '' FROM s
@@ -180,7 +180,7 @@ constexpr std::string_view kStateQueries[] = {
 // Unless it is prepared, one combined query takes up to three times as long as the same parts as separate statements.
 std::string probe_query(const ProbeQuestion &question) {
     std::string sql;
-    if (question.patience == Patience::ours) {
+    if (question.timeout == ProbeTimeout::none) {
         sql = "SELECT 'setting', 'statement_timeout', pg_catalog.current_setting('statement_timeout');"
               "SET LOCAL statement_timeout TO 0;";
     }
@@ -260,9 +260,9 @@ bool read_probe_row(std::string_view data_row, ProbeResult &result) {
 namespace {
 
 // Returns the pins that no probe can remove.
-uint16_t pins_for_good(const BoundaryView &view) {
+uint16_t permanent_pins(const BoundaryView &view) {
     uint16_t pins = view.loaded ? kPinnedByLoad : kNotPinned;
-    if ((view.effects & kMovesSequences) != 0 && view.sequences_tie) {
+    if ((view.effects & kMovesSequences) != 0 && view.sequences_pin) {
         pins |= kPinnedBySequence;
     }
     if ((view.effects & kPinSession) != 0) {
@@ -298,7 +298,7 @@ Boundary decide_boundary(const BoundaryView &view) {
     using Next = Boundary::Next;
     const PendingSetting *setting = view.setting;
     const bool resets = setting != nullptr && !setting->resets.empty();
-    Boundary boundary{.pins = static_cast<uint16_t>(view.pins | pins_for_good(view))};
+    Boundary boundary{.pins = static_cast<uint16_t>(view.pins | permanent_pins(view))};
     if (setting != nullptr && setting->alone && boundary.pins == kNotPinned &&
         (view.effects & ~(kSetsSetting | kResets | kMayUnpin | kSetsRole)) == 0) {
         boundary.next = view.failed ? Next::unchanged : resets ? Next::take_reset : Next::take_setting;

@@ -77,7 +77,7 @@ struct UnreadCalls {
 
 // The probe's time limit. With `clients`, the client's statement_timeout applies. With `ours` there is no limit, but
 // statement_timeout is then recorded as if the client had set it.
-enum class Patience : bool { clients, ours };
+enum class ProbeTimeout : bool { of_client, none };
 
 // Whether the probe reads all settings or only a digest of their values. The digest costs a tenth as much, and shows
 // whether the settings have changed since an earlier probe.
@@ -87,14 +87,14 @@ struct ProbeQuestion {
     const std::vector<std::string> &custom_settings; // names with a dot, which pg_settings does not list
     bool role = false; // the client started with a role, so the probe must also report that no role is set
     const UnreadCalls *calls = nullptr;
-    Patience patience = Patience::clients;
+    ProbeTimeout timeout = ProbeTimeout::of_client;
     ProbedSettings settings = ProbedSettings::all;
     std::string_view watched = {}; // ProbeResult::watched of an earlier probe; if set, the probe returns a digest
 
     // Whether the probe is a single statement, and so can be prepared.
     bool is_one_statement() const {
         return settings == ProbedSettings::digest && !watched.empty() && calls == nullptr &&
-               patience == Patience::clients;
+               timeout == ProbeTimeout::of_client;
     }
 };
 std::string probe_query(const ProbeQuestion &question);
@@ -111,7 +111,7 @@ struct BoundaryView {
     uint32_t effects = 0;       // of the statements since the last boundary
     bool failed = false;        // the last statement or batch has failed
     bool loaded = false;        // LOAD succeeded
-    bool sequences_tie = false; // using a sequence pins the session; see sequences_pin_session()
+    bool sequences_pin = false; // using a sequence pins the session; see sequences_pin_session()
     bool hidden_reset = false;  // a setting may have been reset although no statement text shows it
     bool restores = false;      // on this connection, RESET restores the client's startup values
     bool began_with_role = false;

@@ -308,7 +308,7 @@ void SequenceSources::learn(const std::string &sources, const SavedNumbers &save
         known_.clear();
     }
     const bool sure = saved.complete && saved.drawn.last && saved.drawn.current.size() == saved.sequences.size() &&
-                      !doubted_.contains(sources);
+                      !unreliable_.contains(sources);
     known_[sources] = {.sequences = saved.sequences,
                        .complete = saved.complete,
                        .missing = saved.missing,
@@ -320,26 +320,26 @@ void SequenceSources::confirm(const std::string &sources, const SequenceNumbers 
     const auto at = known_.find(sources);
     if (at != known_.end() && at->second.complete && !at->second.sure && drawn.last &&
         drawn.current.size() == at->second.sequences.size()) {
-        at->second.sure = !doubted_.contains(sources);
+        at->second.sure = !unreliable_.contains(sources);
     }
 }
 
 void SequenceSources::doubt(const std::string &sources) {
-    if (doubted_.size() == kMost) {
-        doubted_.clear();
+    if (unreliable_.size() == kMost) {
+        unreliable_.clear();
     }
-    doubted_.insert(sources);
+    unreliable_.insert(sources);
     if (const auto at = known_.find(sources); at != known_.end()) {
         at->second.sure = false;
     }
 }
 
-bool SequenceAskers::has_asked(const ParameterSetRef &startup) const {
+bool SequenceReaders::has_asked(const ParameterSetRef &startup) const {
     return std::ranges::find(asked_, startup) != asked_.end();
 }
 
-void SequenceAskers::note_question(const ParameterSetRef &startup) {
-    if (!all_ask() && !has_asked(startup)) {
+void SequenceReaders::note_question(const ParameterSetRef &startup) {
+    if (!all_read() && !has_asked(startup)) {
         asked_.push_back(startup);
     }
 }

@@ -84,7 +84,7 @@ struct DrawnNumbers {
     bool earlier = false; // some of the unread values were drawn before the open transaction
     SequenceNumbers told;
 
-    bool untold() const { return hidden || !from.empty(); }
+    bool has_unsaved() const { return hidden || !from.empty(); }
 };
 
 class SequenceSources {
@@ -106,24 +106,24 @@ class SequenceSources {
     void confirm(const std::string &sources, const SequenceNumbers &drawn);
     // Clears Known::sure, because a statement with these sources has not used all of their sequences.
     void doubt(const std::string &sources);
-    void forget() { known_.clear(); } // doubted_ is kept
+    void forget() { known_.clear(); } // unreliable_ is kept
 
   private:
     static constexpr size_t kMost = 1000;
     std::unordered_map<std::string, Known> known_;
-    std::unordered_set<std::string> doubted_;
+    std::unordered_set<std::string> unreliable_;
 };
 
 // The applications that a worker has seen calling currval() or lastval(). Their sessions keep the
 // server connection on which they used a sequence, until another session needs it.
 //
 // Sessions with the same startup settings count as one application.
-class SequenceAskers {
+class SequenceReaders {
   public:
     bool has_asked(const ParameterSetRef &startup) const;
     bool any() const { return !asked_.empty(); }
     // Whether so many applications have asked that every application is assumed to ask.
-    bool all_ask() const { return asked_.size() == kMost; }
+    bool all_read() const { return asked_.size() == kMost; }
     void note_question(const ParameterSetRef &startup);
 
   private:

@@ -210,7 +210,7 @@ std::vector<std::string> custom_settings_before(size_t end, std::string_view tex
     return names;
 }
 
-bool means_the_same_anywhere(const Classification &what, std::string_view text) {
+bool is_replayable_set(const Classification &what, std::string_view text) {
     if (what.name == "datestyle") { // a part of DateStyle that the value leaves out keeps its previous value
         const std::vector<std::string> words = words_of(text);
         const auto has_any = [&words](std::initializer_list<std::string_view> choices) {
@@ -261,7 +261,7 @@ bool tells_what_it_sets(const Classification &what, uint32_t effects, std::strin
                        : what.kind == StatementKind::reset ? !has_role || what.name == "role"
                                                            : false;
     return plain && !what.name.empty() && text.size() <= kLongest && (effects & kPinSetting) == 0 &&
-           means_the_same_anywhere(what, text);
+           is_replayable_set(what, text);
 }
 
 namespace {

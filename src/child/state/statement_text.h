@@ -63,7 +63,7 @@ inline constexpr size_t kLongestSet = 256;
 std::vector<std::string> custom_settings_before(size_t end, std::string_view text);
 // Whether a SET of one setting can be replayed at any time on any connection. It must not depend on the previous value
 // (as DateStyle can), and must read the same under all encodings and quoting rules.
-bool means_the_same_anywhere(const Classification &what, std::string_view text);
+bool is_replayable_set(const Classification &what, std::string_view text);
 // Returns a SET with each comment replaced by a space, because applications put arbitrary characters in comments, such
 // as a user's name. Text after a dollar sign is left unchanged.
 std::string without_comments(std::string_view text);

@@ -79,7 +79,7 @@ const Case kCases[] = {
      {.pins = kPinnedByUnknown, .may_have_chosen_role = true}},
     {"a number for which nobody will ask", {.effects = kPinSequence}, {.may_have_chosen_role = true}},
     {"one for which somebody may",
-     {.effects = kPinSequence, .sequences_tie = true},
+     {.effects = kPinSequence, .sequences_pin = true},
      {.pins = kPinnedBySequence, .may_have_chosen_role = true}},
     {"a temporary table that may be gone, and a number",
      {.pins = kPinnedByTempObject | kPinnedBySequence, .effects = kMayUnpin},

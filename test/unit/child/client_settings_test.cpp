@@ -129,11 +129,11 @@ TEST(what_was_reset_is_set_again) {
 TEST(a_client_is_told_what_has_changed) {
     ParameterSetTable table;
     ClientSettings client(table.empty());
-    client.note_told(table.intern({{"TimeZone", "UTC"}, {"application_name", "a"}, {"client_encoding", "UTF8"}}));
-    const std::string told =
-        client.tell(table.intern({{"TimeZone", "Asia/Tokyo"}, {"application_name", "b"}, {"client_encoding", "UTF8"}}));
-    const std::string again = client.tell(client.told());
-    const bool known = client.was_told("TimeZone", "Asia/Tokyo") && !client.was_told("TimeZone", "UTC");
+    client.note_reported(table.intern({{"TimeZone", "UTC"}, {"application_name", "a"}, {"client_encoding", "UTF8"}}));
+    const std::string told = client.report_changes(
+        table.intern({{"TimeZone", "Asia/Tokyo"}, {"application_name", "b"}, {"client_encoding", "UTF8"}}));
+    const std::string again = client.report_changes(client.reported());
+    const bool known = client.was_reported("TimeZone", "Asia/Tokyo") && !client.was_reported("TimeZone", "UTC");
     const std::string expected("S\0\0\0\x17"
                                "application_name\0b\0S\0\0\0\x18"
                                "TimeZone\0Asia/Tokyo\0",
@@ -147,11 +147,11 @@ TEST(texts_are_read_by_what_the_client_was_told) {
     ParameterSetTable table;
     ClientSettings client(table.empty());
     const LexRules at_first = client.lex_rules();
-    const bool utf8 = client.speaks_utf8();
-    client.note_told("client_encoding", "SJIS");
-    client.note_told("standard_conforming_strings", "off");
+    const bool utf8 = client.uses_utf8();
+    client.note_reported("client_encoding", "SJIS");
+    client.note_reported("standard_conforming_strings", "off");
     const LexRules then = client.lex_rules();
-    const bool still_utf8 = client.speaks_utf8();
+    const bool still_utf8 = client.uses_utf8();
     assert_true(at_first == LexRules());
     assert_true(then == (LexRules{.standard_conforming_strings = false, .ascii_is_ascii = false}));
     assert_true(utf8);
@@ -161,14 +161,14 @@ TEST(texts_are_read_by_what_the_client_was_told) {
 TEST(it_needs_to_be_born_with_something) {
     ParameterSetTable table;
     ClientSettings client(table.empty());
-    const bool without = client.need_birth() || client.needs_birth();
+    const bool without = client.require_startup_settings() || client.requires_startup_settings();
     client.start_with(table.intern(settings("search_path=pg_temp,x timezone=UTC")));
-    const bool first = client.need_birth();
-    const bool second = client.need_birth();
+    const bool first = client.require_startup_settings();
+    const bool second = client.require_startup_settings();
     assert_false(without);
     assert_true(first);
     assert_false(second);
-    assert_true(client.needs_birth());
+    assert_true(client.requires_startup_settings());
     assert_true(client.searches_temp_schema());
     assert_true(client.started_with("TimeZone"));
     assert_true(client.started_with_one_of({"a", "timezone"}));

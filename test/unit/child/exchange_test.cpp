@@ -25,12 +25,12 @@ TEST(a_probe_that_fails) {
     };
     bool right = true;
     for (const auto &c : cases) {
-        Exchange exchange;
-        exchange.begin_probe(c.asked);
-        bool fits = exchange.settings() == c.asked && exchange.patience() == Patience::clients;
+        OwnQuery own_query;
+        own_query.begin_probe(c.asked);
+        bool fits = own_query.settings() == c.asked && own_query.timeout() == ProbeTimeout::of_client;
         for (const char *const *error = &c.first; fits && error <= &c.third && *error != nullptr; error++) {
             const bool last = error == &c.third || error[1] == nullptr;
-            fits = exchange.ask_again(*error) != last && exchange.settings() == ProbedSettings::all;
+            fits = own_query.retry_probe(*error) != last && own_query.settings() == ProbedSettings::all;
         }
         if (!fits) {
             printf("%s, %s\n", c.first, c.second != nullptr ? c.second : "given up");
@@ -41,30 +41,30 @@ TEST(a_probe_that_fails) {
 }
 
 TEST(one_that_was_cancelled_gets_its_time) {
-    Exchange exchange;
-    exchange.begin_probe(ProbedSettings::all);
-    const bool again = exchange.ask_again("57014");
-    const Patience patience = exchange.patience();
-    exchange.begin_probe(ProbedSettings::all); // at the next boundary
+    OwnQuery own_query;
+    own_query.begin_probe(ProbedSettings::all);
+    const bool again = own_query.retry_probe("57014");
+    const ProbeTimeout timeout = own_query.timeout();
+    own_query.begin_probe(ProbedSettings::all); // at the next boundary
     assert_true(again);
-    assert_int_equal(patience, Patience::ours);
-    assert_int_equal(exchange.patience(), Patience::clients);
+    assert_int_equal(timeout, ProbeTimeout::none);
+    assert_int_equal(own_query.timeout(), ProbeTimeout::of_client);
 }
 
 TEST(each_is_had_once) {
-    Exchange exchange;
-    exchange.hold('T');
-    exchange.set_aim(Exchange::Aim::part);
-    exchange.postpone_cancel();
-    const char held = exchange.held_ready();
-    const char released = exchange.release();
-    const bool other_aim = exchange.reach(Exchange::Aim::restore);
-    const bool aim = exchange.reach(Exchange::Aim::part);
-    const bool cancel = exchange.take_cancel();
+    OwnQuery own_query;
+    own_query.hold('T');
+    own_query.set_goal(OwnQuery::Goal::unpin);
+    own_query.postpone_cancel();
+    const char held = own_query.held_ready();
+    const char released = own_query.release();
+    const bool other_aim = own_query.finish_goal(OwnQuery::Goal::restore);
+    const bool goal = own_query.finish_goal(OwnQuery::Goal::unpin);
+    const bool cancel = own_query.take_cancel();
     assert_int_equal(held, 'T');
     assert_int_equal(released, 'T');
-    assert_int_equal(exchange.release(), 0);
+    assert_int_equal(own_query.release(), 0);
     assert_false(other_aim);
-    assert_true(aim && !exchange.reach(Exchange::Aim::part));
-    assert_true(cancel && !exchange.take_cancel());
+    assert_true(goal && !own_query.finish_goal(OwnQuery::Goal::unpin));
+    assert_true(cancel && !own_query.take_cancel());
 }

@@ -19,10 +19,10 @@ TEST(a_tag_tells_what_a_text_did_not) {
     };
     bool right = true;
     for (const auto &c : cases) {
-        Footprint read;
+        Traces read;
         read.add(kSetsSetting);
         read.complete(c.tag);
-        Footprint unread;
+        Traces unread;
         unread.note_unread(sent_kind(Kind::unknown));
         unread.complete(c.tag);
         if (read.may(kDdl) || unread.may(kDdl) != c.ddl) {
@@ -34,39 +34,39 @@ TEST(a_tag_tells_what_a_text_did_not) {
 }
 
 TEST(load_counts_when_it_is_done) {
-    Footprint failed;
+    Traces failed;
     failed.add(kPinLoad);
     failed.note_error();
-    const Footprint::Passed without = failed.pass_boundary();
-    Footprint done;
+    const Traces::Passed without = failed.pass_boundary();
+    Traces done;
     done.add(kPinLoad);
     done.complete("LOAD");
-    const Footprint::Passed with = done.pass_boundary();
-    const Footprint::Passed later = done.pass_boundary();
+    const Traces::Passed with = done.pass_boundary();
+    const Traces::Passed later = done.pass_boundary();
     assert_true(without.failed && !without.loaded);
     assert_true(with.loaded && !with.failed);
     assert_true(!later.loaded && later.effects == 0);
 }
 
 TEST(effects_become_traces) {
-    Footprint footprint;
-    footprint.add(kPinTempObject);
-    const bool before = footprint.may(kPinTempObject) && footprint.ever_may(kPinTempObject);
-    const uint32_t passed = footprint.pass_boundary().effects;
+    Traces traces;
+    traces.add(kPinTempObject);
+    const bool before = traces.may(kPinTempObject) && traces.ever_had(kPinTempObject);
+    const uint32_t passed = traces.pass_boundary().effects;
     assert_true(before);
     assert_int_equal(passed, kPinTempObject);
-    assert_false(footprint.may(kPinTempObject));
-    assert_true(footprint.ever_may(kPinTempObject));
-    assert_int_equal(footprint.traces(), kPinTempObject);
+    assert_false(traces.may(kPinTempObject));
+    assert_true(traces.ever_had(kPinTempObject));
+    assert_int_equal(traces.earlier_effects(), kPinTempObject);
 }
 
 TEST(a_read_leaves_no_traces) {
-    Footprint footprint;
-    footprint.add(kPinTempObject);
-    footprint.note_error();
-    assert_int_equal(footprint.forget_effects(), kPinTempObject);
-    assert_false(footprint.ever_may(kPinTempObject));
-    assert_true(footprint.failed());
+    Traces traces;
+    traces.add(kPinTempObject);
+    traces.note_error();
+    assert_int_equal(traces.forget_effects(), kPinTempObject);
+    assert_false(traces.ever_had(kPinTempObject));
+    assert_true(traces.failed());
 }
 
 TEST(a_bound_commit_counts_when_it_is_run) {
@@ -81,14 +81,14 @@ TEST(a_bound_commit_counts_when_it_is_run) {
     };
     bool right = true;
     for (const auto &c : cases) {
-        Footprint footprint;
-        footprint.note_bound(c.bound, Kind::commit);
+        Traces traces;
+        traces.note_bound(c.bound, Kind::commit);
         if (c.rebound != nullptr) {
-            footprint.note_bound(c.rebound, Kind::read);
+            traces.note_bound(c.rebound, Kind::read);
         }
-        const bool early = footprint.has_sent(sent_kind(Kind::commit));
-        footprint.note_executed(c.executed);
-        right = right && !early && footprint.has_sent(sent_kind(Kind::commit)) == c.sent;
+        const bool early = traces.has_sent(sent_kind(Kind::commit));
+        traces.note_executed(c.executed);
+        right = right && !early && traces.has_sent(sent_kind(Kind::commit)) == c.sent;
     }
     assert_true(right);
 }
@@ -97,22 +97,22 @@ TEST(what_a_catalog_not_read_yet_leaves_open) {
     Classification calls;
     calls.kind = Kind::read;
     calls.functions = {"f"};
-    Footprint unread;
+    Traces unread;
     unread.note(calls, kOpaque, false);
-    Footprint read; // which says that it does nothing
+    Traces read; // which says that it does nothing
     read.note(calls, kNoEffect, true);
     assert_true(unread.has_sent(kSentTraces) && unread.has_sent(kSentWrites));
     assert_false(read.has_sent(kSentTraces | kSentWrites));
 }
 
 TEST(what_is_sent_is_forgotten_with_its_transaction) {
-    Footprint footprint;
-    footprint.follow(sent_kind(Kind::begin));
-    footprint.follow(sent_kind(Kind::write));
-    footprint.note_ready(false);
-    const bool open = footprint.has_sent(sent_kind(Kind::write));
-    footprint.follow(sent_kind(Kind::commit));
-    footprint.note_ready(true);
+    Traces traces;
+    traces.follow(sent_kind(Kind::begin));
+    traces.follow(sent_kind(Kind::write));
+    traces.note_ready(false);
+    const bool open = traces.has_sent(sent_kind(Kind::write));
+    traces.follow(sent_kind(Kind::commit));
+    traces.note_ready(true);
     assert_true(open);
-    assert_int_equal(footprint.sent(), 0);
+    assert_int_equal(traces.sent(), 0);
 }

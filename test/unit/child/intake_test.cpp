@@ -7,18 +7,18 @@
 
 using namespace pgbalancer;
 
-using Wait = Intake::Wait;
-using Then = Intake::Then;
+using Wait = ClientBuffer::Wait;
+using AfterMessage = ClientBuffer::AfterMessage;
 
 // Messages of one letter, or of a digit and as many bytes.
 struct Handler {
-    Intake intake;
+    ClientBuffer buffer;
     std::string done;
     char waits_at = 0; // what waits for an exchange when it comes
 
     size_t process(std::string_view bytes) {
         size_t pos = 0;
-        while (pos < bytes.size() && intake.may_go_on()) {
+        while (pos < bytes.size() && buffer.can_proceed()) {
             const char c = bytes[pos];
             const size_t size = c >= '1' && c <= '9' ? size_t(c - '0') + 1 : 1;
             if (bytes.size() - pos < size) {
@@ -26,7 +26,7 @@ struct Handler {
             }
             if (c == waits_at) {
                 waits_at = 0;
-                intake.await(Wait::exchange);
+                buffer.await(Wait::own_query);
                 break;
             }
             done += bytes.substr(pos, size);
@@ -38,14 +38,14 @@ struct Handler {
         return [this](std::string_view bytes) { return process(bytes); };
     }
     void read(std::string_view bytes) {
-        if (intake.take(bytes, handle())) {
-            intake.work_off(handle());
+        if (buffer.take(bytes, handle())) {
+            buffer.drain(handle());
         }
     }
     void resume(Wait what) {
-        if (intake.over(what) && intake.may_go_on()) {
-            intake.go_on();
-            intake.work_off(handle());
+        if (buffer.end_wait(what) && buffer.can_proceed()) {
+            buffer.go_on();
+            buffer.drain(handle());
         }
     }
 };
@@ -59,10 +59,10 @@ TEST(at_whatever_byte_it_is_cut) {
             h.waits_at = 'c';
             h.read(std::string_view(all).substr(0, first));
             h.read(std::string_view(all).substr(first, second - first));
-            h.resume(Wait::exchange);
+            h.resume(Wait::own_query);
             h.read(std::string_view(all).substr(second));
-            h.resume(Wait::exchange);
-            right = right && h.done == all && h.intake.empty();
+            h.resume(Wait::own_query);
+            right = right && h.done == all && h.buffer.empty();
         }
     }
     assert_true(right);
@@ -73,8 +73,8 @@ TEST(nothing_passes_what_waits) {
     h.waits_at = 'b';
     h.read("abc");
     const std::string before = h.done;
-    h.intake.await(Wait::client);
-    h.resume(Wait::exchange);
+    h.buffer.await(Wait::client);
+    h.resume(Wait::own_query);
     const std::string still = h.done;
     h.resume(Wait::lease); // which nobody waits for
     const std::string also = h.done;
@@ -87,62 +87,62 @@ TEST(nothing_passes_what_waits) {
 
 // The answer may come before whoever asked has returned.
 TEST(what_is_over_at_once) {
-    Intake intake;
+    ClientBuffer buffer;
     int calls = 0;
     const auto process = [&](std::string_view bytes) -> size_t {
         if (++calls == 1) {
-            intake.await(Wait::lease);
-            intake.over(Wait::lease);
-            intake.go_on();
+            buffer.await(Wait::lease);
+            buffer.end_wait(Wait::lease);
+            buffer.go_on();
             return 0;
         }
         return bytes.size();
     };
-    if (intake.take("ab", process)) {
-        intake.work_off(process);
+    if (buffer.take("ab", process)) {
+        buffer.drain(process);
     }
     assert_int_equal(calls, 2);
-    assert_true(intake.empty());
+    assert_true(buffer.empty());
 }
 
 TEST(when_the_session_ends) {
-    Intake intake;
-    const bool more = intake.take("ab", [](std::string_view) { return Intake::kOver; });
+    ClientBuffer buffer;
+    const bool more = buffer.take("ab", [](std::string_view) { return ClientBuffer::kSessionEnded; });
     assert_false(more);
-    assert_true(intake.empty());
+    assert_true(buffer.empty());
 }
 
 TEST(what_is_due_behind_a_message) {
-    Intake intake;
-    intake.stream(10, true, Then::barrier);
-    const Then early = intake.due();
-    intake.pass(4);
-    intake.postpone(Then::barrier_and_sync);
-    intake.pass(6);
-    const Then last = intake.due();
-    const Then again = intake.due();
-    assert_int_equal(early, Then::nothing);
-    assert_int_equal(last, Then::barrier_and_sync);
-    assert_int_equal(again, Then::nothing);
+    ClientBuffer buffer;
+    buffer.stream(10, true, AfterMessage::barrier);
+    const AfterMessage early = buffer.due();
+    buffer.pass(4);
+    buffer.postpone(AfterMessage::barrier_and_sync);
+    buffer.pass(6);
+    const AfterMessage last = buffer.due();
+    const AfterMessage again = buffer.due();
+    assert_int_equal(early, AfterMessage::nothing);
+    assert_int_equal(last, AfterMessage::barrier_and_sync);
+    assert_int_equal(again, AfterMessage::nothing);
 }
 
 TEST(a_lost_server_is_not_waited_for) {
-    Intake intake;
-    intake.stream(10, true, Then::barrier);
-    intake.await(Wait::ready);
-    intake.await(Wait::hold);
-    intake.await(Wait::client);
-    intake.forget_server();
-    intake.pass(10);
-    const bool only_client = intake.waits_only_for(Wait::client);
+    ClientBuffer buffer;
+    buffer.stream(10, true, AfterMessage::barrier);
+    buffer.await(Wait::ready);
+    buffer.await(Wait::hold);
+    buffer.await(Wait::client);
+    buffer.forget_server();
+    buffer.pass(10);
+    const bool only_client = buffer.waits_only_for(Wait::client);
     assert_true(only_client);
-    assert_int_equal(intake.due(), Then::nothing);
+    assert_int_equal(buffer.due(), AfterMessage::nothing);
 }
 
 TEST(what_is_put_back_comes_first) {
     Handler h;
-    h.intake.keep("xxbc");
-    h.intake.put_back("a", 2);
-    h.intake.work_off(h.handle());
+    h.buffer.keep("xxbc");
+    h.buffer.put_back("a", 2);
+    h.buffer.drain(h.handle());
     assert_string_equal(h.done.c_str(), "abc");
 }

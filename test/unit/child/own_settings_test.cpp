@@ -9,9 +9,9 @@
 using namespace pgbalancer;
 
 // Values of the ParameterStatus messages, each with a comma behind it.
-std::string told(News &news, bool unchanged = true) {
+std::string told(RouteReport &report, bool unchanged = true) {
     std::string out;
-    news.append(out, {.system_identifier = 1, .lsn = 2, .timeline = 3}, unchanged);
+    report.append(out, {.system_identifier = 1, .lsn = 2, .timeline = 3}, unchanged);
     std::string values;
     for (std::string_view rest = out; !rest.empty();) {
         const size_t size = 1 + (static_cast<unsigned char>(rest[3]) << 8U) + static_cast<unsigned char>(rest[4]);
@@ -23,17 +23,17 @@ std::string told(News &news, bool unchanged = true) {
 }
 
 TEST(a_client_hears_where_its_statements_ran) {
-    News news;
-    const bool wants = news.want({.report_route = true, .ticket = {}});
-    const std::string nowhere = told(news);
-    news.note_statement(true);
-    news.note_statement(false);
-    news.note_reason("batch");
-    news.note_place("a:1", "primary", "no standby"); // the next batch has been routed already
-    const std::string batch = told(news, false);
-    const std::string again = told(news);
-    news.note_place("b:2", "standby", "no standby");
-    const std::string query = told(news);
+    RouteReport report;
+    const bool wants = report.want({.report_route = true, .ticket = {}});
+    const std::string nowhere = told(report);
+    report.note_statement(true);
+    report.note_statement(false);
+    report.note_reason("batch");
+    report.note_place("a:1", "primary", "no standby"); // the next batch has been routed already
+    const std::string batch = told(report, false);
+    const std::string again = told(report);
+    report.note_place("b:2", "standby", "no standby");
+    const std::string query = told(report);
     const std::string of_batch = "a:1,primary,batch,write,changed,";
     const std::string of_query = "b:2,standby,no standby,read,unchanged,";
     assert_true(wants);
@@ -44,15 +44,15 @@ TEST(a_client_hears_where_its_statements_ran) {
 }
 
 TEST(a_client_hears_the_ticket_of_a_commit) {
-    News news;
-    const bool wants_nothing = !news.want({});
-    news.note_commit();
-    const bool nothing_due = !news.ticket_due();
-    const bool wants = news.want({.report_ticket = true, .ticket = {}});
-    news.note_commit();
-    const bool due = news.ticket_due();
-    const std::string ticket = told(news);
-    const std::string once = told(news);
+    RouteReport report;
+    const bool wants_nothing = !report.want({});
+    report.note_commit();
+    const bool nothing_due = !report.ticket_due();
+    const bool wants = report.want({.report_ticket = true, .ticket = {}});
+    report.note_commit();
+    const bool due = report.ticket_due();
+    const std::string ticket = told(report);
+    const std::string once = told(report);
     const std::string expected = ticket_text({.system_identifier = 1, .lsn = 2, .timeline = 3}) + ",";
     assert_true(wants_nothing);
     assert_true(nothing_due);
@@ -68,7 +68,7 @@ TEST(a_ticket_covers_what_was_completed_before_it_was_asked_for) {
     const bool something_done = ticket.covers(10);
     ticket.ask(20);
     const bool not_yet = ticket.covers(10);
-    ticket.tell({.system_identifier = 1, .lsn = 5, .timeline = 1});
+    ticket.set({.system_identifier = 1, .lsn = 5, .timeline = 1});
     const bool since = ticket.covers(20);
     const bool later = ticket.covers(21);
     const LogTicket given{.system_identifier = 1, .lsn = 6, .timeline = 1};

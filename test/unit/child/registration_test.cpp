@@ -48,8 +48,8 @@ TEST(a_client_comes_and_goes) {
     client.hide();
     client.hide(); // once is enough
     course += seen(shared) + "\n";
-    client.give_places_back();
-    client.give_places_back();
+    client.release_places();
+    client.release_places();
     course += seen(shared) + "\n";
     assert_true(taken);
     assert_string_equal(course.c_str(), "0 1 1 -\n0 1 1 1/2\n0 0 1 -\n0 0 0 -\n");
@@ -66,7 +66,7 @@ TEST(limits_hold_over_all_workers) {
     const bool had = first.take_place(kAllClients, 2) && as_user(first) && in_database(first);
     const bool one_more = second.take_place(kAllClients, 2);
     const bool refused = !as_user(second);
-    first.give_places_back();
+    first.release_places();
     const bool free_again = as_user(second) && in_database(second);
     assert_true(had);
     assert_true(one_more);
@@ -81,17 +81,17 @@ TEST(a_client_keeps_its_place_on_its_way) {
     here.show();
     const bool taken = here.take_place(kAllClients, 1);
     here.set_cancel_key(kKey);
-    const Registration::Luggage luggage = here.luggage();
+    const Registration::Transferred transferred = here.transferred();
     here.hide();
     Registration other(shared, 1, 0);
     const bool refused = !other.take_place(kAllClients, 1);
     course += seen(shared) + "\n";
     Registration there(shared, 1, 1);
-    there.arrive(luggage);
+    there.arrive(transferred);
     there.show();
     course += seen(shared) + "\n";
     there.hide();
-    there.give_places_back();
+    there.release_places();
     course += seen(shared) + "\n";
     assert_true(taken);
     assert_true(refused);
@@ -103,12 +103,12 @@ TEST(a_client_arrives_from_a_worker_that_has_ended) {
     SharedState shared = make_state();
     Registration here(shared, 0, 0);
     const bool taken = here.take_place(kAllClients, 2);
-    const Registration::Luggage luggage = here.luggage();
+    const Registration::Transferred transferred = here.transferred();
     shared.begin_worker(0);
     Registration successors(shared, 0, 0);
     const bool taken_anew = successors.take_place(kAllClients, 2);
     Registration there(shared, 1, 0);
-    there.arrive(luggage);
+    there.arrive(transferred);
     const std::string both = seen(shared);
     assert_true(taken);
     assert_true(taken_anew);

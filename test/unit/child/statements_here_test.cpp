@@ -76,15 +76,15 @@ TEST(a_meaning_of_its_own_is_nobody_elses) {
     ClientStatement before = f.statement(settings->meaning());
     before.version = 4;
     const bool same_at_first = one.meaning(*settings) == settings->meaning() && one.version_of(before) == 4;
-    one.mean_something_else();
-    other.mean_something_else();
+    one.use_private_context();
+    other.use_private_context();
     const bool differ =
         one.meaning(*settings) != settings->meaning() && one.meaning(*settings) != other.meaning(*settings);
     ClientStatement since = f.statement(one.meaning(*settings));
     since.version = 4;
     const uint32_t of_before = one.version_of(before);
     const uint32_t of_since = one.version_of(since);
-    one.mean_the_same();
+    one.use_shared_context();
     assert_true(same_at_first);
     assert_true(differ);
     assert_int_equal(of_before, 0);

@@ -43,7 +43,7 @@ struct Case {
 const Case kCases[] = {
     {State::deferred, true, "COMMIT", Answer::committed, State::none},
     {State::deferred, true, "ROLLBACK", Answer::rolled_back, State::none},
-    {State::deferred, true, "BEGIN", Answer::begun_before, State::deferred},
+    {State::deferred, true, "BEGIN", Answer::already_begun, State::deferred},
     {State::deferred, true, "BEGIN READ ONLY", Answer::none, State::deferred},
     {State::deferred, true, "BEGIN NOT DEFERRABLE", Answer::none, State::deferred},
     {State::deferred, true, "BEGIN ISOLATION LEVEL SERIALIZABLE", Answer::none, State::deferred},
