@@ -1,4 +1,4 @@
-// ParameterSet: equal sets are one object for as long as somebody holds it; settings as SQL.
+// Equal parameter sets are one object while a reference exists; settings as SQL.
 #include "child/state/parameter_set.h"
 
 #include <utility>
@@ -15,7 +15,7 @@ std::string shown(const ParameterSet &set) {
     return out;
 }
 
-TEST(equal_sets_are_one) {
+TEST(equal_sets_are_interned_once) {
     ParameterSetTable table;
     const ParameterSetRef one = table.intern({{"b", "2"}, {"a", "1"}});
     const ParameterSetRef same = table.intern({{"a", "0"}, {"b", "2"}, {"a", "1"}});
@@ -36,7 +36,7 @@ TEST(equal_sets_are_one) {
     assert_int_equal(table.size(), 4);
 }
 
-TEST(a_statement_gives_back_what_was_put_in) {
+TEST(name_and_value_are_recovered_from_a_statement) {
     const ParameterSet::Entry entries[] = {
         {"work_mem", "1MB"}, {"a.b", ""},          {"a", "it's, 'quoted'"},         {"E'", "E'x'"},
         {"a\\b", "plain"},   {"plain", "\\'\\\\"}, {"search_path", "\"A\", 'b\\'"}, {"x', 'y", "', false)"},
@@ -52,7 +52,7 @@ TEST(a_statement_gives_back_what_was_put_in) {
 TEST(a_set_lives_as_long_as_it_is_held) {
     ParameterSetTable table;
     ParameterSetRef none;
-    const bool null = !none;
+    assert_true(!none);
     size_t sizes[6] = {};
     {
         ParameterSetRef first = table.intern({{"a", "1"}});
@@ -71,7 +71,6 @@ TEST(a_set_lives_as_long_as_it_is_held) {
     }
     sizes[5] = table.size();
     const size_t expected[6] = {1, 2, 1, 1, 1, 0};
-    assert_true(null);
     assert_memory_equal(sizes, expected, sizeof sizes);
 }
 
@@ -117,7 +116,7 @@ TEST(text_is_quoted) {
     }
 }
 
-TEST(a_difference_is_what_must_be_said) {
+TEST(a_difference_has_only_the_needed_statements) {
     struct Case {
         ParameterSet::Entries from, to;
         const char *sql;
@@ -149,7 +148,7 @@ TEST(a_difference_is_what_must_be_said) {
     assert_string_equal(reading.c_str(), "RESET \"standard_conforming_strings\";\nSET client_encoding = 'LATIN1'");
 }
 
-TEST(the_isolation_of_transactions_shows) {
+TEST(the_default_isolation_is_recognized) {
     ParameterSetTable table;
     const auto isolation = [&table](const char *statement) {
         return table.intern({{"default_transaction_isolation", statement}})->default_isolation();

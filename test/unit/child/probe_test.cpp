@@ -1,4 +1,4 @@
-// The probe: what its rows mean, and that nothing else is taken for one.
+// What a session does when a transaction has ended, and what the rows of the probe mean.
 #include "child/protocol/wire.h"
 #include "child/state/probe.h"
 #include "shm/layout.h"
@@ -11,6 +11,99 @@
 
 using namespace pgbalancer;
 using namespace std::literals;
+
+using Next = Boundary::Next;
+
+const PendingSetting kSet{.alone = true, .name = "datestyle", .statement = "SET DateStyle = ISO", .resets = {}};
+const PendingSetting kSets{.alone = false, .name = {}, .statement = {}, .resets = {}};
+const PendingSetting kReset{.alone = true, .name = "datestyle", .statement = {}, .resets = {"datestyle"}};
+const PendingSetting kResetRole{.alone = true, .name = "role", .statement = {}, .resets = {"role"}};
+const PendingSetting kResetBehindSet{.alone = false, .name = {}, .statement = {}, .resets = {"datestyle"}};
+
+struct Case {
+    const char *what;
+    BoundaryView view;
+    Boundary expected;
+};
+
+const Case kCases[] = {
+    {"nothing is left", {}, {.may_have_chosen_role = true}},
+    {"session mode stays as it is",
+     {.pins = kPinnedByMode, .effects = kOpaque},
+     {.pins = kPinnedByMode, .may_have_chosen_role = true}},
+
+    {"a SET of its own", {.effects = kSetsSetting, .setting = &kSet}, {.next = Next::take_setting}},
+    {"one that failed", {.effects = kSetsSetting, .failed = true, .setting = &kSet}, {.next = Next::unchanged}},
+    {"one that ran with others",
+     {.effects = kSetsSetting, .setting = &kSets},
+     {.next = Next::probe, .may_have_chosen_role = true}},
+    {"one behind a function that may do anything",
+     {.effects = kSetsSetting | kOpaque, .setting = &kSet},
+     {.next = Next::probe, .may_have_chosen_role = true}},
+    {"one of a session that is tied",
+     {.pins = kPinnedByMode, .effects = kSetsSetting, .setting = &kSet},
+     {.pins = kPinnedByMode, .may_have_chosen_role = true}},
+
+    {"a RESET of its own", {.effects = kResets, .setting = &kReset}, {.next = Next::take_reset}},
+    {"one that failed", {.effects = kResets, .failed = true, .setting = &kReset}, {.next = Next::unchanged}},
+    {"one of a session that is tied",
+     {.pins = kPinnedByMode, .effects = kResets, .setting = &kReset},
+     {.next = Next::restore, .pins = kPinnedByMode, .may_have_chosen_role = true}},
+    {"one that failed there",
+     {.pins = kPinnedByMode, .effects = kResets, .failed = true, .setting = &kReset},
+     {.pins = kPinnedByMode, .may_have_chosen_role = true}},
+    {"one where the server restores by itself",
+     {.pins = kPinnedByMode, .effects = kResets, .restores = true, .setting = &kReset},
+     {.pins = kPinnedByMode, .may_have_chosen_role = true}},
+    {"one behind a SET, and tied",
+     {.pins = kPinnedByMode, .effects = kSetsSetting | kResets, .setting = &kResetBehindSet},
+     {.next = Next::probe, .pins = kPinnedByMode, .may_have_chosen_role = true}},
+    {"RESET ROLE",
+     {.pins = kPinnedByMode, .effects = kResets, .setting = &kResetRole},
+     {.next = Next::restore, .pins = kPinnedByMode}},
+    {"DISCARD ALL", {.effects = kResets | kDeallocatesAll}, {.next = Next::compare}},
+    {"what looks like a reset out of sight",
+     {.pins = kPinnedByMode, .hidden_reset = true},
+     {.next = Next::probe, .pins = kPinnedByMode, .may_have_chosen_role = true}},
+
+    {"a function that may do anything", {.effects = kOpaque}, {.next = Next::compare, .may_have_chosen_role = true}},
+    {"one called by who started with a role",
+     {.effects = kOpaque, .began_with_role = true},
+     {.next = Next::probe, .may_have_chosen_role = true}},
+    {"LISTEN, and what may end it",
+     {.pins = kPinnedByListen, .effects = kMayUnpin},
+     {.next = Next::probe, .pins = kPinnedByListen, .may_have_chosen_role = true}},
+    {"LISTEN, and nothing that could",
+     {.pins = kPinnedByListen, .effects = kOpaque},
+     {.pins = kPinnedByListen, .may_have_chosen_role = true}},
+
+    {"LOAD", {.effects = kPinLoad, .loaded = true}, {.pins = kPinnedByLoad, .may_have_chosen_role = true}},
+    {"LOAD that failed", {.effects = kPinLoad}, {.may_have_chosen_role = true}},
+    {"state that no probe sees",
+     {.effects = kPinSession | kOpaque},
+     {.pins = kPinnedByUnknown, .may_have_chosen_role = true}},
+    {"a number for which nobody will ask", {.effects = kPinSequence}, {.may_have_chosen_role = true}},
+    {"one for which somebody may",
+     {.effects = kPinSequence, .sequences_pin = true},
+     {.pins = kPinnedBySequence, .may_have_chosen_role = true}},
+    {"a temporary table that may be gone, and a number",
+     {.pins = kPinnedByTempObject | kPinnedBySequence, .effects = kMayUnpin},
+     {.next = Next::probe, .pins = kPinnedByTempObject | kPinnedBySequence, .may_have_chosen_role = true}},
+    {"a number, and what may end other pins",
+     {.pins = kPinnedBySequence, .effects = kMayUnpin},
+     {.pins = kPinnedBySequence, .may_have_chosen_role = true}},
+};
+
+TEST(each_boundary_gets_its_next_step) {
+    for (const Case &c : kCases) {
+        const Boundary found = decide_boundary(c.view);
+        if (found.next != c.expected.next || found.pins != c.expected.pins ||
+            found.may_have_chosen_role != c.expected.may_have_chosen_role) {
+            fail_msg("%s: next %d, pins %x, role %d", c.what, static_cast<int>(found.next), unsigned{found.pins},
+                     int{found.may_have_chosen_role});
+        }
+    }
+}
 
 const std::vector<std::string> kNone;
 
@@ -30,7 +123,7 @@ bool read(const std::string &bytes, ProbeResult &result) {
     return read_probe_row({exact.data(), exact.size()}, result);
 }
 
-TEST(rows_say_why_a_session_is_tied) {
+TEST(probe_rows_give_pin_reasons) {
     const std::pair<std::string_view, uint16_t> cases[] = {
         {"listen", kPinnedByListen},    {"temp", kPinnedByTempObject},       {"cursor", kPinnedByHoldCursor},
         {"prepared", kPinnedByPrepare}, {"advisory", kPinnedByAdvisoryLock}, {"role", kPinnedBySetting},
@@ -39,9 +132,8 @@ TEST(rows_say_why_a_session_is_tied) {
     uint16_t expected = 0;
     for (const auto &[kind, reason] : cases) {
         ProbeResult one;
-        const bool taken = read(row({kind, "", ""}), one) && read(row({kind, "", ""}), all);
+        assert_true(read(row({kind, "", ""}), one) && read(row({kind, "", ""}), all));
         expected |= reason;
-        assert_true(taken);
         assert_int_equal(one.reasons, reason);
         assert_int_equal(one.reasons & ~kProbedReasons, 0); // a later probe can find it gone
         assert_true(one.settings.empty());
@@ -49,7 +141,7 @@ TEST(rows_say_why_a_session_is_tied) {
     }
 }
 
-TEST(rows_say_what_is_set) {
+TEST(probe_rows_give_settings) {
     struct Case {
         std::string_view name, value;
         const char *key;
@@ -63,9 +155,8 @@ TEST(rows_say_what_is_set) {
     };
     for (const Case &c : cases) {
         ProbeResult result;
-        const bool taken = read(row({"setting", c.name, c.value}), result);
+        assert_true(read(row({"setting", c.name, c.value}), result));
         const ParameterSet::Entry entry = result.settings.empty() ? ParameterSet::Entry{} : result.settings[0];
-        assert_true(taken);
         assert_int_equal(result.reasons, kNotPinned);
         assert_int_equal(result.settings.size(), 1);
         assert_string_equal(entry.name.c_str(), c.key);
@@ -90,25 +181,22 @@ TEST(other_rows_are_refused) {
     };
     for (const std::string &bytes : cases) {
         ProbeResult result;
-        const bool taken = read(bytes, result);
-        assert_false(taken);
+        assert_false(read(bytes, result));
         assert_int_equal(result.reasons, kNotPinned);
         assert_true(result.settings.empty());
     }
 }
 
-TEST(no_row_cut_short_is_taken) {
+TEST(a_truncated_row_is_refused) {
     const std::string whole = row({"setting", "app.user", "bob"});
     ProbeResult result;
     size_t taken = 0;
     for (size_t size = 0; size < whole.size(); size++) {
         taken += read(whole.substr(0, size), result) ? 1 : 0;
     }
-    const bool nothing_kept = result.settings.empty();
-    const bool whole_taken = read(whole, result);
+    assert_true(result.settings.empty());
+    assert_true(read(whole, result));
     assert_int_equal(taken, 0);
-    assert_true(nothing_kept);
-    assert_true(whole_taken);
 }
 
 TEST(every_reason_has_a_text_that_fits) {
@@ -133,10 +221,8 @@ TEST(custom_settings_are_asked_by_name) {
     const std::vector<std::string> names = {"app.user", "x.it's\\"};
     const std::string asked = probe_query({.custom_settings = names});
     const auto mentions = [&asked](std::string_view what) { return asked.find(what) != std::string::npos; };
-    const bool starts_alike = asked.starts_with(plain);
-    const bool both = mentions("unnest(ARRAY['app.user', E'x.it''s\\\\'])");
-    assert_true(starts_alike);
-    assert_true(both);
+    assert_true(asked.starts_with(plain));
+    assert_true(mentions("unnest(ARRAY['app.user', E'x.it''s\\\\'])"));
 }
 
 TEST(calls_are_asked_about_by_name) {
@@ -144,14 +230,13 @@ TEST(calls_are_asked_about_by_name) {
     calls.add("public.it's.one");
     calls.add("one");
     const std::string asked = probe_query({.custom_settings = kNone, .calls = &calls});
-    const bool by_name = asked.ends_with("ANY (ARRAY['public.it''s.one', 'it''s.one', 'one']::pg_catalog.name[]));");
+    assert_true(asked.ends_with("ANY (ARRAY['public.it''s.one', 'it''s.one', 'one']::pg_catalog.name[]));"));
     const std::string none = probe_query({.custom_settings = kNone});
-    assert_true(by_name);
     assert_true(asked.starts_with(none));
     assert_true(none.find("'state'") == std::string::npos);
 }
 
-TEST(too_many_calls_are_any) {
+TEST(too_many_calls_stand_for_any_function) {
     UnreadCalls many, foreign;
     for (size_t i = 0; i < 10 * UnreadCalls::kMost; i++) {
         many.add("f" + std::to_string(i));

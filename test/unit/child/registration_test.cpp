@@ -1,4 +1,4 @@
-// What a client is to other workers: counted, limited, found by its key, and on its way to one of them.
+// A client's entries in shared memory: its count, its limits and its cancel key, also when it moves.
 #include "child/session/client_login.h"
 
 #include "shm/shared_state.h"
@@ -36,12 +36,12 @@ std::string seen(const SharedState &shared) {
            (owner ? std::to_string(owner->worker) + "/" + std::to_string(owner->session) : "-");
 }
 
-TEST(a_client_comes_and_goes) {
+TEST(a_client_is_counted_until_it_leaves) {
     SharedState shared = make_state();
     std::string course;
     Registration client(shared, 1, 2);
     client.show();
-    const bool taken = client.take_place(kAllClients, 1);
+    assert_true(client.take_place(kAllClients, 1));
     course += seen(shared) + "\n";
     client.set_cancel_key(kKey);
     course += seen(shared) + "\n";
@@ -51,7 +51,6 @@ TEST(a_client_comes_and_goes) {
     client.release_places();
     client.release_places();
     course += seen(shared) + "\n";
-    assert_true(taken);
     assert_string_equal(course.c_str(), "0 1 1 -\n0 1 1 1/2\n0 0 1 -\n0 0 0 -\n");
 }
 
@@ -63,28 +62,24 @@ TEST(limits_hold_over_all_workers) {
     };
     Registration first(shared, 0, 0);
     Registration second(shared, 1, 0);
-    const bool had = first.take_place(kAllClients, 2) && as_user(first) && in_database(first);
-    const bool one_more = second.take_place(kAllClients, 2);
-    const bool refused = !as_user(second);
+    assert_true(first.take_place(kAllClients, 2) && as_user(first) && in_database(first));
+    assert_true(second.take_place(kAllClients, 2));
+    assert_true(!as_user(second));
     first.release_places();
-    const bool free_again = as_user(second) && in_database(second);
-    assert_true(had);
-    assert_true(one_more);
-    assert_true(refused);
-    assert_true(free_again);
+    assert_true(as_user(second) && in_database(second));
 }
 
-TEST(a_client_keeps_its_place_on_its_way) {
+TEST(a_moving_client_keeps_its_place) {
     SharedState shared = make_state();
     std::string course;
     Registration here(shared, 0, 3);
     here.show();
-    const bool taken = here.take_place(kAllClients, 1);
+    assert_true(here.take_place(kAllClients, 1));
     here.set_cancel_key(kKey);
     const Registration::Transferred transferred = here.transferred();
     here.hide();
     Registration other(shared, 1, 0);
-    const bool refused = !other.take_place(kAllClients, 1);
+    assert_true(!other.take_place(kAllClients, 1));
     course += seen(shared) + "\n";
     Registration there(shared, 1, 1);
     there.arrive(transferred);
@@ -93,8 +88,6 @@ TEST(a_client_keeps_its_place_on_its_way) {
     there.hide();
     there.release_places();
     course += seen(shared) + "\n";
-    assert_true(taken);
-    assert_true(refused);
     assert_string_equal(course.c_str(), "0 0 1 -\n0 1 1 1/1\n0 0 0 -\n");
 }
 
@@ -102,15 +95,13 @@ TEST(a_client_keeps_its_place_on_its_way) {
 TEST(a_client_arrives_from_a_worker_that_has_ended) {
     SharedState shared = make_state();
     Registration here(shared, 0, 0);
-    const bool taken = here.take_place(kAllClients, 2);
+    assert_true(here.take_place(kAllClients, 2));
     const Registration::Transferred transferred = here.transferred();
     shared.begin_worker(0);
     Registration successors(shared, 0, 0);
-    const bool taken_anew = successors.take_place(kAllClients, 2);
+    assert_true(successors.take_place(kAllClients, 2));
     Registration there(shared, 1, 0);
     there.arrive(transferred);
     const std::string both = seen(shared);
-    assert_true(taken);
-    assert_true(taken_anew);
     assert_string_equal(both.c_str(), "0 0 2 -");
 }

@@ -1,4 +1,4 @@
-// Whether the primary may be used, and if not, whether that is worth waiting for.
+// Whether the primary may be used, and if not, whether sessions wait for that.
 #include "child/base/write_right_policy.h"
 
 #include "unit/test.h"
@@ -14,7 +14,7 @@ struct Case {
     WriteRight right;
 };
 
-TEST(rights) {
+TEST(the_write_right_is_held_awaited_or_lost) {
     const int64_t until = 100 * kSecond;
     const int64_t began = 10 * kSecond;
     const Case cases[] = {

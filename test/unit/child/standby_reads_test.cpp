@@ -1,4 +1,4 @@
-// What is kept and held back of a read on a standby, and which errors send it to the primary.
+// What is kept and held back of a read on a standby, and which errors send the read to the primary.
 #include "child/session/standby_reads.h"
 
 #include "child/protocol/wire.h"
@@ -9,7 +9,7 @@
 
 using namespace pgbalancer;
 
-TEST(replies_are_held_until_one_is_let_go) {
+TEST(replies_are_held_until_they_are_released) {
     ReadGuard guard;
     assert_false(guard.active());
     guard.begin("a read");
@@ -42,7 +42,7 @@ TEST(a_refused_read_shows_nothing_and_can_run_again) {
     assert_true(guard.holding() && guard.why() == Refusal::none);
 }
 
-TEST(only_so_much_is_held) {
+TEST(held_replies_are_limited) {
     ReadGuard guard;
     guard.begin("a read");
     assert_true(guard.hold(std::string(ReadGuard::kMaxHeldBytes - 1, 'x')));
@@ -69,7 +69,7 @@ std::string rest_after(const std::string &batch, size_t statements) {
     return guard.rest({}, true);
 }
 
-TEST(what_has_been_answered_is_not_run_again) {
+TEST(answered_statements_are_not_run_again) {
     const std::string parse = message('P', "p");
     const std::string bind = message('B', "b");
     const std::string execute = message('E', "");
@@ -84,7 +84,7 @@ TEST(what_has_been_answered_is_not_run_again) {
     assert_true(both == sync);
 }
 
-TEST(of_a_query_with_several_statements_the_later_ones_are_left) {
+TEST(only_the_unanswered_statements_of_a_query_are_run_again) {
     using std::string_literals::operator""s;
     const std::string query = message('Q', "A; B\0"s);
     const std::string none = rest_after(query, 0);
@@ -95,7 +95,7 @@ TEST(of_a_query_with_several_statements_the_later_ones_are_left) {
     assert_true(both == message('S', "")); // its ReadyForQuery has not come
 }
 
-TEST(the_standbys_own_troubles_are_told_from_the_statements) {
+TEST(errors_of_the_standby_are_distinguished_from_those_of_the_statement) {
     for (const char *sqlstate : {"25006", "0A000", "55000"}) {
         assert_true(refusal_of(sqlstate) == Refusal::lasting);
     }
@@ -108,7 +108,7 @@ TEST(the_standbys_own_troubles_are_told_from_the_statements) {
     }
 }
 
-TEST(what_tells_the_outcome_is_not_held) {
+TEST(replies_that_show_the_outcome_are_not_held) {
     for (const char type : {'1', '2', '3', 't', 'T', 'n', 'N', 'S', 'E'}) {
         assert_true(may_be_held(type));
     }

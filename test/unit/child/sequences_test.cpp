@@ -1,4 +1,5 @@
-// From which sequences statements may have drawn, and what is read of their numbers.
+// Which sequences a statement may use, and the queries that save and restore their values.
+#include "child/session/sequence_values.h"
 #include "child/state/sequences.h"
 #include "sql/classifier.h"
 
@@ -19,7 +20,7 @@ std::string sources_in(std::string_view sql, uint32_t catalog_effects) {
     return text;
 }
 
-TEST(what_a_statement_names) {
+TEST(sources_are_the_objects_that_a_statement_names) {
     const std::pair<const char *, std::pair<uint32_t, const char *>> cases[] = {
         {"INSERT INTO s.t (a) SELECT a FROM u", {kSerialInsert, "+t"}},
         {"INSERT INTO t (a) SELECT f(a) FROM u", {kSerialInsert | kOpaque, "+t ~u ff"}},
@@ -36,7 +37,7 @@ TEST(what_a_statement_names) {
     }
 }
 
-TEST(each_is_added_once) {
+TEST(a_source_is_added_once) {
     std::string sources = {"\1t\0", 3};
     assert_true(add_sources(sources, {"\1t\0\2t\0", 6}));
     assert_int_equal(sources.size(), 6);
@@ -44,7 +45,7 @@ TEST(each_is_added_once) {
     assert_int_equal(sources.size(), 6);
 }
 
-TEST(numbers_are_read) {
+TEST(saved_values_are_parsed) {
     const auto saved = read_saved_numbers("0 -5;16390 4;16391 9223372036854775807;16392 ;1 ;");
     assert_true(saved && saved->drawn.last == -5 && saved->drawn.current.size() == 2);
     assert_true(saved->complete && !saved->missing && saved->sequences.size() == 3);
@@ -61,7 +62,7 @@ TEST(numbers_are_read) {
 }
 
 // The question that fails where nothing was drawn is asked of those alone who have always drawn.
-TEST(who_drew_is_trusted_until_it_did_not) {
+TEST(the_cheap_query_is_used_until_a_value_is_missing) {
     SequenceSources sources;
     assert_null(sources.find("t"));
     sources.learn("t", *read_saved_numbers("0 5;16390 5;1 ;"));
@@ -82,4 +83,49 @@ TEST(who_drew_is_trusted_until_it_did_not) {
     sources.learn("none", *read_saved_numbers("1 ;"));
     sources.learn("missing", *read_saved_numbers("1 ;2 ;"));
     assert_true(sources.find("none")->nothing() && !sources.find("missing")->nothing());
+}
+
+TEST(applications_that_read_sequence_values_are_remembered) {
+    ParameterSetTable table;
+    SequenceReaders askers;
+    assert_false(askers.any());
+    for (int i = 0; i < 40; i++) {
+        const ParameterSetRef startup = table.intern({{"application_name", std::to_string(i)}});
+        assert_true(askers.all_read() == (i >= 32));
+        assert_false(askers.has_asked(startup));
+        askers.note_question(startup);
+        assert_true(askers.has_asked(startup) || askers.all_read());
+    }
+}
+
+const SequenceNumbers kKnown{.last = 5, .current = {{16390, 5}, {16391, 4}, {16392, -7}}};
+
+TEST(the_sequence_of_lastval_is_restored_last) {
+    const std::string sql = restore_numbers_query(kKnown, Asked::any, false);
+    const size_t last = sql.find("(16390::pg_catalog.oid, '5'::pg_catalog.int8)) k");
+    assert_true(sql.find("(16391::pg_catalog.oid, '4'") < sql.find("(16392::pg_catalog.oid, '-7'"));
+    assert_true(last != std::string::npos && sql.find("(16392") < last);
+}
+
+TEST(no_sequence_is_touched_for_lastval) {
+    const std::string sql = restore_numbers_query(kKnown, Asked::last, false);
+    assert_true(sql.find("16390") == std::string::npos && sql.find("ALTER SEQUENCE") == std::string::npos);
+}
+
+TEST(only_the_latest_values_are_restored) {
+    SequenceNumbers many;
+    for (uint32_t sequence = 20000; sequence < 21000; sequence++) {
+        many.current.push_back({.sequence = sequence, .value = 1});
+    }
+    const std::string sql = restore_numbers_query(many, Asked::any, false);
+    assert_true(sql.find("(20899::") == std::string::npos && sql.find("(20900::") != std::string::npos);
+}
+
+TEST(the_result_of_a_restore_is_parsed) {
+    const auto all = read_restored_numbers("\n");
+    assert_true(all && all->last && !all->denied && !all->failed && !all->temporary);
+    const auto some = read_restored_numbers("ddft\n");
+    assert_true(some && some->last && some->denied && some->failed && some->temporary);
+    assert_false(read_restored_numbers("n")->last);
+    assert_false(read_restored_numbers("x").has_value());
 }

@@ -1,7 +1,5 @@
-// What a lost server connection means, case by case.
+// What the loss of a server connection means for its session.
 #include "child/session/server_loss.h"
-
-#include <cstdio>
 
 #include "unit/test.h"
 
@@ -117,20 +115,17 @@ const Case kCases[] = {
      Loss::session},
 };
 
-TEST(every_case) {
-    int wrong = 0;
+TEST(each_loss_is_classified) {
     for (const Case &c : kCases) {
         const Loss got = decide_loss(c.view);
         if (got != c.expected) {
-            fprintf(stderr, "%s: %d instead of %d\n", c.what, static_cast<int>(got), static_cast<int>(c.expected));
-            wrong++;
+            fail_msg("%s: %d instead of %d", c.what, static_cast<int>(got), static_cast<int>(c.expected));
         }
     }
-    assert_int_equal(wrong, 0);
 }
 
 // Whether more than one transaction is under way.
-TEST(what_follows) {
+TEST(several_transactions_in_progress_are_noticed) {
     constexpr SentKinds kBegin = sent_kind(Kind::begin);
     constexpr SentKinds kOpen = kBegin | kWrite;
     const auto several = [](SentKinds sent, SentKinds next) {
@@ -148,15 +143,13 @@ TEST(what_follows) {
         what.ends_transaction = ends;
         return may_commit(sent_kind(what));
     };
-    const bool hidden = hides_end(Kind::multiple, true) && hides_end(Kind::unknown, false);
-    const bool plain = hides_end(Kind::multiple, false);
+    assert_true(hides_end(Kind::multiple, true) && hides_end(Kind::unknown, false));
+    assert_false(hides_end(Kind::multiple, false));
     assert_false(one);
     assert_true(more);
-    assert_true(hidden);
-    assert_false(plain);
 }
 
-TEST(what_nobody_waits_for) {
+TEST(abandoned_work_is_committed_only_if_complete) {
     const SentKinds begin = sent_kind(Kind::begin);
     const struct {
         const char *what;
@@ -175,12 +168,9 @@ TEST(what_nobody_waits_for) {
         {"its COMMIT", begin | kWrite | kCommit, true, true, true},
         {"its ROLLBACK", begin | kWrite | kRollback, true, true, false},
     };
-    bool right = true;
     for (const auto &c : cases) {
         if (will_be_committed(c.sent, c.in_block, c.complete) != c.committed) {
-            printf("%s\n", c.what);
-            right = false;
+            fail_msg("%s", c.what);
         }
     }
-    assert_true(right);
 }

@@ -1,9 +1,10 @@
-// Readings of SQL text: BEGIN and its options, names of custom settings. What is classified is classified for real.
+// Scans of SQL text: BEGIN and its options, names of custom settings, and which SET can be replayed.
 #include "child/state/statement_text.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>
 #include <memory>
+#include <string>
 
 #include "unit/test.h"
 
@@ -44,7 +45,7 @@ const Begin kBegins[] = {
     {"START TRANSACTION/**/NOT/**/DEFERRABLE", true, true},
 };
 
-TEST(a_begin_is_read) {
+TEST(begin_and_its_options_are_recognized) {
     for (const Begin &c : kBegins) {
         const bool is_one = classify(c.text)->what().kind == StatementKind::begin;
         const bool may_be = may_be_begin(c.text);
@@ -90,7 +91,7 @@ TEST(no_begin_is_overlooked) {
     assert_int_equal(overlooked, 0);
 }
 
-TEST(transaction_commands_are_three) {
+TEST(transaction_commands_are_begin_commit_and_rollback) {
     const std::pair<const char *, bool> cases[] = {
         {"BEGIN", true},
         {"COMMIT", true},
@@ -137,9 +138,8 @@ TEST(custom_settings_are_found) {
             got += name + " ";
         }
         if (got != expected) {
-            print_error("%s\n", text);
+            fail_msg("%s", text);
         }
-        assert_string_equal(got.c_str(), expected);
     }
 }
 
@@ -165,13 +165,12 @@ TEST(a_name_that_is_not_in_the_text_is_noticed) {
     for (const auto &[text, expected] : cases) {
         const bool unknown = sets_unknown_custom_setting(text);
         if (unknown != expected) {
-            print_error("%s\n", text);
+            fail_msg("%s", text);
         }
-        assert_int_equal(unknown, expected);
     }
 }
 
-TEST(whether_only_custom_settings_are_set) {
+TEST(set_config_for_a_built_in_setting_is_noticed) {
     const std::pair<const char *, bool> cases[] = {
         {"SELECT 1", false},
         {"SELECT set_config('app.user', '1', true)", false},
@@ -186,7 +185,7 @@ TEST(whether_only_custom_settings_are_set) {
 }
 
 // A text may end anywhere: nothing behind it is looked at.
-TEST(texts_end_where_they_end) {
+TEST(no_scan_reads_beyond_the_text) {
     const std::string_view whole = "/* a */ SET \"a\".b = 1; SELECT set_config ( 'c.d' , '1') -- b";
     size_t strange = 0;
     for (size_t size = 0; size <= whole.size(); size++) {
@@ -204,4 +203,38 @@ TEST(texts_end_where_they_end) {
         (void)has_options(text);
     }
     assert_int_equal(strange, 0);
+}
+
+struct Case {
+    std::string text;
+    bool without_role;
+    bool with_role;
+};
+
+TEST(only_a_simple_set_needs_no_probe) {
+    const Case cases[] = {
+        {"SET work_mem = '1MB'", true, false},
+        {"RESET work_mem", true, false},
+        {"SET ROLE other", false, false},
+        {"RESET ROLE", true, true},
+        {"SET SESSION AUTHORIZATION other", false, false},
+        {"RESET ALL", true, false},
+        {"SET DateStyle = 'ISO, YMD'", true, false},
+        {"SET DateStyle = ISO", false, false}, // the order of day and month stays as it was
+        {"SET app.name = 'caf\xc3\xa9'", false, false},
+        {"SET app.name = E'a\\nb'", false, false},
+        {"SET app.name = '" + std::string(1100, 'x') + "'", false, false},
+        {"SET LOCAL work_mem = '1MB'", false, false},
+        {"SELECT set_config('work_mem', '1MB', false)", false, false},
+        {"SET work_mem = '1MB'; SELECT 1", false, false},
+    };
+    StatementCache cache(64);
+    for (const Case &c : cases) {
+        const StatementRef statement = cache.classify(c.text, {});
+        const Classification &what = statement->what();
+        if (tells_what_it_sets(what, what.effects, c.text, false) != c.without_role ||
+            tells_what_it_sets(what, what.effects, c.text, true) != c.with_role) {
+            fail_msg("wrong: %s", c.text.c_str());
+        }
+    }
 }

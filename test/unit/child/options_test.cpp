@@ -1,4 +1,4 @@
-// What a client hears of where its statements ran and of its commits, and whether its ticket is known.
+// The route reports that a client gets, and whether its commit ticket is known.
 #include "child/session/options.h"
 
 #include <algorithm>
@@ -22,9 +22,9 @@ std::string told(RouteReport &report, bool unchanged = true) {
     return values;
 }
 
-TEST(a_client_hears_where_its_statements_ran) {
+TEST(the_route_is_reported) {
     RouteReport report;
-    const bool wants = report.want({.report_route = true, .ticket = {}});
+    assert_true(report.want({.report_route = true, .ticket = {}}));
     const std::string nowhere = told(report);
     report.note_statement(true);
     report.note_statement(false);
@@ -36,49 +36,37 @@ TEST(a_client_hears_where_its_statements_ran) {
     const std::string query = told(report);
     const std::string of_batch = "a:1,primary,batch,write,changed,";
     const std::string of_query = "b:2,standby,no standby,read,unchanged,";
-    assert_true(wants);
     assert_string_equal(nowhere.c_str(), ",,,,unchanged,");
     assert_string_equal(batch.c_str(), of_batch.c_str());
     assert_string_equal(again.c_str(), ",,,,unchanged,");
     assert_string_equal(query.c_str(), of_query.c_str());
 }
 
-TEST(a_client_hears_the_ticket_of_a_commit) {
+TEST(the_ticket_of_a_commit_is_reported) {
     RouteReport report;
-    const bool wants_nothing = !report.want({});
+    assert_true(!report.want({}));
     report.note_commit();
-    const bool nothing_due = !report.ticket_due();
-    const bool wants = report.want({.report_ticket = true, .ticket = {}});
+    assert_true(!report.ticket_due());
+    assert_true(report.want({.report_ticket = true, .ticket = {}}));
     report.note_commit();
-    const bool due = report.ticket_due();
+    assert_true(report.ticket_due());
     const std::string ticket = told(report);
     const std::string once = told(report);
     const std::string expected = ticket_text({.system_identifier = 1, .lsn = 2, .timeline = 3}) + ",";
-    assert_true(wants_nothing);
-    assert_true(nothing_due);
-    assert_true(wants);
-    assert_true(due);
     assert_string_equal(ticket.c_str(), expected.c_str());
     assert_string_equal(once.c_str(), "");
 }
 
-TEST(a_ticket_covers_what_was_completed_before_it_was_asked_for) {
+TEST(a_ticket_covers_the_commits_before_its_request) {
     CommitTicket ticket;
-    const bool nothing_done = ticket.covers(0);
-    const bool something_done = ticket.covers(10);
+    assert_true(ticket.covers(0));
+    assert_false(ticket.covers(10));
     ticket.ask(20);
-    const bool not_yet = ticket.covers(10);
+    assert_false(ticket.covers(10));
     ticket.set({.system_identifier = 1, .lsn = 5, .timeline = 1});
-    const bool since = ticket.covers(20);
-    const bool later = ticket.covers(21);
+    assert_true(ticket.covers(20));
+    assert_false(ticket.covers(21));
     const LogTicket given{.system_identifier = 1, .lsn = 6, .timeline = 1};
-    const uint64_t newest = ticket.newest(given).lsn;
-    const uint64_t own = ticket.newest({}).lsn;
-    assert_true(nothing_done);
-    assert_false(something_done);
-    assert_false(not_yet);
-    assert_true(since);
-    assert_false(later);
-    assert_int_equal(newest, 6);
-    assert_int_equal(own, 5);
+    assert_int_equal(ticket.newest(given).lsn, 6);
+    assert_int_equal(ticket.newest({}).lsn, 5);
 }

@@ -1,7 +1,5 @@
-// What is noted of statements while they run, and what of it a boundary leaves.
+// What a lease records about its statements, and how a failed probe is retried.
 #include "child/session/lease.h"
-
-#include <cstdio>
 
 #include "unit/test.h"
 
@@ -9,7 +7,7 @@ using namespace pgbalancer;
 
 using Kind = StatementKind;
 
-TEST(a_tag_tells_what_a_text_did_not) {
+TEST(a_command_tag_reveals_unclassified_ddl) {
     const struct {
         const char *tag;
         bool ddl;
@@ -17,7 +15,6 @@ TEST(a_tag_tells_what_a_text_did_not) {
         {"SELECT 1", false}, {"INSERT 0 1", false},  {"UPDATE 1", false}, {"DELETE 1", false}, {"MERGE 1", false},
         {"COPY 1", false},   {"CREATE TABLE", true}, {"DO", true},        {"CALL", true},
     };
-    bool right = true;
     for (const auto &c : cases) {
         Traces read;
         read.add(kSetsSetting);
@@ -26,11 +23,9 @@ TEST(a_tag_tells_what_a_text_did_not) {
         unread.note_unread(sent_kind(Kind::unknown));
         unread.complete(c.tag);
         if (read.may(kDdl) || unread.may(kDdl) != c.ddl) {
-            printf("%s\n", c.tag);
-            right = false;
+            fail_msg("%s", c.tag);
         }
     }
-    assert_true(right);
 }
 
 TEST(load_counts_when_it_is_done) {
@@ -48,12 +43,11 @@ TEST(load_counts_when_it_is_done) {
     assert_true(!later.loaded && later.effects == 0);
 }
 
-TEST(effects_become_traces) {
+TEST(effects_are_remembered_after_a_boundary) {
     Traces traces;
     traces.add(kPinTempObject);
-    const bool before = traces.may(kPinTempObject) && traces.ever_had(kPinTempObject);
+    assert_true(traces.may(kPinTempObject) && traces.ever_had(kPinTempObject));
     const uint32_t passed = traces.pass_boundary().effects;
-    assert_true(before);
     assert_int_equal(passed, kPinTempObject);
     assert_false(traces.may(kPinTempObject));
     assert_true(traces.ever_had(kPinTempObject));
@@ -93,7 +87,7 @@ TEST(a_bound_commit_counts_when_it_is_run) {
     assert_true(right);
 }
 
-TEST(what_a_catalog_not_read_yet_leaves_open) {
+TEST(calls_may_do_anything_until_the_catalog_is_read) {
     Classification calls;
     calls.kind = Kind::read;
     calls.functions = {"f"};
@@ -105,14 +99,68 @@ TEST(what_a_catalog_not_read_yet_leaves_open) {
     assert_false(read.has_sent(kSentTraces | kSentWrites));
 }
 
-TEST(what_is_sent_is_forgotten_with_its_transaction) {
+TEST(sent_kinds_are_forgotten_with_their_transaction) {
     Traces traces;
     traces.follow(sent_kind(Kind::begin));
     traces.follow(sent_kind(Kind::write));
     traces.note_ready(false);
-    const bool open = traces.has_sent(sent_kind(Kind::write));
+    assert_true(traces.has_sent(sent_kind(Kind::write)));
     traces.follow(sent_kind(Kind::commit));
     traces.note_ready(true);
-    assert_true(open);
     assert_int_equal(traces.sent(), 0);
+}
+
+TEST(a_failed_probe_is_retried_where_that_may_help) {
+    constexpr const char *kCancelled = "57014";
+    constexpr const char *kOther = "42501";
+    const struct {
+        ProbedSettings asked;
+        const char *first;
+        const char *second; // null: it was not asked again
+        const char *third;
+    } cases[] = {
+        {ProbedSettings::all, kOther, nullptr, nullptr},
+        {ProbedSettings::all, kCancelled, kCancelled, nullptr},
+        {ProbedSettings::all, kCancelled, kOther, nullptr},
+        {ProbedSettings::digest, kOther, kOther, nullptr},
+        {ProbedSettings::digest, kCancelled, kCancelled, kCancelled},
+        {ProbedSettings::digest, kOther, kCancelled, kOther},
+    };
+    for (const auto &c : cases) {
+        OwnQuery own_query;
+        own_query.begin_probe(c.asked);
+        bool fits = own_query.settings() == c.asked && own_query.timeout() == ProbeTimeout::of_client;
+        for (const char *const *error = &c.first; fits && error <= &c.third && *error != nullptr; error++) {
+            const bool last = error == &c.third || error[1] == nullptr;
+            fits = own_query.retry_probe(*error) != last && own_query.settings() == ProbedSettings::all;
+        }
+        if (!fits) {
+            fail_msg("%s, %s", c.first, c.second != nullptr ? c.second : "given up");
+        }
+    }
+}
+
+TEST(a_cancelled_probe_is_retried_without_a_timeout) {
+    OwnQuery own_query;
+    own_query.begin_probe(ProbedSettings::all);
+    assert_true(own_query.retry_probe("57014"));
+    const ProbeTimeout timeout = own_query.timeout();
+    own_query.begin_probe(ProbedSettings::all); // at the next boundary
+    assert_int_equal(timeout, ProbeTimeout::none);
+    assert_int_equal(own_query.timeout(), ProbeTimeout::of_client);
+}
+
+TEST(held_status_goal_and_cancel_are_taken_once) {
+    OwnQuery own_query;
+    own_query.hold('T');
+    own_query.set_goal(OwnQuery::Goal::unpin);
+    own_query.postpone_cancel();
+    assert_int_equal(own_query.held_ready(), 'T');
+    assert_int_equal(own_query.release(), 'T');
+    assert_false(own_query.finish_goal(OwnQuery::Goal::restore));
+    const bool goal = own_query.finish_goal(OwnQuery::Goal::unpin);
+    const bool cancel = own_query.take_cancel();
+    assert_int_equal(own_query.release(), 0);
+    assert_true(goal && !own_query.finish_goal(OwnQuery::Goal::unpin));
+    assert_true(cancel && !own_query.take_cancel());
 }

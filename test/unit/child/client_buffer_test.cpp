@@ -1,4 +1,4 @@
-// What a client sends while something is waited for: handled in order, once, and not before its time.
+// A client's bytes are handled once and in order, also when the session must wait.
 #include "child/session/client_buffer.h"
 
 #include <string>
@@ -50,7 +50,7 @@ struct Handler {
     }
 };
 
-TEST(at_whatever_byte_it_is_cut) {
+TEST(input_may_be_split_at_any_byte) {
     const std::string all = "ab3xyzc1qd";
     bool right = true;
     for (size_t first = 0; first <= all.size(); first++) {
@@ -68,7 +68,7 @@ TEST(at_whatever_byte_it_is_cut) {
     assert_true(right);
 }
 
-TEST(nothing_passes_what_waits) {
+TEST(no_message_overtakes_a_waiting_one) {
     Handler h;
     h.waits_at = 'b';
     h.read("abc");
@@ -86,7 +86,7 @@ TEST(nothing_passes_what_waits) {
 }
 
 // The answer may come before whoever asked has returned.
-TEST(what_is_over_at_once) {
+TEST(a_wait_may_end_inside_the_handler) {
     ClientBuffer buffer;
     int calls = 0;
     const auto process = [&](std::string_view bytes) -> size_t {
@@ -105,25 +105,21 @@ TEST(what_is_over_at_once) {
     assert_true(buffer.empty());
 }
 
-TEST(when_the_session_ends) {
+TEST(input_is_dropped_when_the_session_ends) {
     ClientBuffer buffer;
-    const bool more = buffer.take("ab", [](std::string_view) { return ClientBuffer::kSessionEnded; });
-    assert_false(more);
+    assert_false(buffer.take("ab", [](std::string_view) { return ClientBuffer::kSessionEnded; }));
     assert_true(buffer.empty());
 }
 
-TEST(what_is_due_behind_a_message) {
+TEST(an_action_is_due_after_the_streamed_message) {
     ClientBuffer buffer;
     buffer.stream(10, true, AfterMessage::barrier);
-    const AfterMessage early = buffer.due();
+    assert_int_equal(buffer.due(), AfterMessage::nothing);
     buffer.pass(4);
     buffer.postpone(AfterMessage::barrier_and_sync);
     buffer.pass(6);
-    const AfterMessage last = buffer.due();
-    const AfterMessage again = buffer.due();
-    assert_int_equal(early, AfterMessage::nothing);
-    assert_int_equal(last, AfterMessage::barrier_and_sync);
-    assert_int_equal(again, AfterMessage::nothing);
+    assert_int_equal(buffer.due(), AfterMessage::barrier_and_sync);
+    assert_int_equal(buffer.due(), AfterMessage::nothing);
 }
 
 TEST(a_lost_server_is_not_waited_for) {
@@ -134,12 +130,11 @@ TEST(a_lost_server_is_not_waited_for) {
     buffer.await(Wait::client);
     buffer.forget_server();
     buffer.pass(10);
-    const bool only_client = buffer.waits_only_for(Wait::client);
-    assert_true(only_client);
+    assert_true(buffer.waits_only_for(Wait::client));
     assert_int_equal(buffer.due(), AfterMessage::nothing);
 }
 
-TEST(what_is_put_back_comes_first) {
+TEST(bytes_put_back_are_handled_first) {
     Handler h;
     h.buffer.keep("xxbc");
     h.buffer.put_back("a", 2);

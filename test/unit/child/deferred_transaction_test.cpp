@@ -1,7 +1,5 @@
-// The transaction that no server knows of: what is answered to each command, and what becomes of it.
+// A transaction that no server has: the answer to each command, and the next state.
 #include "child/session/deferred_transaction.h"
-
-#include <cstdio>
 
 #include "unit/test.h"
 
@@ -85,22 +83,19 @@ const Case kCases[] = {
     {State::doubtful_batch, false, "COMMIT", Answer::uncertain, State::none},
 };
 
-TEST(every_command) {
+TEST(each_command_gets_its_answer_and_next_state) {
     Fixture f;
-    bool right = true;
     for (const Case &c : kCases) {
         VirtualTransaction transaction = f.in(c.before, c.begin_known);
         const Answer answer = transaction.on_command(f.cache.classify(c.command, {})->what(), c.command);
         if (answer != c.answer || transaction.state() != c.after) {
-            printf("in state %d, %s: answer %d, state %d\n", static_cast<int>(c.before), c.command,
-                   static_cast<int>(answer), static_cast<int>(transaction.state()));
-            right = false;
+            fail_msg("in state %d, %s: answer %d, state %d", static_cast<int>(c.before), c.command,
+                     static_cast<int>(answer), static_cast<int>(transaction.state()));
         }
     }
-    assert_true(right);
 }
 
-TEST(what_is_no_command) {
+TEST(other_statements_are_refused_after_a_failure) {
     const struct {
         State before;
         Loss why;
@@ -124,23 +119,21 @@ TEST(what_is_no_command) {
     assert_true(right);
 }
 
-TEST(a_server_gets_what_it_began_with) {
+TEST(the_server_gets_the_clients_begin) {
     Fixture f;
     const PreparedStatementRef begin = f.intern("BEGIN READ ONLY");
     VirtualTransaction transaction;
     transaction.note_read(true); // before it began
     transaction.begin(begin);
     transaction.note_bound(true);
-    const char status = transaction.status();
+    assert_int_equal(transaction.status(), 'T');
     const VirtualTransaction::Opening first = transaction.open();
-    const bool none_left = transaction.none() && !transaction.begun_with();
+    assert_true(transaction.none() && !transaction.begun_with());
     transaction.begin(begin);
     transaction.note_bound(false);
     transaction.note_read(true);
     transaction.note_read(false);
     const VirtualTransaction::Opening second = transaction.open();
-    assert_int_equal(status, 'T');
     assert_true(first.begin == begin && !first.queried && first.bound);
-    assert_true(none_left);
     assert_true(second.begin == begin && second.queried && !second.bound);
 }
