@@ -77,8 +77,8 @@ StatementNeeds needs_of(Session &session, const PreparedStatement &statement, st
         size_t taken = 0;
         const Step step = intercept_batch(session, statement, data, taken);
         if (step == Step::done) {
-            session.buffer.stream(taken - read_header(data.data()).total(),
-                                  false); // skip Bind and Execute, answered too
+            // Skip Bind and Execute, answered too.
+            session.buffer.stream(taken - read_header(data.data()).total(), false);
         }
         if (step != Step::next) {
             return step;
@@ -134,15 +134,16 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
 
 [[gnu::always_inline]] inline size_t send_bind_renamed(Session &session, const BindMessage &bind,
                                                        std::string_view server_name) {
+    ServerConnection &server = *session.server();
     session.this_lease.statements.begin_portal = session.this_lease.statements.begin_portal && !bind.portal.empty();
-    session.server()->expect(Reply::bind, Purpose::client, session.server()->add_bound(bind.name));
+    server.expect(Reply::bind, Purpose::client, server.add_bound(bind.name));
     char head[kHeaderBytes] = {'B'};
     write_u32(head + 1, static_cast<uint32_t>(bind.header.length - bind.name.size() + server_name.size()));
-    session.server()->send_copy({head, sizeof head});
-    session.server()->send_copy(bind.data.substr(kHeaderBytes, bind.portal.size() + 1));
-    session.server()->send_copy(server_name);
+    server.send_copy({head, sizeof head});
+    server.send_copy(bind.data.substr(kHeaderBytes, bind.portal.size() + 1));
+    server.send_copy(server_name);
     const size_t n = std::min(bind.data.size(), bind.header.total());
-    session.server()->send(bind.data.substr(bind.name_end(), n - bind.name_end()));
+    server.send(bind.data.substr(bind.name_end(), n - bind.name_end()));
     session.buffer.stream(bind.header.total() - n, true);
     return n;
 }
@@ -203,6 +204,7 @@ ClientStatement *statement_named(Session &session, std::string_view name, bool &
 }
 
 bool describe_statement(Session &session, std::string_view name, std::string_view message) {
+    ServerConnection &server = *session.server();
     bool wait = false;
     const ClientStatement *named = statement_named(session, name, wait);
     if (wait) {
@@ -210,8 +212,8 @@ bool describe_statement(Session &session, std::string_view name, std::string_vie
     }
     if (named == nullptr || !named->statement) {
         if (!preparing(session).hide(name)) {
-            session.server()->expect(Reply::describe_statement);
-            session.server()->send(message);
+            server.expect(Reply::describe_statement);
+            server.send(message);
         }
         return true;
     }
@@ -225,14 +227,14 @@ bool describe_statement(Session &session, std::string_view name, std::string_vie
     note.name = name;
     note.statement = named->statement;
     note.unnamed = name.empty();
-    session.server()->expect(Reply::describe_statement, Purpose::client, session.server()->add_note(std::move(note)));
+    server.expect(Reply::describe_statement, Purpose::client, server.add_note(std::move(note)));
     if (name.empty() || named->materialised) {
-        session.server()->send(message);
+        server.send(message);
         return true;
     }
     std::string renamed;
     MessageWriter(renamed).begin('D').u8('S').string(named->statement->server_name()).end();
-    session.server()->send_copy(renamed);
+    server.send_copy(renamed);
     return true;
 }
 
@@ -313,8 +315,8 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
         return false;
     }
     if ((next.effects & kNamesPrepared) != 0 && executes_prepared(*statement, session.statements)) {
-        prepare_by_client_names(
-            session, statement->statement()->what()); // the server finds the columns of EXECUTE while it parses
+        // The server finds the columns of EXECUTE while it parses.
+        prepare_by_client_names(session, statement->statement()->what());
     }
     switch (preparing(session).parse(name, statement, message)) {
     case Preparing::Parsed::sent: break;
@@ -472,8 +474,8 @@ bool on_close(Session &session, std::string_view message) {
 bool on_sync(Session &session, std::string_view message) {
     if (session.server() == nullptr) {
         if (message.size() != kHeaderBytes) {
-            session.errors.fail_message(session, "08P01",
-                                        "invalid message format"); // a malformed Sync still ends the batch
+            // A malformed Sync still ends the batch.
+            session.errors.fail_message(session, "08P01", "invalid message format");
         }
         if (session.options.in_use() && session.transaction.none()) {
             session.options.end_transaction(session, !session.errors.skips_to_sync());

@@ -382,13 +382,13 @@ ParameterSetRef ClientLogin::startup_settings(Session &session) {
 
 // Gets the server's parameters to report to the client. They are cached for a pool and startup settings seen before.
 // Otherwise the session applies its settings on a server connection, which also validates them. In both cases, a server
-// must recently have accepted a login for this pool (login_check.h).
+// must recently have accepted a login for this pool (Pools::admit()).
 void ClientLogin::ask_server(Session &session) {
-    const ParameterSetRef told = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
+    const ParameterSetRef cached = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
     if (!session.asks_again_) {
         session.waiting_since_ms_ = session.worker.now_ms();
     }
-    const Pools::Entry entry = session.worker.pools().admit(session, !told);
+    const Pools::Entry entry = session.worker.pools().admit(session, !cached);
     if (entry == Pools::Entry::waits) {
         session.buffer.await(Wait::lease);
         return;
@@ -397,8 +397,8 @@ void ClientLogin::ask_server(Session &session) {
         session.on_lease_failed(session.worker.pools().refusal_of(*session.pool()));
         return;
     }
-    if (told && entry == Pools::Entry::admitted) {
-        session.settings.note_reported(told);
+    if (cached && entry == Pools::Entry::admitted) {
+        session.settings.note_reported(cached);
         complete(session);
         return;
     }

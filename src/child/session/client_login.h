@@ -82,7 +82,7 @@ class ClientLogin {
 
 void publish_client(Session &session, int64_t active_us);
 
-// Registration is a client's entries in shared memory: its share of the worker's client count, its cancel key, and its
+// A client's entries in shared memory: its share of the worker's client count, its cancel key, and its
 // places in max_client_conn and in the limits per user and database.
 //
 // The session owns the Registration and must report every change to it; nothing is released automatically. A client

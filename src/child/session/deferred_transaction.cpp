@@ -140,6 +140,7 @@ bool VirtualTransaction::answer_query(Session &session, const StatementRef &stat
 }
 
 void VirtualTransaction::send_begin(Session &session) {
+    ServerConnection &server = *session.server();
     VirtualTransaction::Opening opening = open();
     session.this_lease.traces.follow(sent_kind(StatementKind::begin));
     // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
@@ -148,19 +149,19 @@ void VirtualTransaction::send_begin(Session &session) {
     w.begin('P').string("").string(opening.begin->text()).u16(0).end();
     w.begin('B').string("").string("").u16(0).u16(0).u16(0).end();
     w.begin('E').string("").u32(0).end();
-    session.server()->send_copy(messages);
-    session.server()->expect(Reply::parse, Purpose::begin);
-    session.server()->expect(Reply::bind, Purpose::begin);
-    session.server()->expect(Reply::execute, Purpose::begin);
+    server.send_copy(messages);
+    server.expect(Reply::parse, Purpose::begin);
+    server.expect(Reply::bind, Purpose::begin);
+    server.expect(Reply::execute, Purpose::begin);
     if (opening.queried) {
         // A standby has run a query. This Parse takes a snapshot, so that a late SET TRANSACTION fails as it should.
         std::string query;
         MessageWriter(query).begin('P').string("").string("SELECT").u16(0).end();
-        session.server()->send_copy(query);
-        session.server()->expect(Reply::parse, Purpose::begin);
+        server.send_copy(query);
+        server.expect(Reply::parse, Purpose::begin);
     }
-    session.server()->set_unnamed(
-        {true, std::move(opening.begin)}); // the server's unnamed statement is not the client's now
+    // The server's unnamed statement is not the client's now.
+    server.set_unnamed({true, std::move(opening.begin)});
     session.this_lease.statements.begin_portal = !opening.bound;
 }
 

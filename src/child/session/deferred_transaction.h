@@ -40,7 +40,7 @@ class VirtualTransaction {
         lost,      // an error: the transaction was lost
         uncertain, // an error: the transaction was lost, and may have been committed
     };
-    // A longer BEGIN is sent at once. A much longer message is not even checked for BEGIN (session_commands.cpp).
+    // A longer BEGIN is sent at once. A much longer message is not even checked for BEGIN (local_answers.cpp).
     static constexpr size_t kMaxText = 256;
     static bool keeps(std::string_view begin) { return begin.size() <= kMaxText; }
 
@@ -57,14 +57,14 @@ class VirtualTransaction {
     const PreparedStatementRef &begun_with() const { return begin_; }
 
     void begin(PreparedStatementRef with);
-    // Decides how to answer a command, and updates the state. Call only while there is a virtual transaction.
+    // Decides how to answer a command, and updates the state. Call only while there is a deferred transaction.
     [[nodiscard]] Answer on_command(const Classification &what, std::string_view text);
     // `bound` is true if the client bound the last command to the unnamed portal, and false if it came as a Query.
     void note_bound(bool bound) { bound_ = bound; }
     // Notes a read on a standby. `queries` means that the read takes a snapshot.
     void note_read(bool queries) { queried_ = queried_ || queries; }
 
-    // What the session needs to open the transaction on a server. open() ends the virtual transaction.
+    // What the session needs to open the transaction on a server. open() ends the deferred transaction.
     struct Opening {
         PreparedStatementRef begin; // may be null if the transaction had failed
         bool queried;               // queries have already run in the transaction
@@ -74,7 +74,7 @@ class VirtualTransaction {
     // Called when the client has received an error in this transaction.
     void note_failure();
     void fail_here() { state_ = State::failed_here; }
-    void lose(State has_unsaved) { state_ = has_unsaved; }
+    void lose(State unreported) { state_ = unreported; }
     // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
 

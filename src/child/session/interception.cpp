@@ -481,8 +481,8 @@ void on_signal_done(Session &session) {
         session.interception->signal = Signal::done;
         session.interception->end_pause();
     } else {
-        session.interception->signal =
-            Signal::unsent; // the server connection was lost, and perhaps the statement with it
+        // The server connection was lost, and perhaps the statement with it.
+        session.interception->signal = Signal::unsent;
     }
 }
 

@@ -1,7 +1,6 @@
 // lease.h: what a session remembers about its leased server connection. All of it is discarded when the lease ends.
 //
-// A Lease consists of Traces (traces.cpp), TableChanges (table_changes.cpp), OwnQuery (own_query.cpp) and a few
-// flags.
+// Its main parts are Traces (traces.cpp), TableChanges (table_changes.cpp) and OwnQuery (own_query.cpp).
 #pragma once
 
 #include "child/protocol/expectation.h"
@@ -32,7 +31,7 @@ class Session;
 
 // Records which statements were sent on a leased server connection, and which state they may leave there.
 //
-// src/sql (statement_classifier.cpp) decides from the text and the catalog what a statement may do; Traces collects
+// The classifier (src/sql) decides from the text and the catalog what a statement may do; Traces collects
 // the results. At a *boundary*, the server reports that no transaction is open, and no reply is outstanding. Pure.
 // decide_boundary() decides what follows at a boundary, and decide_loss() what follows if the connection is lost.
 class Traces {
@@ -48,9 +47,7 @@ class Traces {
 
     // -- Since the connection was leased.
     bool ever_had(uint32_t effects) const { return ((earlier_effects_ | effects_) & effects) != 0; }
-    uint32_t earlier_effects() const {
-        return earlier_effects_;
-    } // the effects of the statements before the last boundary
+    uint32_t earlier_effects() const { return earlier_effects_; } // of the statements before the last boundary
 
     // -- Called before a statement is sent.
     void follow(SentKinds next) { sent_ = followed_by(sent_, effects_, next); }
@@ -109,6 +106,7 @@ class Traces {
     bool lasting_temporary_ = false;
 };
 
+// -- Recording a statement in the Traces, and acting on them at a boundary (traces.cpp).
 const CatalogFacts &current_facts(Session &session);
 uint32_t effects_of(Session &session, const StatementRef &statement);
 void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
@@ -223,7 +221,7 @@ class OwnQuery {
     bool has_goal(Goal goal) const { return goal_ == goal; }
     bool finish_goal(Goal goal) { return goal_ == goal && std::exchange(goal_, Goal::none) == goal; }
 
-    // -- The status of a ReadyForQuery that the client gets after the exchange. 0 if none is held back.
+    // -- The status of a ReadyForQuery that the client gets after the query. 0 if none is held back.
     void hold(char status) { held_ready_ = status; }
     char held_ready() const { return held_ready_; }
     char release() { return std::exchange(held_ready_, '\0'); }
@@ -237,7 +235,7 @@ class OwnQuery {
     // Called when the probe has failed. Returns false if sending it again is of no use.
     [[nodiscard]] bool retry_probe(std::string_view sqlstate);
 
-    // -- A cancel request that arrives during the exchange is meant for the client's statement, which is not sent yet.
+    // -- A cancel request that arrives during the query is meant for the client's statement, which is not sent yet.
     void postpone_cancel() { cancel_due_ = true; }
     bool take_cancel() { return std::exchange(cancel_due_, false); }
 
@@ -250,6 +248,7 @@ class OwnQuery {
     bool cancel_due_ = false;
 };
 
+// -- Running such queries (own_query.cpp).
 void run_own_query(Session &session, std::string_view sql, Purpose purpose);
 void await_own_query(Session &session);
 void count_probe(Session &session);

@@ -177,23 +177,23 @@ void PoolerOptions::ask_for_ticket(Session &session) {
 // Called with the primary's answer to ask_for_ticket(). `answer` is null if the query failed with `error`.
 void PoolerOptions::on_ticket(Session &session, const std::string *answer, const Error &error) {
     session.buffer.end_wait(Wait::own_query);
-    LogTicket told = answer != nullptr ? parse_ticket(*answer) : LogTicket{};
+    LogTicket ticket = answer != nullptr ? parse_ticket(*answer) : LogTicket{};
     if (session.this_lease.own_query.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
-        if (!told) {
+        if (!ticket) {
             log_at(LogLevel::warning, "session {}: could not get the ticket of a commit: {}", session.index(),
                    error.message);
-            told = {.system_identifier = session.worker.shared().system_identifier(),
-                    .lsn = kNoLsn,
-                    .timeline = UINT32_MAX};
+            ticket = {.system_identifier = session.worker.shared().system_identifier(),
+                      .lsn = kNoLsn,
+                      .timeline = UINT32_MAX};
         }
-        note_ticket(session, told);
+        note_ticket(session, ticket);
         release_ready(session);
         deliver_cancel(session);
         return;
     }
     (void)session.this_lease.own_query.take_cancel(); // a cancel request comes too late now, so drop it
-    if (told) {
-        note_ticket(session, told);
+    if (ticket) {
+        note_ticket(session, ticket);
     } else {
         session.errors.fail_waiting(session, {error.sqlstate.empty() ? "08P01" : error.sqlstate, error.message});
     }

@@ -10,14 +10,15 @@ namespace pgbalancer {
 namespace {
 
 void send_probe(Session &session) {
+    ServerConnection &server = *session.server();
     Database &known = session.database();
     const PendingWork *pending = session.this_lease.pending.get();
-    FunctionQuestion &check = session.server()->inspection().question;
+    FunctionQuestion &check = server.inspection().question;
     check = {};
     if (pending != nullptr && (pending->unread_code || !pending->opaque_names.empty()) &&
-        session.server()->node() == session.worker.pools().primary()) {
+        server.node() == session.worker.pools().primary()) {
         const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-        check = known.functions.question_with_probe(session.server()->node(), session.worker.now_ms(), generation);
+        check = known.functions.question_with_probe(server.node(), session.worker.now_ms(), generation);
     }
     const ProbeQuestion question{.custom_settings = known.custom_settings,
                                  .role = session.settings.chose_role(),
@@ -27,9 +28,9 @@ void send_probe(Session &session) {
                                  .watched = session.pool()->watched_settings()};
     if (question.is_one_statement() && !check) {
         const PreparedStatementRef probe = session.worker.own_statement(probe_query(question));
-        session.server()->send_internal_batch({&probe, 1}, Purpose::probe);
+        server.send_internal_batch({&probe, 1}, Purpose::probe);
     } else {
-        session.server()->send_internal_query(probe_query(question) + check.sql(), Purpose::probe);
+        server.send_internal_query(probe_query(question) + check.sql(), Purpose::probe);
     }
     await_own_query(session);
 }
@@ -54,27 +55,29 @@ bool take_function_answer(Session &session, FunctionAnswer answer) {
 }
 
 void apply_probe(Session &session) {
-    ProbeResult found = session.server()->take_probe();
-    if (session.server()->inspection().question && take_function_answer(session, std::move(found.functions))) {
+    ServerConnection &server = *session.server();
+    Lease &lease = session.this_lease;
+    ProbeResult found = server.take_probe();
+    if (server.inspection().question && take_function_answer(session, std::move(found.functions))) {
         begin_probe(session, ProbedSettings::all);
         return;
     }
-    if (session.this_lease.own_query.settings() == ProbedSettings::digest) {
-        const std::string *before = session.server()->digest();
+    if (lease.own_query.settings() == ProbedSettings::digest) {
+        const std::string *before = server.digest();
         if (before == nullptr || *before != found.digest) {
             begin_probe(session, ProbedSettings::all);
             return;
         }
     }
-    if (session.this_lease.pending) {
-        session.this_lease.pending->unread_calls.reset();
+    if (lease.pending) {
+        lease.pending->unread_calls.reset();
         found.reasons |= pins_for_code(session, session.database().functions.details());
     }
     if (found.temp_schema) {
-        session.server()->note_temp_schema();
+        server.note_temp_schema();
     }
     session.set_pins(static_cast<uint16_t>((session.pins() & ~kProbedReasons) | found.reasons));
-    if (session.this_lease.own_query.settings() == ProbedSettings::digest) {
+    if (lease.own_query.settings() == ProbedSettings::digest) {
         return;
     }
     for (const ParameterSet::Entry &entry : found.settings) {
@@ -84,12 +87,11 @@ void apply_probe(Session &session) {
         }
     }
     const std::vector<std::string> &asked = session.database().custom_settings;
-    ParameterSet::Entries own = session.server()->established().settings_of_session(
-        std::move(found.settings), *session.settings.at_start(), asked);
-    session.server()->set_settings(
-        session.settings.take_over(std::move(own), asked, server_has_startup_settings(session)));
+    ParameterSet::Entries own =
+        server.established().settings_of_session(std::move(found.settings), *session.settings.at_start(), asked);
+    server.set_settings(session.settings.take_over(std::move(own), asked, server_has_startup_settings(session)));
     if (!found.digest.empty()) {
-        session.server()->note_digest(std::move(found.digest));
+        server.note_digest(std::move(found.digest));
     }
     if (!found.watched.empty() && (found.reasons & kPinnedBySetting) == 0) { // another role may see fewer settings
         session.pool()->watched_settings() = std::move(found.watched);
@@ -116,8 +118,7 @@ void run_own_query(Session &session, std::string_view sql, Purpose purpose) {
     await_own_query(session);
 }
 
-// Sends the queued messages, and waits for the answer that pgbalancer needs. The client's message is then handled
-// again.
+// Sends the queued messages, and waits for an answer that pgbalancer needs. The client's message is then handled again.
 void await_own_query(Session &session) {
     session.worker.to_servers().flush();
     session.buffer.await(Wait::own_query);
@@ -147,13 +148,14 @@ void begin_probe(Session &session, ProbedSettings settings) {
 
 // Called when a query of pgbalancer's own has ended. If it has failed, `report_body` is the body of its ErrorResponse.
 void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body) {
+    Lease &lease = session.this_lease;
     if (purpose == Purpose::compare || purpose == Purpose::numbers) {
         session.resume(Wait::own_query);
         deliver_cancel(session);
         return;
     }
     if (purpose == Purpose::fail) {
-        (void)session.this_lease.own_query.take_cancel(); // drop a postponed cancel: its statement fails anyway
+        (void)lease.own_query.take_cancel(); // drop a postponed cancel: its statement fails anyway
         session.resume(Wait::own_query);
         return;
     }
@@ -163,10 +165,10 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
     if (error != nullptr && purpose == Purpose::probe) {
         // Error 42501 means that the session's current role may not read one of the watched settings.
         const bool denied = error->sqlstate == "42501" && !session.pool()->watched_settings().empty();
-        if (denied || session.this_lease.own_query.settings() == ProbedSettings::digest) {
+        if (denied || lease.own_query.settings() == ProbedSettings::digest) {
             session.pool()->watched_settings().clear();
         }
-        if (session.this_lease.own_query.retry_probe(error->sqlstate) || denied) {
+        if (lease.own_query.retry_probe(error->sqlstate) || denied) {
             send_probe(session);
             return;
         }
@@ -193,7 +195,7 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
         if (session.buffer.is_waiting_for(Wait::own_query)) {
             return;
         }
-    } else if (!session.this_lease.own_query.finish_goal(OwnQuery::Goal::restore)) {
+    } else if (!lease.own_query.finish_goal(OwnQuery::Goal::restore)) {
         session.server()->set_settings(session.settings.now());
     }
     session.buffer.end_wait(Wait::own_query);
@@ -219,20 +221,21 @@ void deliver_cancel(Session &session) {
 
 // Sends the ReadyForQuery that was held back during an internal query, and resumes the session.
 void release_ready(Session &session) {
-    if (session.this_lease.own_query.held_ready() != 0 && session.options.report() != nullptr &&
+    Lease &lease = session.this_lease;
+    if (lease.own_query.held_ready() != 0 && session.options.report() != nullptr &&
         session.options.report()->ticket_due() && !session.options.knows_ticket(session) &&
         session.server()->transaction_status() == 'I') {
         session.options.ask_for_ticket(session);
         return;
     }
-    if (session.this_lease.own_query.held_ready() != 0) {
-        const char status = session.this_lease.own_query.release();
+    if (lease.own_query.held_ready() != 0) {
+        const char status = lease.own_query.release();
         send_answer(session, {}, status);
         session.worker.to_clients().flush();
         if (status == 'I' && session.pins() == kNotPinned && session.server()->quiet() && session.buffer.rest() == 0) {
             session.finish_lease();
         }
-    } else if (session.this_lease.own_query.finish_goal(OwnQuery::Goal::unpin) && session.pins() == kNotPinned &&
+    } else if (lease.own_query.finish_goal(OwnQuery::Goal::unpin) && session.pins() == kNotPinned &&
                session.server()->quiet()) {
         session.finish_lease();
     }

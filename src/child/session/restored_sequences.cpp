@@ -36,7 +36,7 @@ constexpr std::string_view kHasNothingToLose = R"sql(
   PERFORM pg_catalog.set_config('synchronous_commit', 'off', true);)sql";
 
 // The cast to regclass qualifies the name as search_path requires. Bounds and increment are overridden, because they
-// may have changed since the value was drawn.
+// may have changed since the value was taken.
 constexpr std::string_view kRestartEach = R"sql() k (s, v) LOOP
     LOOP
       BEGIN

@@ -99,14 +99,15 @@ bool SessionSequences::will_be_read(const Session &session) const { return readi
 // stay hidden, and the server answers as it would in a session that never used the sequence.
 SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects, const StatementRef &statement,
                                              std::string_view text) {
+    Lease &lease = session.this_lease;
     const bool asks = (effects & kReadsSequenceState) != 0;
-    if (asks && !session.this_lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
+    if (asks && !lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
         session.database().sequence_askers.note_question(session.settings.at_start());
     }
-    const bool here = session.this_lease.used_sequence || session.server()->has_numbers_of(session);
+    const bool here = lease.used_sequence || session.server()->has_numbers_of(session);
     if (values_ && values_->has_unsaved() && !here) {
         if (session.worker.pools().fetch_numbers(session)) {
-            session.this_lease.own_query.set_goal(OwnQuery::Goal::sequences);
+            lease.own_query.set_goal(OwnQuery::Goal::sequences);
             session.buffer.await(Wait::own_query);
             return SequenceClaim::wait;
         }
@@ -148,13 +149,13 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
     }
     session.server()->drawn_here().forget();
     session.server()->drawn_here().note_writer(0);
-    session.this_lease.own_query.set_goal(OwnQuery::Goal::restore);
+    lease.own_query.set_goal(OwnQuery::Goal::restore);
     run_own_query(session, "DISCARD SEQUENCES", Purpose::settings);
     return SequenceClaim::wait;
 }
 
 // Finds out which saved values are still valid, for a session that reads sequence values now or may do so later. For
-// that, the server reports what the session has drawn here, and from which sequences this statement will draw.
+// that, the server reports the session's values on this connection, and the sequences that this statement will use.
 SequenceClaim SessionSequences::refresh(Session &session, bool asks, const StatementRef &statement,
                                         std::string_view text) {
     const bool has_unsaved = values_->has_unsaved();
@@ -184,20 +185,20 @@ SequenceClaim SessionSequences::refresh(Session &session, bool asks, const State
 // Records the sequences that a statement may use. Call before the statement is sent.
 void SessionSequences::note_statement(Session &session, const StatementRef &statement, uint32_t effects,
                                       std::string_view text) {
+    Lease &lease = session.this_lease;
     note_use(session, statement->what(), effects, text);
     if ((effects & kMovesSequences) == 0) {
         return;
     }
-    const size_t unproven_sequence_use =
-        session.this_lease.pending ? session.this_lease.pending->unproven_sequence_use.size() : 0;
+    const size_t unproven_sequence_use = lease.pending ? lease.pending->unproven_sequence_use.size() : 0;
     const bool first = unproven_sequence_use == 0 && !session.database().facts.loaded() &&
-                       may_read_sequences(session) && !session.this_lease.traces.ever_had(kMovesSequences);
+                       may_read_sequences(session) && !lease.traces.ever_had(kMovesSequences);
     if (first || (unproven_sequence_use > 0 && unproven_sequence_use < kMaxUnproven)) {
-        session.this_lease.make_pending().unproven_sequence_use.push_back(statement);
+        lease.make_pending().unproven_sequence_use.push_back(statement);
     }
 }
 
-// Records the sources from which the statement will draw. Their values are fetched if another session needs the server
+// Records the sources that the statement will use. Their values are fetched if another session needs the server
 // connection.
 void SessionSequences::note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
     if (what.kind == StatementKind::discard) {
@@ -331,15 +332,16 @@ std::string SessionSequences::substitute_call(std::string_view body) const {
 
 // -- The end of a transaction, and the pin by sequence values.
 
-// Forgets draws for ON COMMIT DROP tables, whose sequences are dropped with them. `effects` are those of the ended
-// transaction. Returns them without kSerialInsert if nothing else has drawn.
+// Forgets the values of ON COMMIT DROP tables, whose sequences are dropped with them. `effects` are those of the ended
+// transaction. Returns them without kSerialInsert if no other sequence was used.
 uint32_t SessionSequences::forget_transient(Session &session, uint32_t effects) {
-    if (!session.this_lease.pending || session.this_lease.pending->transient_tables.empty()) {
+    Lease &lease = session.this_lease;
+    if (!lease.pending || lease.pending->transient_tables.empty()) {
         return effects;
     }
-    const std::vector<std::string> tables = std::exchange(session.this_lease.pending->transient_tables, {});
-    // After DDL or opaque code, a table of that name may have been altered or replaced, so keep the draws.
-    if (!session.this_lease.used_sequence || !values_ || session.pins() != kNotPinned ||
+    const std::vector<std::string> tables = std::exchange(lease.pending->transient_tables, {});
+    // After DDL or opaque code, a table of that name may have been altered or replaced, so keep the values.
+    if (!lease.used_sequence || !values_ || session.pins() != kNotPinned ||
         (effects & (kDdl | kOpaque | kPinTempObject)) != 0) {
         return effects;
     }
@@ -348,8 +350,8 @@ uint32_t SessionSequences::forget_transient(Session &session, uint32_t effects) 
             remove_source(values_->from, SourceKind::filled, table);
         }
     }
-    session.this_lease.used_sequence = values_->has_unsaved();
-    return session.this_lease.used_sequence ? effects : effects & ~kSerialInsert;
+    lease.used_sequence = values_->has_unsaved();
+    return lease.used_sequence ? effects : effects & ~kSerialInsert;
 }
 
 // Records that the server connection has this session's sequence values, if the ended transaction has used a sequence.
@@ -375,13 +377,12 @@ bool sequences_pin_session(const Session &session) {
 // Re-examines statements that ran while the catalog was unknown. If the catalog now proves that they advanced no
 // sequence, the sequence pin ends, and the probes skipped meanwhile are due. Returns the effects to settle.
 uint32_t release_unproven_pin(Session &session, uint32_t effects) {
-    if (!session.this_lease.pending || session.this_lease.pending->unproven_sequence_use.empty() ||
-        !current_facts(session).loaded()) {
+    Lease &lease = session.this_lease;
+    if (!lease.pending || lease.pending->unproven_sequence_use.empty() || !current_facts(session).loaded()) {
         return effects;
     }
     const CatalogFacts &facts = session.database().facts;
-    const std::vector<StatementRef> unproven_sequence_use =
-        std::exchange(session.this_lease.pending->unproven_sequence_use, {});
+    const std::vector<StatementRef> unproven_sequence_use = std::exchange(lease.pending->unproven_sequence_use, {});
     if (unproven_sequence_use.size() == kMaxUnproven ||
         std::ranges::any_of(unproven_sequence_use, [&facts](const StatementRef &statement) {
             return (statement->effects(facts) & kMovesSequences) != 0;
@@ -389,7 +390,7 @@ uint32_t release_unproven_pin(Session &session, uint32_t effects) {
         return effects;
     }
     session.set_pins(session.pins() & static_cast<uint16_t>(~kPinnedBySequence));
-    return (effects | session.this_lease.traces.earlier_effects()) & ~kMovesSequences;
+    return (effects | lease.traces.earlier_effects()) & ~kMovesSequences;
 }
 
 // Whether the session is idle, is pinned only by sequence values, and can give up its connection. If saved values may

@@ -1,6 +1,6 @@
 // sequence_values.h: keeping currval() and lastval() correct, although PostgreSQL keeps them per server connection.
 //
-// Before another session gets the connection, the session receives its sequence values (Pools::ask_for_numbers()).
+// Before another session gets the connection, the session receives its sequence values from the pool.
 // These saved values replace its later calls of currval() and lastval(). A statement's "sources" are the tables and
 // functions through which it may advance a sequence (../state/sequences.h).
 #pragma once

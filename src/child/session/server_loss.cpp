@@ -33,8 +33,8 @@ bool writes(SentKinds sent) { return (sent & ~(kWritesNothing | kAboutTransactio
 
 bool has(SentKinds sent, StatementKind kind) { return (sent & sent_kind(kind)) != 0; }
 
-// Whether the client cannot know if its transaction has ended. Such a client must not be told that it has, because its
-// next statement may be meant for that transaction.
+// Whether the client cannot know if its transaction has ended. Such a client must not be told that it has, because
+// its next statement may be meant for that transaction.
 bool leaves_in_doubt(const LossView &view) {
     if (!view.owed) {
         return false;
@@ -117,9 +117,7 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
         (!another && (server.transaction_status() != 'I' || traces.has_sent(sent_kind(StatementKind::begin))));
     was.failed = owed.failing || (!another && server.transaction_status() == 'E');
     // An unanswered end command ends the block. It is the last statement; otherwise `several` would apply.
-    constexpr SentKinds kPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
-                                     sent_kind(StatementKind::prepare_transaction);
-    was.ends_block = owed.any && traces.has_sent(kPlainEnds) && !traces.may(kChain);
+    was.ends_block = owed.any && traces.has_sent(kSentPlainEnds) && !traces.may(kChain);
     was.rolls_back = was.failed || traces.has_sent(sent_kind(StatementKind::rollback));
     // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
     was.several = traces.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
@@ -226,11 +224,11 @@ void try_elsewhere(Session &session) {
 void send_owed_replies(Session &session, const ServerConnection &server, const Lease &lost, const Interrupted &was) {
     Loss loss = was.loss;
     const char status = session.transaction.status();
-    bool told = lost.traces.failed() || server.skipping(); // the first batch has already had its error
+    bool has_error = lost.traces.failed() || server.skipping(); // the first batch has already had its error
     const ExpectationQueue &expected = server.expected();
     std::string out;
     const auto fail = [&] {
-        if (!std::exchange(told, true)) {
+        if (!std::exchange(has_error, true)) {
             if (loss == Loss::terminated) {
                 bump(session.worker.counters().errors);
                 append_error_as(out, "ERROR", server.last_words());
@@ -260,7 +258,7 @@ void send_owed_replies(Session &session, const ServerConnection &server, const L
         open = !ends_with_ready(e.reply) || ours;
         if (!open) {
             end_answer(session, out, status);
-            told = false;
+            has_error = false;
         }
     }
     if (lost.own_query.held_ready() != 0) {

@@ -33,10 +33,10 @@ inline constexpr SentKinds kSentSeveral = SentKinds{1} << 34;
 inline constexpr SentKinds kSentCommitsInside = SentKinds{1} << 35;
 // A statement may write indirectly, as through a function, according to its text or the known catalog facts.
 inline constexpr SentKinds kSentWrites = SentKinds{1} << 36;
+inline constexpr SentKinds kSentPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
+                                            sent_kind(StatementKind::prepare_transaction);
 // The kinds that end a transaction. They are cleared when the server reports that another transaction is open.
-inline constexpr SentKinds kSentEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
-                                       sent_kind(StatementKind::prepare_transaction) |
-                                       sent_kind(StatementKind::commit_prepared) | kSentHiddenEnd;
+inline constexpr SentKinds kSentEnds = kSentPlainEnds | sent_kind(StatementKind::commit_prepared) | kSentHiddenEnd;
 SentKinds sent_kind(const Classification &what);
 
 // Adds the `next` statement to `sent`, whose statements had `effects`. Sets kSentSeveral if `next` begins another

@@ -54,9 +54,10 @@ std::string in_ascii(std::string_view name, int version) {
 
 // Takes over what a login trigger has done on the server connection.
 [[gnu::cold]] void take_login_state(Session &session) {
-    session.settings.follow_login_trigger(session.server()->established().login_settings());
-    if (session.server()->inspection().login_left_state) {
-        session.server()->mark_stale();
+    ServerConnection &server = *session.server();
+    session.settings.follow_login_trigger(server.established().login_settings());
+    if (server.inspection().login_left_state) {
+        server.mark_stale();
         session.set_pins(session.pins() | (session.destination.is_read() ? kNotPinned : kPinnedByUnknown));
     }
 }
@@ -64,26 +65,28 @@ std::string in_ascii(std::string_view name, int version) {
 // Whether the server connection has prepared statements of another client user. A view or a function could show their
 // texts, so they are closed.
 [[gnu::cold]] bool inherits_statements(Session &session) {
+    ServerConnection &server = *session.server();
     const std::string_view user =
         session.login.client_user() ? std::string_view(*session.login.client_user()) : std::string_view();
-    if (session.server()->mapped_user() == user) {
+    if (server.mapped_user() == user) {
         return false;
     }
-    session.server()->mapped_user() = user;
-    return session.server()->statements().size() > 0;
+    server.mapped_user() = user;
+    return server.statements().size() > 0;
 }
 
-// Sends the session's settings without waiting for the answer (sent_ahead.h). Returns false, and sends nothing, if the
+// Sends the session's settings without waiting for the answer. Returns false, and sends nothing, if the
 // answer is needed first: a login reports the values, a read must leave a standby that refuses a setting, and some
 // settings decide how the server reads the next text.
 bool send_settings_ahead(Session &session) {
-    const ParameterSet &from = *session.server()->settings();
+    ServerConnection &server = *session.server();
+    const ParameterSet &from = *server.settings();
     if (session.phase() != Phase::ready || session.destination.is_chosen() ||
         !settings_statements(from, *session.settings.now(), SettingsPart::reading).empty()) {
         return false;
     }
-    session.server()->send_settings_ahead(settings_statements(from, *session.settings.now(), SettingsPart::others));
-    session.server()->set_settings(session.settings.now());
+    server.send_settings_ahead(settings_statements(from, *session.settings.now(), SettingsPart::others));
+    server.set_settings(session.settings.now());
     // Send nothing after this batch yet: if a setting fails, the server skips messages only up to the first Sync.
     session.this_lease.barrier = session.this_lease.settings_ahead = true;
     return true;
@@ -133,10 +136,10 @@ void note_setting(Session &session, const Classification &what, uint32_t effects
 
 } // namespace
 
-void ClientSettings::arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &told) {
+void ClientSettings::arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &reported) {
     at_start_ = std::move(at_start);
     now_ = std::move(now);
-    note_reported(told);
+    note_reported(reported);
 }
 
 std::string_view ClientSettings::client_encoding() const {
@@ -293,36 +296,35 @@ void replay_settings(Session &session) {
 // Applies the session's settings to the server connection. The session waits for the answer, because its statements
 // must not run with a wrong value if the server refuses a setting.
 void apply_settings(Session &session, bool deallocate) {
+    ServerConnection &server = *session.server();
     // A login may need a query just to get the server's current parameters. In session mode, the query also restarts
     // idle_session_timeout: the connection's time in the pool must not count against the client.
-    const bool asks =
-        session.phase() == Phase::login && (session.worker.pools().may_be_behind(*session.server()) ||
-                                            (session.pins() != kNotPinned && session.server()->may_time_out()));
-    if (session.server()->settings() == session.settings.now() && !asks && !deallocate) {
+    const bool asks = session.phase() == Phase::login && (session.worker.pools().may_be_behind(server) ||
+                                                          (session.pins() != kNotPinned && server.may_time_out()));
+    if (server.settings() == session.settings.now() && !asks && !deallocate) {
         report_settings(session);
         return;
     }
     // Encoding and quoting rules decide how the server reads the other settings, so they go first, in their own Query.
-    const std::string reading =
-        settings_difference(*session.server()->settings(), *session.settings.now(), SettingsPart::reading);
-    std::string sql = settings_difference(*session.server()->settings(), *session.settings.now(), SettingsPart::others);
+    const std::string reading = settings_difference(*server.settings(), *session.settings.now(), SettingsPart::reading);
+    std::string sql = settings_difference(*server.settings(), *session.settings.now(), SettingsPart::others);
     if (deallocate) {
-        session.server()->forget_statements();
+        server.forget_statements();
         sql.insert(0, "DEALLOCATE ALL;\n"); // first, so that it takes effect even if a setting is refused
     }
     if (asks && sql.empty()) {
         sql = "SELECT";
     }
     if (!reading.empty()) {
-        session.server()->send_internal_query(reading, sql.empty() ? Purpose::settings : Purpose::reading);
+        server.send_internal_query(reading, sql.empty() ? Purpose::settings : Purpose::reading);
     }
     if (sql.empty() && reading.empty()) {
-        session.server()->set_settings(session.settings.now());
+        server.set_settings(session.settings.now());
         report_settings(session);
         return;
     }
     if (!sql.empty()) {
-        session.server()->send_internal_query(sql, Purpose::settings);
+        server.send_internal_query(sql, Purpose::settings);
     }
     await_own_query(session);
 }
@@ -389,22 +391,22 @@ void on_ready_in_block(Session &session, char status) {
 
 // Called for a server's ParameterStatus. Returns true if the message is to be forwarded to the client.
 bool note_parameter_status(Session &session, std::string_view name, std::string_view value) {
+    Lease &lease = session.this_lease;
     if (session.phase() != Phase::ready) {
         return false; // complete() reports all parameters
     }
     if (session.settings.was_reported(name, value)) {
         return false;
     }
-    if (session.this_lease.traces.may(kOpaque | kRunsCode)) {
-        session.this_lease.statements
-            .use_private_context(); // a function may have changed a setting that affects parsing
+    if (lease.traces.may(kOpaque | kRunsCode)) {
+        lease.statements.use_private_context(); // a function may have changed a setting that affects parsing
     }
-    if ((session.this_lease.traces.may(kResets) && !server_has_startup_settings(session)) ||
-        session.this_lease.own_query.has_goal(OwnQuery::Goal::restore)) {
+    if ((lease.traces.may(kResets) && !server_has_startup_settings(session)) ||
+        lease.own_query.has_goal(OwnQuery::Goal::restore)) {
         return false; // the startup value is about to be restored; report_settings() reports the final value
     }
     if (may_be_hidden_reset(session, name, value)) {
-        session.this_lease.hidden_reset = true;
+        lease.hidden_reset = true;
         return false; // report_settings() reports the final value here, too
     }
     session.settings.note_reported(name, value);
@@ -463,14 +465,14 @@ ParameterSetRef without_application_name(const ParameterSetRef &settings) {
     return settings->table().with(*settings, kSetting, {});
 }
 
-ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef &settings) {
+ParameterSetRef with_name_of(const ParameterSetRef &reported, const ParameterSetRef &settings) {
     const std::string *statement = settings->find(kSetting);
-    if (!told || statement == nullptr) {
+    if (!reported || statement == nullptr) {
         return {};
     }
     const std::string name = setting_in_statement(*statement).value;
     const bool is_reported_unchanged = name.size() <= kMaxShownBytes && std::ranges::all_of(name, is_plain);
-    return is_reported_unchanged ? told->table().with(*told, kSetting, name) : ParameterSetRef();
+    return is_reported_unchanged ? reported->table().with(*reported, kSetting, name) : ParameterSetRef();
 }
 
 } // namespace pgbalancer

@@ -29,7 +29,7 @@ class ClientSettings {
 
     // start_with() is called at login, arrive() when the client comes from another worker.
     void start_with(const ParameterSetRef &settings) { at_start_ = now_ = settings; }
-    void arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &told);
+    void arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &reported);
 
     // The startup settings and the current settings, both as name → the SQL statement that sets the value.
     const ParameterSetRef &at_start() const { return at_start_; }
@@ -67,7 +67,7 @@ class ClientSettings {
     bool was_reported(std::string_view name, std::string_view value) const;
     void note_reported(std::string_view name, std::string_view value);
     void note_reported(const ParameterSetRef &reported);
-    // Returns ParameterStatus messages for the values that the client does not know yet, and records them as told.
+    // Returns ParameterStatus messages for the values that the client does not know yet, and records them as reported.
     std::string report_changes(const ParameterSetRef &reported);
 
     // Whether the client started with a role and may have left it with SET ROLE NONE.
@@ -76,8 +76,7 @@ class ClientSettings {
 
     // Whether the session may use only server connections that were opened with its startup settings.
     bool requires_startup_settings() const { return requires_startup_settings_; }
-    // Turns requires_startup_settings() on. Returns false if it was on already, or if the client has no startup
-    // settings.
+    // Turns that requirement on. Returns false if it was on already, or if the client has no startup settings.
     bool require_startup_settings();
 
   private:
@@ -113,9 +112,9 @@ void add_host(ParameterSet::Entries &settings, const PeerSocket &client);
 
 // Returns `settings` with a placeholder as application_name: a key for all clients that differ only in that name.
 ParameterSetRef without_application_name(const ParameterSetRef &settings);
-// Returns `told`, the ParameterStatus values of another client, with the application_name of `settings`. Returns null
-// if `told` is null, if `settings` has no name, or if the server would not report the name unchanged.
-ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef &settings);
+// Returns `reported`, the ParameterStatus values of another client, with the application_name of `settings`. Returns
+// null if `reported` is null, if `settings` has no name, or if the server would not report the name unchanged.
+ParameterSetRef with_name_of(const ParameterSetRef &reported, const ParameterSetRef &settings);
 
 // Whether a statement of this kind can change settings that its text does not show.
 inline bool may_set_indirectly(StatementKind kind) {
@@ -148,11 +147,12 @@ ResetCheck check_reset_in_batch(Session &session, const StatementRef &statement,
                                 std::string_view text, std::string_view data, size_t end);
 void refuse_reset(Session &session);
 
-// Finds the settings that a text resets: RESET a, SET a TO DEFAULT and SET TIME ZONE DEFAULT wherever a statement may
-// begin, also in a block, a function or a string (for EXECUTE). Also finds set_config('a', NULL, …) and UPDATE
-// pg_settings SET setting = NULL. A false match costs little, so the text is scanned, not parsed. An ordinary UPDATE …
-// SET a = DEFAULT does not match. Returns the names in lower case and text order. "all" stands for RESET ALL, DISCARD
-// ALL, or a name that is not shown.
+// Returns the settings that a text resets, in lower case and text order. "all" stands for RESET ALL, DISCARD ALL, or a
+// name that is not shown.
+//
+// Finds RESET a, SET a TO DEFAULT and SET TIME ZONE DEFAULT wherever a statement may begin, also in a block, a function
+// or a string (for EXECUTE). Also finds set_config('a', NULL, …) and UPDATE pg_settings SET setting = NULL. A false
+// match costs little, so the text is scanned, not parsed. An ordinary UPDATE … SET a = DEFAULT does not match.
 std::vector<std::string> settings_reset_in(const Classification &what, std::string_view text);
 
 } // namespace pgbalancer

@@ -183,16 +183,17 @@ void keep_for_rerun(Session &session, std::string_view name) {
 
 // Ends a read at the standby's ReadyForQuery. Returns whether that ReadyForQuery is passed on to the client.
 bool end_read(Session &session) {
+    Lease &lease = session.this_lease;
     session.destination.end();
     note_standby_read(session, *session.server());
     session.buffer.statement_ended(); // the next message is handled when the lease has ended
-    if ((session.this_lease.traces.forget_effects() & ~kLeavesNoState) != 0 || may_have_run_new_code(session)) {
+    if ((lease.traces.forget_effects() & ~kLeavesNoState) != 0 || may_have_run_new_code(session)) {
         session.server()
             ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
     }
-    session.this_lease.ends = true;
-    const bool failed = session.this_lease.traces.failed();
-    if (session.this_lease.sync_is_ours) {
+    lease.ends = true;
+    const bool failed = lease.traces.failed();
+    if (lease.sync_is_ours) {
         session.errors.skip_to_sync(failed);
         if (failed) {
             session.transaction.note_failure();
@@ -214,9 +215,10 @@ bool end_read(Session &session) {
 // Handles Flush after Parse or Describe on a standby, by sending Sync instead. Nothing has run, so the client cannot
 // notice that the batch ends here. The later Bind may then go to another node.
 void flush_read(Session &session) {
-    session.server()->send_sync();
-    session.server()->stop_skipping();
-    session.server()->expect(Reply::sync);
+    ServerConnection &server = *session.server();
+    server.send_sync();
+    server.stop_skipping();
+    server.expect(Reply::sync);
     session.this_lease.sync_is_ours = true;
 }
 

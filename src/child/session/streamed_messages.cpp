@@ -37,11 +37,12 @@ size_t continue_streaming(Session &session, std::string_view data) {
 
 // Runs the actions that had to wait for the end of a streamed message.
 void on_streamed(Session &session) {
+    Lease &lease = session.this_lease;
     if (session.buffer.rest() > 0 || session.server() == nullptr) {
         return;
     }
-    if (session.this_lease.pending) {
-        session.this_lease.pending->large.reset();
+    if (lease.pending) {
+        lease.pending->large.reset();
     }
     switch (session.buffer.due()) {
     case ClientBuffer::AfterMessage::nothing: break;
@@ -49,9 +50,9 @@ void on_streamed(Session &session) {
     case ClientBuffer::AfterMessage::barrier: session.buffer.await(Wait::ready); break;
     case ClientBuffer::AfterMessage::ready: {
         session.worker.to_servers().flush();
-        const char status = session.this_lease.own_query.release();
+        const char status = lease.own_query.release();
         if (session.relay(status)) {
-            session.this_lease.own_query.hold(status);
+            lease.own_query.hold(status);
             release_ready(session);
         }
         break;
@@ -91,8 +92,8 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
         then = session.transaction.deferred() ? ClientBuffer::AfterMessage::barrier
                                               : ClientBuffer::AfterMessage::nothing; // as in send()
         open_deferred_transaction(session);
-        note_unknown_statement(session,
-                               sent_kind(StatementKind::write)); // a FunctionCall neither begins nor ends a transaction
+        // A FunctionCall neither begins nor ends a transaction.
+        note_unknown_statement(session, sent_kind(StatementKind::write));
         if (function == kSetConfig) {
             session.this_lease.traces.add(kPinSession); // the arguments are not read, so the setting's name is unknown
         }

@@ -39,11 +39,12 @@ std::set<uint64_t> defaults_keys(const Classification &what) {
     if (what.kind != StatementKind::ddl || what.concerned.empty()) {
         return {SharedState::kEverybody};
     }
-    std::set<uint64_t> whose;
-    std::ranges::transform(what.concerned, std::inserter(whose, whose.end()), SharedState::name_key);
-    return whose;
+    std::set<uint64_t> keys;
+    std::ranges::transform(what.concerned, std::inserter(keys, keys.end()), SharedState::name_key);
+    return keys;
 }
 
+// Whether the statement may end the effect of a SET LOCAL, or undo a SET or DDL.
 bool ends_changes(StatementKind kind) {
     return kind == StatementKind::savepoint || kind == StatementKind::commit || kind == StatementKind::rollback;
 }
@@ -69,8 +70,8 @@ inline void note_commit_prepared(Session &session, StatementKind kind) {
 void note_effects_on_others(Session &session, const Classification &what, uint32_t effects) {
     if ((effects & kNeedsIdleDatabase) != 0) {
         // Have the pooled connections closed. PostgreSQL waits five seconds for that (CountOtherDBBackends).
-        for (const uint64_t whose : defaults_keys(what)) {
-            session.worker.shared().renew(Renewal::role, whose);
+        for (const uint64_t key : defaults_keys(what)) {
+            session.worker.shared().renew(Renewal::role, key);
         }
     }
     // Afterwards another database may have the name, so the workers forget its catalog facts.
@@ -79,7 +80,7 @@ void note_effects_on_others(Session &session, const Classification &what, uint32
     }
 }
 
-// Notes which functions a statement defines, and which it may run (function_watch.h).
+// Notes which functions a statement defines, and which it may run (FunctionWatch).
 void note_code(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
     Database &known = session.database();
     PendingWork &pending = session.this_lease.make_pending();
@@ -145,9 +146,7 @@ void Traces::note_unread(SentKinds kinds) {
 }
 
 void Traces::note_end_bound(std::string_view portal, StatementKind kind) {
-    constexpr SentKinds kEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
-                                sent_kind(StatementKind::prepare_transaction);
-    if ((sent_kind(kind) & kEnds) != 0) {
+    if ((sent_kind(kind) & kSentPlainEnds) != 0) {
         end_portal_ = portal_key(portal);
         end_bound_ = kind;
     } else if (end_portal_ == portal_key(portal)) {
@@ -203,9 +202,10 @@ uint32_t effects_of(Session &session, const StatementRef &statement) {
 
 // Records all that a statement may leave behind. Call before the statement is sent.
 void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text) {
+    Lease &lease = session.this_lease;
     const Classification &what = statement->what();
-    session.this_lease.traces.follow(sent_kind(what));
-    session.this_lease.changes.note_statement(session, statement, effects, text);
+    lease.traces.follow(sent_kind(what));
+    lease.changes.note_statement(session, statement, effects, text);
     session.options.note_statement(what);
     note_parse_context(session, what, effects, text);
     note_commit_prepared(session, what.kind);
@@ -225,11 +225,11 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     if ((effects & (kOpaque | kRunsCode | kDdl)) != 0) {
         note_code(session, what, effects, text);
     }
-    if ((effects & kProbedEffects) != 0 && session.this_lease.make_pending().probe_cause.empty()) {
-        session.this_lease.pending->probe_cause = probe_cause(what, effects, known.facts);
+    if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {
+        lease.pending->probe_cause = probe_cause(what, effects, known.facts);
     }
     session.sequences.note_statement(session, statement, effects, text);
-    session.this_lease.traces.note(what, effects, known.facts.loaded());
+    lease.traces.note(what, effects, known.facts.loaded());
     constexpr uint32_t kOfSession = kSetsSetting | kResets | kDeallocatesAll | kNamesPrepared;
     if ((effects & kOfSession) != 0 || may_set_indirectly(what.kind)) {
         note_session_state(session, what, effects, text);
@@ -238,12 +238,13 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
 
 // Like note_effects(), for a statement whose text is not known. It may do anything.
 void note_unknown_statement(Session &session, SentKinds kinds) {
-    session.this_lease.changes.note_unread(session);
-    session.this_lease.statements.use_private_context();
+    Lease &lease = session.this_lease;
+    lease.changes.note_unread(session);
+    lease.statements.use_private_context();
     session.options.note_statement(Classification{});
-    session.this_lease.traces.note_unread(kinds);
-    session.this_lease.make_pending().unread_code = true;
-    session.this_lease.pending->defines_function = true;
+    lease.traces.note_unread(kinds);
+    lease.make_pending().unread_code = true;
+    lease.pending->defines_function = true;
     session.sequences.note_hidden_use(session);
 }
 
@@ -274,34 +275,33 @@ bool may_have_run_new_code(Session &session) {
 // Deals with the state that statements have left since the last transaction ended: nothing, replay, probe or pin.
 // Returns whether ReadyForQuery may be passed on at once.
 bool settle_traces(Session &session) {
-    if (std::exchange(session.this_lease.statements.deallocating, nullptr)) {
-        session.this_lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
+    Lease &lease = session.this_lease;
+    if (std::exchange(lease.statements.deallocating, nullptr)) {
+        lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
     }
     if (may_have_run_new_code(session)) {
-        session.this_lease.traces.add(kOpaque);
+        lease.traces.add(kOpaque);
     }
-    const Traces::Passed passed = session.this_lease.traces.pass_boundary();
+    const Traces::Passed passed = lease.traces.pass_boundary();
     // After the session's own DDL, a statement may have run a function or trigger that the catalog facts do not know.
-    const bool new_code =
-        session.this_lease.pending && session.this_lease.pending->defines_function && (passed.effects & kDdl) != 0;
+    const bool new_code = lease.pending && lease.pending->defines_function && (passed.effects & kDdl) != 0;
     const uint32_t effects =
         session.sequences.forget_transient(session, release_unproven_pin(session, passed.effects)) |
         (new_code ? kOpaque : kNoEffect);
-    const std::unique_ptr<PendingSetting> pending =
-        session.this_lease.pending ? std::move(session.this_lease.pending->setting) : nullptr;
+    const std::unique_ptr<PendingSetting> pending = lease.pending ? std::move(lease.pending->setting) : nullptr;
     const Boundary boundary =
         decide_boundary({.pins = session.pins(),
                          .effects = effects,
                          .failed = passed.failed,
                          .loaded = passed.loaded,
                          .sequences_pin = (effects & kMovesSequences) != 0 && sequences_pin_session(session),
-                         .hidden_reset = session.this_lease.hidden_reset,
+                         .hidden_reset = lease.hidden_reset,
                          .restores = server_has_startup_settings(session),
                          .began_with_role = session.settings.at_start()->find("role") != nullptr,
                          .setting = pending.get()});
     session.set_pins(boundary.pins);
     if ((effects & kDdl) != 0) {
-        session.this_lease.changes.publish_ddl(session);
+        lease.changes.publish_ddl(session);
     }
     publish_altered_defaults(session);
     session.sequences.end_transaction(session);
@@ -313,33 +313,33 @@ bool settle_traces(Session &session) {
         session.settings.set(pending->name, pending->statement);
         session.server()->set_settings(session.settings.now());
         [[fallthrough]];
-    case Boundary::Next::unchanged: session.this_lease.ends = true; return true;
+    case Boundary::Next::unchanged: lease.ends = true; return true;
     case Boundary::Next::take_reset:
         session.server()->set_settings(session.settings.reset(pending->name, server_has_startup_settings(session)));
-        session.this_lease.own_query.hold('I');
+        lease.own_query.hold('I');
         apply_settings(session);
         if (!session.buffer.can_proceed()) {
             return false;
         }
-        (void)session.this_lease.own_query.release();
-        session.this_lease.ends = true;
+        (void)lease.own_query.release();
+        lease.ends = true;
         return true;
     default: break;
     }
-    session.this_lease.hidden_reset = false;
+    lease.hidden_reset = false;
     session.settings.note_role(boundary.may_have_chosen_role);
     switch (boundary.next) {
     case Boundary::Next::compare:
     case Boundary::Next::probe:
         count_probe(session);
-        session.this_lease.own_query.hold('I');
+        lease.own_query.hold('I');
         begin_probe(session, boundary.next == Boundary::Next::compare && session.server()->digest() != nullptr
                                  ? ProbedSettings::digest
                                  : ProbedSettings::all);
         return false;
     case Boundary::Next::restore:
         restore_startup(session, pending->resets, 'I');
-        if (session.this_lease.own_query.held_ready() != 0) {
+        if (lease.own_query.held_ready() != 0) {
             return false;
         }
         break;
@@ -348,17 +348,17 @@ bool settle_traces(Session &session) {
     if ((effects & kResets) != 0) {
         report_settings(session); // report the values that note_parameter_status() held back
     }
-    session.this_lease.ends = session.pins() == kNotPinned;
-    session.this_lease.resume_after_ready = !session.this_lease.ends;
+    lease.ends = session.pins() == kNotPinned;
+    lease.resume_after_ready = !lease.ends;
     return true;
 }
 
 // Makes all workers replace the connections of the roles and databases whose defaults the session has changed.
 void publish_altered_defaults(Session &session) {
     if (session.this_lease.pending) {
-        for (const uint64_t whose : std::exchange(session.this_lease.pending->altered_defaults, {})) {
-            session.worker.shared().renew(Renewal::role, whose);
-            if (whose == SharedState::kEverybody) { // pg_reload_conf() is among these statements
+        for (const uint64_t key : std::exchange(session.this_lease.pending->altered_defaults, {})) {
+            session.worker.shared().renew(Renewal::role, key);
+            if (key == SharedState::kEverybody) { // pg_reload_conf() is among these statements
                 session.worker.shared().note_server_reload();
                 // At once, since the client's next read may have arrived already.
                 session.worker.topology().note_server_reload();

@@ -1,7 +1,7 @@
 // parameter_set.h: immutable, interned sets of (name, value). Equal sets are stored once.
 //
 // Sets have two uses. A session's *settings* map a name to the SQL statement that sets the value on a server
-// connection. What a client was *told* by ParameterStatus maps a name to a value. Thousands of sessions share a few
+// connection. The settings *reported* by ParameterStatus map a name to a value. Thousands of sessions share a few
 // sets, so a session keeps one pointer, and comparing two pointers shows whether a server connection has the session's
 // settings. Single-threaded, per worker. A set must not outlive its table.
 #pragma once

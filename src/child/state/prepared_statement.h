@@ -230,7 +230,7 @@ class ShapeHash {
 // -- Undoing messages about prepared statements needs the following data, as long as the server may still
 // fail or skip these messages.
 //
-// An expected reply (expectation.h) refers to a Note by number. Or it has the number kUnnamedNote or kBoundNote, and
+// An expected reply (Expectation) refers to a Note by number. Or it has the number kUnnamedNote or kBoundNote, and
 // then an entry in UnnamedChanges or BoundNames. These two queues run parallel to the queue of expected replies.
 
 // Rarely needed details of an expected reply.
@@ -403,7 +403,7 @@ class StatementsHere {
 
 // The statements that earlier Parse messages of a batch define, collected while the batch is scanned.
 //
-// The names point into the batch, which is scanned before any of its messages is handled (batch_reader.h).
+// The names point into the batch, which is scanned before any of its messages is handled (BatchReader).
 class ParsedAhead {
   public:
     // Adds or replaces a statement. Returns false if there is no room for another name.

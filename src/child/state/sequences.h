@@ -81,7 +81,7 @@ void remove_source(std::string &sources, SourceKind kind, std::string_view name)
 struct DrawnNumbers {
     std::string from;     // the sources of the statements that used sequences since `told` was updated
     bool hidden = false;  // those statements may have used sequences that `from` does not lead to
-    bool earlier = false; // some of the unread values were drawn before the open transaction
+    bool earlier = false; // some of the unread values date from before the open transaction
     SequenceNumbers told;
 
     bool has_unsaved() const { return hidden || !from.empty(); }

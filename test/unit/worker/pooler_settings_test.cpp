@@ -28,9 +28,7 @@ std::string value(WorkerHarness &harness, WorkerHarness::Client &client, std::st
 // As the worker that has too much to do does it, but that the other one is the same.
 bool hand_over(ServingWorker &worker) {
     Session *session = nullptr;
-    for (uint32_t i = 0; i < worker.session_slots(); i++) {
-        session = worker.session(i) != nullptr ? worker.session(i) : session;
-    }
+    worker.for_each_session([&session](Session &each) { session = &each; });
     if (session == nullptr || !SessionTransfer::may_leave(*session)) {
         return false;
     }
