@@ -28,20 +28,20 @@ namespace {
 // schemas, and the client's user name is compared byte by byte.
 constexpr const char *kFixedSettings = "-c search_path=pg_catalog,pg_temp -c client_encoding=SQL_ASCII "
                                        "-c statement_timeout=3s -c default_transaction_isolation=read\\ committed";
-constexpr std::chrono::milliseconds kTimeForOne = 2s;
+constexpr std::chrono::milliseconds kNodeTimeout = 2s;
 constexpr std::chrono::milliseconds kPauseBetweenRounds = 200ms;
 constexpr std::chrono::milliseconds kIdleTime = 10s;
-constexpr int64_t kDoubtMs = 10'000;
+constexpr int64_t kAvoidMs = 10'000;
 constexpr int64_t kRefusalMs = 1000;
 constexpr std::chrono::milliseconds kMembersPeriod = 50ms;
-constexpr size_t kLongestPacket = 8192;
+constexpr size_t kMaxPacketBytes = 8192;
 constexpr std::chrono::milliseconds kPause = 20ms;
 
 // The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
 std::chrono::milliseconds patience(const Config &config) {
-    constexpr std::chrono::milliseconds kMost{60'000};
+    constexpr std::chrono::milliseconds kMax{60'000};
     const auto own = config.authentication_timeout;
-    return own.count() == 0 ? kMost : std::min(kMost, own * 8 / 10);
+    return own.count() == 0 ? kMax : std::min(kMax, own * 8 / 10);
 }
 
 // Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
@@ -58,22 +58,23 @@ std::string kind_of(const ExternalRule &rule) {
 // -- auth_query.
 
 AuthQuery::AuthQuery(Worker &worker)
-    : worker_(worker), loop_(worker.loop()), way_(way(worker.config())),
+    : worker_(worker), loop_(worker.loop()), parameters_(parameters_of(worker.config())),
       connection_(
           loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
           kFixedSettings) {}
 
-AuthQuery::Way AuthQuery::way(const Config &config) {
+AuthQuery::Parameters AuthQuery::parameters_of(const Config &config) {
     return {config.auth_user, config.auth_password, config.auth_database, config.auth_query};
 }
 
 void AuthQuery::take_configuration() {
-    Way now = way(worker_.config());
-    if (now == way_) {
+    Parameters now = parameters_of(worker_.config());
+    if (now == parameters_) {
         return;
     }
-    const bool same_scope = now.user.empty() == way_.user.empty() && now.database.empty() == way_.database.empty();
-    way_ = std::move(now);
+    const bool same_scope =
+        now.user.empty() == parameters_.user.empty() && now.database.empty() == parameters_.database.empty();
+    parameters_ = std::move(now);
     refused_until_ms_ = 0;
     limit_.disarm();
     connection_.close();
@@ -82,10 +83,10 @@ void AuthQuery::take_configuration() {
         secrets_.ask_again();
     } else {
         secrets_.clear();
-        answer_those([](const Question &) { return true; },
-                     {.secret = {}, .why_not = "the auth_query settings changed during the login"});
+        answer_matching([](const Request &) { return true; },
+                        {.secret = {}, .why_not = "the auth_query settings changed during the login"});
     }
-    soon();
+    schedule();
 }
 
 const FetchedSecret *AuthQuery::ask(const std::string &database, const std::string &user, uint32_t session,
@@ -94,17 +95,18 @@ const FetchedSecret *AuthQuery::ask(const std::string &database, const std::stri
     if (const FetchedSecret *known = secrets_.under_storm(scope(database), user, now_ms)) {
         return known;
     }
-    if (now_ms < refused_until_ms_ && refusing_where_ == (way_.database.empty() ? database : way_.database)) {
+    if (now_ms < refused_until_ms_ &&
+        refusing_database_ == (parameters_.database.empty() ? database : parameters_.database)) {
         return &refusal_;
     }
     const auto [place, is_new] = not_sent_.try_emplace(key(database, user));
     if (is_new) {
-        place->second = questions_.insert(questions_.end(), Question{database, user, now_ms, {}});
+        place->second = requests_.insert(requests_.end(), Request{database, user, now_ms, {}});
         if (!next_.pending()) {
-            soon();
+            schedule();
         }
     }
-    place->second->askers.emplace_back(session, identity);
+    place->second->sessions.emplace_back(session, identity);
     return nullptr;
 }
 
@@ -114,8 +116,8 @@ void AuthQuery::go_on() {
     if (connection_.is_busy()) {
         return;
     }
-    if (questions_.empty()) {
-        limit_.arm<&AuthQuery::on_time_over>(loop_, kIdleTime, this);
+    if (requests_.empty()) {
+        limit_.arm<&AuthQuery::on_timeout>(loop_, kIdleTime, this);
         return;
     }
     std::vector<LookupNode> nodes;
@@ -125,7 +127,7 @@ void AuthQuery::go_on() {
             nodes.push_back({.index = i,
                              .primary = node.role == NodeRole::primary,
                              .tried = std::ranges::find(tried_, i) != tried_.end(),
-                             .doubtful = node.refuses_logins || doubtful_until_ms_[i] > worker_.now_ms()});
+                             .doubtful = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
         }
     }
     const int chosen = choose_lookup_node(nodes);
@@ -142,20 +144,20 @@ void AuthQuery::open(int node, bool others) {
     const BackendConfig &backend = worker_.config().backends[static_cast<size_t>(node)];
     NodeTarget target{.host = std::string(snapshot.hostname.view()),
                       .port = snapshot.port,
-                      .user = way_.user,
-                      .password = way_.password,
-                      .database = where(questions_.front()),
+                      .user = parameters_.user,
+                      .password = parameters_.password,
+                      .database = query_database(requests_.front()),
                       .tls = tls_to(backend),
                       .password_socket = login_for(LoginPurpose::passwords, worker_.config(), backend).password_socket,
-                      .password_patience = {kTimeForOne / 2}};
+                      .password_patience = {kNodeTimeout / 2}};
     if (!snapshot.address.view().empty()) { // otherwise the host is already an address
         target.lookup = NodeTarget::Lookup::done;
         target.addresses = snapshot.address.view();
     }
-    const int64_t left_ms = questions_.front().since_ms + lookup_patience_ms(worker_.config(), true) - worker_.now_ms();
+    const int64_t left_ms = requests_.front().since_ms + lookup_patience_ms(worker_.config(), true) - worker_.now_ms();
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
     const bool kept = connection_.is_idle() && target == target_;
-    limit_.arm<&AuthQuery::on_time_over>(loop_, others || kept ? std::min(limit, kTimeForOne) : limit, this);
+    limit_.arm<&AuthQuery::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
     if (kept) {
         send();
         return;
@@ -167,17 +169,17 @@ void AuthQuery::open(int node, bool others) {
     connection_.open(target_, NodeConnection::kNoDeadline, [this] { send(); });
 }
 
-void AuthQuery::close_to_others(Questions::iterator question) {
-    const auto found = not_sent_.find(key(question->database, question->user));
-    if (found != not_sent_.end() && found->second == question) {
+void AuthQuery::stop_sharing(Requests::iterator request) {
+    const auto found = not_sent_.find(key(request->database, request->user));
+    if (found != not_sent_.end() && found->second == request) {
         not_sent_.erase(found);
     }
 }
 
 void AuthQuery::send() {
-    close_to_others(questions_.begin()); // a later login may follow a password change that this answer misses
-    connection_.query(way_.query, NodeConnection::kNoDeadline,
-                      [this](const PGresult &result) { on_connection_answer(result); }, {&questions_.front().user, 1});
+    stop_sharing(requests_.begin()); // a later login may follow a password change that this answer misses
+    connection_.query(parameters_.query, NodeConnection::kNoDeadline,
+                      [this](const PGresult &result) { on_connection_answer(result); }, {&requests_.front().user, 1});
 }
 
 // -- Answers and failures.
@@ -190,29 +192,29 @@ void AuthQuery::on_connection_answer(const PGresult &answer) {
     }
     has_answered_ = true;
     tried_.clear();
-    may_pass_ = false;
-    Questions answered;
-    answered.splice(answered.end(), questions_, questions_.begin());
-    const Question &question = answered.front();
-    const FetchedSecret fetched = secrets_.take(scope(question.database), question.user,
-                                                read_auth_query_answer(answer, question.user), worker_.now_ms());
-    tell(answered, fetched);
+    may_be_transient_ = false;
+    Requests answered;
+    answered.splice(answered.end(), requests_, requests_.begin());
+    const Request &request = answered.front();
+    const FetchedSecret fetched = secrets_.take(scope(request.database), request.user,
+                                                read_auth_query_answer(answer, request.user), worker_.now_ms());
+    notify(answered, fetched);
     go_on();
 }
 
 void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
     limit_.disarm();
     // The end of an idle or previously working connection is not an error. A new connection shows the cause.
-    const bool says_nothing = failure.during == NodeConnection::Stage::idle || has_answered_;
-    if (says_nothing) {
-        soon();
+    const bool is_harmless = failure.during == NodeConnection::Stage::idle || has_answered_;
+    if (is_harmless) {
+        schedule();
         return;
     }
     attempt_failed(tidy_message(failure.message),
                    failure.needs_password ? std::string_view("28P01") : find_sqlstate(failure.message));
 }
 
-void AuthQuery::on_time_over() {
+void AuthQuery::on_timeout() {
     const bool was_busy = connection_.is_busy();
     connection_.close();
     if (was_busy) {
@@ -223,19 +225,19 @@ void AuthQuery::on_time_over() {
 void AuthQuery::attempt_failed(const std::string &why, std::string_view sqlstate) {
     limit_.disarm();
     why_ = fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
-    may_pass_ = may_pass_ || may_pass(sqlstate);
+    may_be_transient_ = may_be_transient_ || may_pass(sqlstate);
     tried_.push_back(node_);
     if (sqlstate.empty()) {
-        doubtful_until_ms_[node_] = worker_.now_ms() + kDoubtMs;
+        avoided_until_ms_[node_] = worker_.now_ms() + kAvoidMs;
         worker_.report_suspect(node_);
     }
-    soon();
+    schedule();
 }
 
 // Called when no node has answered. Tries again if the failures may be temporary, and otherwise refuses the logins.
 void AuthQuery::end_round(bool any_node) {
     const int64_t now_ms = worker_.now_ms();
-    const bool again = std::exchange(may_pass_, false) || !any_node;
+    const bool again = std::exchange(may_be_transient_, false) || !any_node;
     tried_.clear();
     const FetchedSecret refusal{.secret = {},
                                 .why_not = fmt::format("could not run auth_query: {}", why_),
@@ -243,33 +245,33 @@ void AuthQuery::end_round(bool any_node) {
                                 .no_server = !any_node};
     if (again) {
         const int64_t before_ms = now_ms - lookup_patience_ms(worker_.config(), any_node);
-        answer_those([before_ms](const Question &question) { return question.since_ms <= before_ms; }, refusal);
+        answer_matching([before_ms](const Request &request) { return request.since_ms <= before_ms; }, refusal);
         next_.arm<&AuthQuery::go_on>(loop_, kPauseBetweenRounds, this);
         return;
     }
     refusal_ = refusal;
-    refusing_where_ = where(questions_.front());
+    refusing_database_ = query_database(requests_.front());
     refused_until_ms_ = now_ms + kRefusalMs;
-    answer_those([this](const Question &question) { return where(question) == refusing_where_; }, refusal);
-    soon();
+    answer_matching([this](const Request &request) { return query_database(request) == refusing_database_; }, refusal);
+    schedule();
 }
 
-void AuthQuery::answer_those(const std::function<bool(const Question &)> &meant, const FetchedSecret &answer) {
-    Questions answered;
-    for (auto next = questions_.begin(); next != questions_.end();) {
-        const auto question = next++;
-        if (meant(*question)) {
-            close_to_others(question);
-            answered.splice(answered.end(), questions_, question);
+void AuthQuery::answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer) {
+    Requests answered;
+    for (auto next = requests_.begin(); next != requests_.end();) {
+        const auto request = next++;
+        if (matches(*request)) {
+            stop_sharing(request);
+            answered.splice(answered.end(), requests_, request);
         }
     }
-    tell(answered, answer);
+    notify(answered, answer);
 }
 
 // Gives the answer to the waiting sessions. A session may call ask() again from its callback.
-void AuthQuery::tell(const Questions &answered, const FetchedSecret &answer) {
-    for (const Question &question : answered) {
-        for (const auto &[session, identity] : question.askers) {
+void AuthQuery::notify(const Requests &answered, const FetchedSecret &answer) {
+    for (const Request &request : answered) {
+        for (const auto &[session, identity] : request.sessions) {
             worker_.on_fetched(session, identity, answer);
         }
     }
@@ -296,25 +298,27 @@ void ClientLookups::await_members(uint32_t session, uint64_t identity) {
 
 void ClientLookups::on_host_name(const PeerAddress &address, const std::string &name) {
     const std::string copy = name; // a notified session may start another lookup, which invalidates `name`
-    tell([&](const WaitingLogin &login) { return login.address == address; }, &copy);
+    notify([&](const WaitingLogin &login) { return login.address == address; }, &copy);
 }
 
 void ClientLookups::on_period() {
     const bool known = worker_.members() != nullptr;
     const int64_t before_ms = worker_.now_ms() - lookup_patience_ms(worker_.config(), true);
-    tell([&](const WaitingLogin &login) { return !login.address && (known || login.since_ms <= before_ms); }, nullptr);
+    notify([&](const WaitingLogin &login) { return !login.address && (known || login.since_ms <= before_ms); },
+           nullptr);
     if (!period_.pending() &&
         std::ranges::any_of(waiting_, [](const WaitingLogin &login) { return !login.address.has_value(); })) {
         period_.arm<&ClientLookups::on_period>(worker_.loop(), kMembersPeriod, this);
     }
 }
 
-// Notifies the logins that `meant` selects. They are removed first, because a session may start a new wait at once.
-template <class Meant> void ClientLookups::tell(Meant meant, const std::string *host_name) {
-    const auto told =
-        std::stable_partition(waiting_.begin(), waiting_.end(), [&](const WaitingLogin &l) { return !meant(l); });
-    const std::vector<WaitingLogin> logins(std::make_move_iterator(told), std::make_move_iterator(waiting_.end()));
-    waiting_.erase(told, waiting_.end());
+// Notifies the logins that `matches` selects. They are removed first, because a session may start a new wait at once.
+template <class Matches> void ClientLookups::notify(Matches matches, const std::string *host_name) {
+    const auto first_matching =
+        std::stable_partition(waiting_.begin(), waiting_.end(), [&](const WaitingLogin &l) { return !matches(l); });
+    const std::vector<WaitingLogin> logins(std::make_move_iterator(first_matching),
+                                           std::make_move_iterator(waiting_.end()));
+    waiting_.erase(first_matching, waiting_.end());
     for (const WaitingLogin &login : logins) {
         worker_.on_looked_up(login.session, login.identity, host_name);
     }
@@ -322,14 +326,14 @@ template <class Meant> void ClientLookups::tell(Meant meant, const std::string *
 
 // -- LDAP and PAM.
 
-ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity)
-    : owner_(owner), kind_(kind_of(question.rule)), session_(session), identity_(identity),
-      question_(write_question(question)) {
+ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &request, uint32_t session, uint64_t identity)
+    : owner_(owner), kind_(kind_of(request.rule)), session_(session), identity_(identity),
+      request_(write_question(request)) {
     // The worker waits a little longer than the checking process, because that process's error names the server.
-    limit_.arm<&Check::on_time_over>(owner.worker_.loop(), question.patience * 9 / 8, this);
+    limit_.arm<&Check::on_timeout>(owner.worker_.loop(), request.patience * 9 / 8, this);
 }
 
-// Writes the question into a new socket pair, whose other end only the authenticator gets.
+// Writes the request into a new socket pair, whose other end only the authenticator gets.
 bool ExternalChecks::Check::begin() {
     int ends[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) != 0) {
@@ -337,19 +341,19 @@ bool ExternalChecks::Check::begin() {
     }
     UniqueFd ours(ends[0]);
     const UniqueFd theirs(ends[1]);
-    const std::string_view question = question_.view();
-    if (send(ours.get(), question.data(), question.size(), MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ||
+    const std::string_view request = request_.view();
+    if (send(ours.get(), request.data(), request.size(), MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ||
         !pass_descriptor(owner_.authenticator_.get(), theirs.get())) {
         return false;
     }
-    question_ = {};
+    request_ = {};
     socket_ = std::move(ours);
     event_.arm<&Check::on_answer>(owner_.worker_.loop(), socket_.get(), EV_READ, this);
     return true;
 }
 
 void ExternalChecks::Check::on_answer(short) {
-    std::array<char, kLongestPacket> packet;
+    std::array<char, kMaxPacketBytes> packet;
     const ssize_t size = recv(socket_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
     if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
@@ -359,18 +363,18 @@ void ExternalChecks::Check::on_answer(short) {
                                : LoginAnswer{.right = false, .why_not = kExited});
 }
 
-void ExternalChecks::Check::on_time_over() {
+void ExternalChecks::Check::on_timeout() {
     owner_.end(*this,
                {.right = false,
-                .why_not = under_way() ? fmt::format("timed out waiting for {}", kind_)
-                                       : fmt::format("too many logins were waiting for an answer from {}", kind_)});
+                .why_not = is_running() ? fmt::format("timed out waiting for {}", kind_)
+                                        : fmt::format("too many logins were waiting for an answer from {}", kind_)});
 }
 
-bool ExternalChecks::ask(LoginQuestion question, uint32_t session, uint64_t identity) {
-    question.patience = patience(worker_.config());
-    Check &check = checks_.emplace_back(*this, std::move(question), session, identity);
+bool ExternalChecks::ask(LoginQuestion request, uint32_t session, uint64_t identity) {
+    request.patience = patience(worker_.config());
+    Check &check = checks_.emplace_back(*this, std::move(request), session, identity);
     const auto count = std::ranges::count(checks_, check.kind(), &Check::kind);
-    if (static_cast<size_t>(count) > kMostAtOnce + kMostWaiting) {
+    if (static_cast<size_t>(count) > kMaxRunning + kMaxWaiting) {
         checks_.pop_back();
         return false;
     }
@@ -396,13 +400,13 @@ void ExternalChecks::end(const Check &check, const LoginAnswer &answer) {
 }
 
 void ExternalChecks::begin_next() {
-    std::unordered_map<std::string_view, size_t> under_way;
+    std::unordered_map<std::string_view, size_t> is_running;
     for (const Check &check : checks_) {
-        under_way[check.kind()] += check.under_way() ? 1 : 0;
+        is_running[check.kind()] += check.is_running() ? 1 : 0;
     }
     for (Check &check : checks_) {
-        size_t &same = under_way[check.kind()];
-        if (check.under_way() || same >= kMostAtOnce) {
+        size_t &same = is_running[check.kind()];
+        if (check.is_running() || same >= kMaxRunning) {
             continue;
         }
         if (!check.begin()) { // the authenticator may be busy, so try again shortly

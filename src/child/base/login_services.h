@@ -36,7 +36,7 @@ class AuthQuery {
   public:
     explicit AuthQuery(Worker &worker);
 
-    bool is_on() const { return !way_.user.empty(); }
+    bool is_on() const { return !parameters_.user.empty(); }
     // Returns the answer, valid until the next call, or null. After null, a later callback calls Worker::on_fetched().
     const FetchedSecret *ask(const std::string &database, const std::string &user, uint32_t session, uint64_t identity);
     // Called after a reload, which may have changed the auth_* parameters.
@@ -51,62 +51,62 @@ class AuthQuery {
     }
 
   private:
-    struct Question {
+    struct Request {
         std::string database; // the database that the client asked for
         std::string user;
         int64_t since_ms;
-        std::vector<std::pair<uint32_t, uint64_t>> askers;
+        std::vector<std::pair<uint32_t, uint64_t>> sessions;
     };
-    using Questions = std::list<Question>;
+    using Requests = std::list<Request>;
     // The values of auth_user, auth_password, auth_database and auth_query.
-    struct Way {
+    struct Parameters {
         std::string user;
         std::string password;
         std::string database;
         std::string query;
-        bool operator==(const Way &) const = default;
+        bool operator==(const Parameters &) const = default;
     };
 
-    static Way way(const Config &config);
+    static Parameters parameters_of(const Config &config);
     // Returns the database for which an answer is valid, or an empty string if it is valid for all databases.
-    std::string_view scope(std::string_view database) const { return way_.database.empty() ? database : ""; }
-    const std::string &where(const Question &question) const {
-        return way_.database.empty() ? question.database : way_.database;
+    std::string_view scope(std::string_view database) const { return parameters_.database.empty() ? database : ""; }
+    const std::string &query_database(const Request &request) const {
+        return parameters_.database.empty() ? request.database : parameters_.database;
     }
-    void soon() { next_.arm<&AuthQuery::go_on>(loop_, std::chrono::microseconds{0}, this); }
+    void schedule() { next_.arm<&AuthQuery::go_on>(loop_, std::chrono::microseconds{0}, this); }
     void go_on();
     void open(int node, bool others);
     std::string key(std::string_view database, const std::string &user) const {
         return user + '\0' + std::string(scope(database));
     }
-    void close_to_others(Questions::iterator question);
+    void stop_sharing(Requests::iterator request);
     void send();
     void end_round(bool any_node);
-    void on_time_over();
+    void on_timeout();
     void attempt_failed(const std::string &why, std::string_view sqlstate);
-    void answer_those(const std::function<bool(const Question &)> &meant, const FetchedSecret &answer);
-    void tell(const Questions &answered, const FetchedSecret &answer);
+    void answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer);
+    void notify(const Requests &answered, const FetchedSecret &answer);
 
     void on_connection_answer(const PGresult &answer);
     void on_connection_failed(const NodeConnection::Failure &failure);
 
     Worker &worker_;
     EventLoop &loop_;
-    Way way_;
+    Parameters parameters_;
     FetchedSecrets secrets_;
-    Questions questions_;                                           // the first question is the one being asked
-    std::unordered_map<std::string, Questions::iterator> not_sent_; // by key()
+    Requests requests_;                                            // the first request is the one being run
+    std::unordered_map<std::string, Requests::iterator> not_sent_; // by key()
     NodeConnection connection_;
     NodeTarget target_; // where connection_ goes
     int node_ = -1;
-    bool has_answered_ = false;  // connection_ has answered at least one query
-    std::vector<int> tried_;     // the nodes that have failed in this round
-    std::string why_;            // why the last of those nodes failed
-    bool may_pass_ = false;      // at least one of those failures may be temporary
-    FetchedSecret refusal_;      // the answer for logins until refused_until_ms_
-    std::string refusing_where_; // the database to which refusal_ applies
+    bool has_answered_ = false;     // connection_ has answered at least one query
+    std::vector<int> tried_;        // the nodes that have failed in this round
+    std::string why_;               // why the last of those nodes failed
+    bool may_be_transient_ = false; // at least one of those failures may be temporary
+    FetchedSecret refusal_;         // the answer for logins until refused_until_ms_
+    std::string refusing_database_; // the database to which refusal_ applies
     int64_t refused_until_ms_ = 0;
-    std::unordered_map<int, int64_t> doubtful_until_ms_; // by node: until when it is avoided after a failure
+    std::unordered_map<int, int64_t> avoided_until_ms_; // by node: until when it is avoided after a failure
     TimerEvent next_;
     TimerEvent limit_; // the time limit for the connection's current stage
 };
@@ -133,7 +133,7 @@ class ClientLookups final : HostNames::Asker {
 
     void on_host_name(const PeerAddress &address, const std::string &name) override;
     void on_period();
-    template <class Meant> void tell(Meant meant, const std::string *host_name);
+    template <class Matches> void notify(Matches matches, const std::string *host_name);
 
     Worker &worker_;
     std::vector<WaitingLogin> waiting_;
@@ -147,37 +147,37 @@ class ClientLookups final : HostNames::Asker {
 // need them.
 class ExternalChecks {
   public:
-    static constexpr size_t kMostAtOnce = 16;   // running checks of one Check::kind()
-    static constexpr size_t kMostWaiting = 256; // waiting checks of one kind, in addition to the running ones
+    static constexpr size_t kMaxRunning = 16;  // running checks of one Check::kind()
+    static constexpr size_t kMaxWaiting = 256; // waiting checks of one kind, in addition to the running ones
 
     ExternalChecks(Worker &worker, int authenticator) : worker_(worker), authenticator_(authenticator) {}
 
     // Queues a check. A later callback calls Worker::on_checked() for the session, before authentication_timeout.
     // Returns false if too many checks already wait for the same servers.
-    [[nodiscard]] bool ask(LoginQuestion question, uint32_t session, uint64_t identity);
+    [[nodiscard]] bool ask(LoginQuestion request, uint32_t session, uint64_t identity);
     // Cancels the session's check. A process that is running the check stops.
     void forget(uint32_t session, uint64_t identity);
 
   private:
     class Check {
       public:
-        Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity);
+        Check(ExternalChecks &owner, const LoginQuestion &request, uint32_t session, uint64_t identity);
         // Passes the check to the authenticator. Returns false if that is not possible now.
         bool begin();
-        bool under_way() const { return static_cast<bool>(socket_); }
+        bool is_running() const { return static_cast<bool>(socket_); }
         // Names the LDAP servers or the PAM service. Checks of one kind share the limits.
         const std::string &kind() const { return kind_; }
         bool is_for(uint32_t session, uint64_t identity) const { return session_ == session && identity_ == identity; }
 
       private:
         void on_answer(short);
-        void on_time_over();
+        void on_timeout();
 
         ExternalChecks &owner_;
         std::string kind_;
         uint32_t session_;
         uint64_t identity_;
-        SecretText question_; // cleared when the question has been sent
+        SecretText request_; // cleared when the request has been sent
         UniqueFd socket_;
         IoEvent event_;
         TimerEvent limit_;
@@ -187,7 +187,7 @@ class ExternalChecks {
     void begin_next();
 
     Worker &worker_;
-    UniqueFd authenticator_;  // each check is passed here as a socket that holds the question
+    UniqueFd authenticator_;  // each check is passed here as a socket that holds the request
     std::list<Check> checks_; // in arrival order
     std::list<Check> ended_;  // keeps the last finished check alive, because it ends inside its own callback
     TimerEvent again_;

@@ -146,9 +146,9 @@ class Worker {
     Topology &topology() { return topology_; }
     const RoutingRules &routing() const { return routing_; }
     // Whether sessions record when they change data. They do if there is more than one node, or on request (below).
-    bool notes_changes() const { return topology_.size() > most_unnoted_; }
+    bool notes_changes() const { return topology_.size() > max_untracked_nodes_; }
     // Turns notes_changes() on even for a single node, because a client wants the tickets of its commits.
-    void note_changes_from_now() { most_unnoted_ = 0; }
+    void note_changes_from_now() { max_untracked_nodes_ = 0; }
     RouteDice &dice() { return dice_; }
     // Returns the WAL position that a standby must have replayed to satisfy the ticket; see RouteSession.
     uint64_t lsn_to_show(const LogTicket &ticket) const;
@@ -217,8 +217,8 @@ class Worker {
     WriteLease write_lease_;
     Announcement announcement_;
     Topology topology_;
-    int most_unnoted_ = 1;    // with at most this many nodes, sessions do not record their changes
-    uint32_t rules_made_ = 1; // counts the RoutingRules objects created so far
+    int max_untracked_nodes_ = 1; // with at most this many nodes, sessions do not record their changes
+    uint32_t rules_made_ = 1;     // counts the RoutingRules objects created so far
     RoutingRules routing_;
     RedirectPreferences preferences_;
     RouteDice dice_;

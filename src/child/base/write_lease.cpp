@@ -14,10 +14,10 @@ namespace pgbalancer {
 namespace {
 
 // For this long after startup, a missing quorum is not logged, because the other pgbalancers may start a little later.
-constexpr int64_t kOrdinaryStartUs = 10'000'000;
+constexpr int64_t kStartupGraceUs = 10'000'000;
 
 // wanted_us is updated at most this often, because all workers write to the same memory.
-constexpr int64_t kNotedUs = 10'000;
+constexpr int64_t kUpdateIntervalUs = 10'000;
 
 } // namespace
 
@@ -43,26 +43,26 @@ void WriteLease::look() {
     }
     const bool changes = right != right_;
     right_ = right;
-    if (worker_.index() == 0 && told_ != (right == WriteRight::lost)) {
-        tell(facts, now_us);
+    if (worker_.index() == 0 && loss_logged_ != (right == WriteRight::lost)) {
+        log_change(facts, now_us);
     }
     if (changes) {
         worker_.on_write_lease();
     }
 }
 
-void WriteLease::tell(const WriteRightFacts &facts, int64_t now_us) {
-    if (right_ == WriteRight::lost && (facts.until_us != 0 || now_us >= began_us_ + kOrdinaryStartUs)) {
-        told_ = true;
-        const ClientError why = why_over();
+void WriteLease::log_change(const WriteRightFacts &facts, int64_t now_us) {
+    if (right_ == WriteRight::lost && (facts.until_us != 0 || now_us >= began_us_ + kStartupGraceUs)) {
+        loss_logged_ = true;
+        const ClientError why = lease_over_error();
         log_at(LogLevel::warning, "{}; the primary is not used until this pgbalancer is part of a quorum", why.message);
     } else if (right_ == WriteRight::held) {
-        told_ = false;
+        loss_logged_ = false;
         log_at(LogLevel::log, "this pgbalancer is part of a quorum and uses the primary again");
     }
 }
 
-ClientError WriteLease::why_over() const {
+ClientError WriteLease::lease_over_error() const {
     constexpr const char *kHint = "Try again in a moment, or connect to another pgbalancer.";
     if (worker_.shared().watchdog().writes_until_us.load(std::memory_order_relaxed) == 0) {
         return {"57P03", "this pgbalancer has not joined the other pgbalancers yet",
@@ -78,7 +78,7 @@ ClientError WriteLease::why_over() const {
 void Announcement::make() {
     SpeechShm &speech = shared_.watchdog().speech;
     const int64_t now_us = monotonic_now_us();
-    if (now_us - speech.wanted_us.load(std::memory_order_relaxed) > kNotedUs) {
+    if (now_us - speech.wanted_us.load(std::memory_order_relaxed) > kUpdateIntervalUs) {
         speech.wanted_us.store(now_us, std::memory_order_release);
     }
     if (now_us >= speech.speaks_until_us.load(std::memory_order_acquire)) {
@@ -86,7 +86,7 @@ void Announcement::make() {
     }
 }
 
-bool Announcement::stands() {
+bool Announcement::is_valid() {
     const int64_t until_us = shared_.watchdog().speech.speaks_until_us.load(std::memory_order_acquire);
     if (monotonic_now_us() < until_us) {
         return true;

@@ -31,17 +31,17 @@ class WriteLease {
     // Reads the clock and updates right(). If right() changes, the worker has reacted by the time this returns.
     void look();
     // The error for a session that needs the primary while the lease is over.
-    ClientError why_over() const;
+    ClientError lease_over_error() const;
 
   private:
-    void tell(const WriteRightFacts &facts, int64_t now_us);
+    void log_change(const WriteRightFacts &facts, int64_t now_us);
 
     Worker &worker_;
     const bool watched_;
     const int64_t began_us_;
     WriteRight right_ = WriteRight::held;
-    bool told_ = false; // the loss of the right has been logged
-    TimerEvent end_;    // calls look() at the deadline, in case the worker is idle then
+    bool loss_logged_ = false; // the loss of the right has been logged
+    TimerEvent end_;           // calls look() at the deadline, in case the worker is idle then
     int64_t end_us_ = 0;
 };
 
@@ -51,7 +51,7 @@ class WriteLease {
 // before it. So the others must know that this one writes before it acknowledges a write (watchdog/leases/silence.h). A
 // worker announces that at a transaction's first change, while the server executes it. The server's answer is forwarded
 // only if it was read while the announcement was valid; otherwise it is held until the announcement becomes valid
-// (Unannounced).
+// (HeldReplies).
 class Announcement {
   public:
     // `watchdog` is the bell that wakes the watchdog process, which sends the announcement.
@@ -60,7 +60,7 @@ class Announcement {
     // Requests the announcement. Called when a session makes a change that will be acknowledged to its client.
     void make();
     // Whether the announcement is valid, so that changes may be acknowledged now. If not, requests it again.
-    [[nodiscard]] bool stands();
+    [[nodiscard]] bool is_valid();
 
     // Returns the monotonic time of the newest change, through any instance, that a read must see. Returns kForEver if
     // another instance may be writing at any moment, and 0 if this instance has no quorum.

@@ -1,12 +1,12 @@
 // pool.h: the server connections of one worker, and the sessions that wait for one.
 //
-// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
-// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
-// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
-// slot (gives_way), and a busy lane cannot starve a lane without connections. Not every connection fits every
-// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
-// that fits an existing one. During a hold, all sessions that need the node wait (pool_pause.cpp). Single-threaded;
-// nothing blocks.
+// A Pool is shared by all sessions of one (database, server user). A Subpool is a pool's connections to one node. Pools
+// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a
+// subpool, waiting sessions are served in arrival order. Between subpools, an idle connection is closed when another
+// subpool needs its slot (yields_slot), and a busy subpool cannot starve a subpool without connections. Not every
+// connection fits every session (ServerConnection::fits), so a session whose connection is still being opened can be
+// overtaken by a session that fits an existing one. During a hold, all sessions that need the node wait
+// (pool_pause.cpp). Single-threaded; nothing blocks.
 //
 // Pools has five source files, because all of its work changes the same slots and queues: pool.cpp (lending),
 // pool_opening.cpp, pool_pause.cpp, pool_login_checks.cpp and pool_queries.cpp.
@@ -38,41 +38,42 @@ class ServingWorker;
 class Session;
 class Worker;
 
-// -- Whether an unused server connection is closed for another lane when all of a worker's slots are taken.
+// -- Whether an unused server connection is closed for another subpool when all of a worker's slots are taken.
 //
-// Closing a connection and opening another costs far more than a transaction. If a waiting lane could take any
-// briefly idle connection, busy lanes would constantly take slots from each other. So lanes converge to equal shares,
-// and beyond that a slot moves only after its connection has been idle for a while. These functions are pure.
+// Closing a connection and opening another costs far more than a transaction. If a waiting subpool could take any
+// briefly idle connection, busy subpools would constantly take slots from each other. So subpools converge to equal
+// shares, and beyond that a slot moves only after its connection has been idle for a while. These functions are pure.
 
-// A connection that has been idle this long gives its slot to any lane that needs one.
-inline constexpr int64_t kIdleGivesWayMs = 100;
+// A connection that has been idle this long gives its slot to any subpool that needs one.
+inline constexpr int64_t kYieldWhenIdleMs = 100;
 
-// Whether an idle connection gives its slot to a lane with waiters. `has` counts the connections of its own lane,
-// itself included, and `needer_has` those of the waiting lane. Both include connections that are being opened.
-constexpr bool gives_way(int has, int needer_has, int64_t idle_ms) {
-    return needer_has == 0 || has > needer_has + 1 || idle_ms >= kIdleGivesWayMs;
+// Whether an idle connection gives its slot to a subpool with waiters. `has` counts the connections of its own subpool,
+// itself included, and `needy_has` those of the waiting subpool. Both include connections that are being opened.
+constexpr bool yields_slot(int has, int needy_has, int64_t idle_ms) {
+    return needy_has == 0 || has > needy_has + 1 || idle_ms >= kYieldWhenIdleMs;
 }
 
-// How long a lane's first waiter may be overtaken by the waiters of a lane that keeps its connections busy.
+// How long a subpool's first waiter may be overtaken by the waiters of a subpool that keeps its connections busy.
 inline constexpr int64_t kMaxOvertakenMs = 50;
 
-// Between the lanes of one pool, demand moves back and forth with the lag of the standbys. A connection there counts as
-// idle only after this time, or when a session of the other lane has waited for kMaxOvertakenMs.
+// Between the subpools of one pool, demand moves back and forth with the lag of the standbys. A connection there counts
+// as idle only after this time, or when a session of the other subpool has waited for kMaxOvertakenMs.
 inline constexpr int64_t kIdleInPoolMs = 2000;
-constexpr int64_t idle_within_pool(int64_t idle_ms, int64_t needer_waited_ms) {
-    return idle_ms >= kIdleInPoolMs || needer_waited_ms >= kMaxOvertakenMs ? idle_ms : 0;
+constexpr int64_t idle_within_pool(int64_t idle_ms, int64_t needy_waited_ms) {
+    return idle_ms >= kIdleInPoolMs || needy_waited_ms >= kMaxOvertakenMs ? idle_ms : 0;
 }
 
-// How long a busy lane leaves room at a full server to others. A lane that was refused tries again within two ticks.
+// How long a busy subpool leaves room at a full server to others. A subpool that was refused tries again within two
+// ticks.
 inline constexpr int64_t kYieldMs = 300;
 
-// A lane's claim to a slot.
+// A subpool's claim to a slot.
 struct SlotClaim {
     int connections = 0;    // including connections that are being opened
-    int64_t waited_ms = -1; // how long the lane's first waiter has waited; -1 if no session waits
+    int64_t waited_ms = -1; // how long the subpool's first waiter has waited; -1 if no session waits
 };
 
-// Which of two lanes with waiters gets a slot first: the one with fewer connections, then the one that has waited
+// Which of two subpools with waiters gets a slot first: the one with fewer connections, then the one that has waited
 // longer.
 constexpr bool comes_before(SlotClaim one, SlotClaim other) {
     return one.connections != other.connections ? one.connections < other.connections : one.waited_ms > other.waited_ms;
@@ -81,7 +82,7 @@ constexpr bool comes_before(SlotClaim one, SlotClaim other) {
 // Whether a connection that `owner` has just released is closed to make room for `needy`. The length of the owner's
 // queue counts only for its last connection: otherwise a pool with many clients would make all pools wait as long.
 constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
-    if (!gives_way(owner.connections, needy.connections, 0)) {
+    if (!yields_slot(owner.connections, needy.connections, 0)) {
         return false;
     }
     if (owner.waited_ms < 0) {
@@ -90,7 +91,7 @@ constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
     if (owner.connections == 1) {
         return needy.waited_ms >= owner.waited_ms + kMaxOvertakenMs;
     }
-    // A lane that has connections first waits for kMaxOvertakenMs, because one of its own may be free sooner.
+    // A subpool that has connections first waits for kMaxOvertakenMs, because one of its own may be free sooner.
     return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs;
 }
 
@@ -107,13 +108,13 @@ inline constexpr int64_t kLoginRecheckMs = 5000;
 // accepted a login of its pool in the last seconds. Every connection that the pool opens counts. If there was none, a
 // *login check* opens a connection for this purpose alone and closes it again.
 //
-// A member of each Lane; Pools runs the checks (pool_login_checks.cpp). Times are Worker::now_ms().
+// A member of each Subpool; Pools runs the checks (pool_login_checks.cpp). Times are Worker::now_ms().
 struct LoginCheck {
     enum class Result : uint8_t {
         none,
         accepted,
         refused,
-        full, // the server has no free connection, and the lane has no open one
+        full, // the server has no free connection, and the subpool has no open one
     };
     enum class Stage : uint8_t {
         none,
@@ -138,7 +139,7 @@ struct LoginCheck {
 
     // -- The check in progress, or the last one.
     Stage stage = Stage::none;
-    bool bars_reads = false; // reads avoid this standby: a client was admitted without a recent result from it
+    bool blocks_reads = false; // reads avoid this standby: a client was admitted without a recent result from it
     int64_t began_ms = 0;
     std::unique_ptr<ServerConnection> connection; // exists during Stage::logs_in
     std::string failure;                          // why the check's login failed: body of an ErrorResponse
@@ -152,7 +153,7 @@ inline constexpr int64_t kRetryRefusedMs = 2000; // longer after a refused login
 inline constexpr int64_t kSlowLoginMs = 1000;
 
 // The connections of one pool to one node, and the sessions that wait for one of them.
-struct Lane {
+struct Subpool {
     Pool *pool = nullptr;
     int node = -1;                        // index in the node table; -1 stands for the primary until one is known
     std::vector<ServerConnection *> idle; // most recently used last
@@ -185,8 +186,8 @@ class Pool {
 
     // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
     ParameterSetRef told_for(const ParameterSetRef &startup) const;
-    void remember_told(const ParameterSetRef &startup, const ParameterSetRef &told);
-    void forget_told_with(std::string_view startup_setting);
+    void remember_told(const ParameterSetRef &startup, const ParameterSetRef &reported);
+    void forget_reported_with(std::string_view startup_setting);
 
     // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
     // startup settings, and no session needs a connection with startup settings.
@@ -197,9 +198,9 @@ class Pool {
     // `unspecified` until the primary has answered.
     TransactionIsolation default_isolation() const { return default_isolation_; }
     bool wants_default_isolation() const {
-        return default_isolation_ == TransactionIsolation::unspecified && asked_ == nullptr;
+        return default_isolation_ == TransactionIsolation::unspecified && isolation_reader_ == nullptr;
     }
-    void ask_default_isolation(const ServerConnection &of) { asked_ = &of; }
+    void ask_default_isolation(const ServerConnection &of) { isolation_reader_ = &of; }
     void take_default_isolation(const ServerConnection &from, std::string_view value);
 
     // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
@@ -208,7 +209,9 @@ class Pool {
     void note_defaults_changed(int64_t when_us) { defaults_us_ = std::max(defaults_us_, when_us); }
     // Drops the cached defaults, because the servers now give other values to new sessions.
     void forget_defaults();
-    void forget(const ServerConnection &closed) { asked_ = asked_ == &closed ? nullptr : asked_; }
+    void forget(const ServerConnection &closed) {
+        isolation_reader_ = isolation_reader_ == &closed ? nullptr : isolation_reader_;
+    }
 
     // Names of the settings that a probe reads (ProbeResult::watched). The list depends on the role's privileges.
     std::string &watched_settings() { return watched_settings_; }
@@ -230,26 +233,26 @@ class Pool {
 
   private:
     friend class Pools;
-    Lane &lane(int node) { return node < 0 ? lanes_.back() : lanes_[static_cast<size_t>(node)]; }
+    Subpool &subpool(int node) { return node < 0 ? subpools_.back() : subpools_[static_cast<size_t>(node)]; }
     bool unused() const;
 
-    struct Told {
+    struct Reported {
         ParameterSetRef startup;
-        ParameterSetRef told;
+        ParameterSetRef reported;
     };
-    static constexpr size_t kMaxTold = 64;
+    static constexpr size_t kMaxReported = 64;
 
     std::string database_;
     std::string user_;
     Database &known_;
-    std::vector<Told> told_;
+    std::vector<Reported> reported_;
     std::string watched_settings_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
-    const ServerConnection *asked_ = nullptr; // the connection that is reading the default isolation level
+    const ServerConnection *isolation_reader_ = nullptr; // the connection that is reading the default isolation level
     int64_t defaults_us_ = 0;
     bool plain_ = true;
     bool has_idle_timeout_ = false;
-    std::vector<Lane> lanes_; // by node, and one more for node -1
+    std::vector<Subpool> subpools_; // by node, and one more for node -1
     int sessions_ = 0;
     size_t secret_digest_ = 0;
     Restores restores_numbers_ = Restores::unknown;
@@ -257,7 +260,7 @@ class Pool {
 
 class Pools {
   public:
-    // `bell`: see Unannounced.
+    // `bell`: see HeldReplies.
     Pools(ServingWorker &worker, int slots, int bell);
     Pools(const Pools &) = delete;
     Pools &operator=(const Pools &) = delete;
@@ -266,9 +269,10 @@ class Pools {
     // -- The services that the connections share.
     Worker &worker() { return worker_; }
     Resolver &resolver() { return resolver_; }
-    CancelCourier &cancels() { return cancels_; }
-    SurvivalCheck &survival() { return survival_; }
-    Unannounced &unannounced() { return unannounced_; }
+    CancelRequests &cancels() { return cancels_; }
+    ClosingConnections &closing() { return closing_; }
+    ShutdownCheck &shutdown_check() { return shutdown_check_; }
+    HeldReplies &unannounced() { return held_replies_; }
 
     // The primary, or the last known primary. Connections to that node stay in use until a new primary is known.
     int primary() const { return primary_; }
@@ -305,7 +309,7 @@ class Pools {
     void disown(const Session &waiter, const ServerConnection *own = nullptr);
     void ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources);
     bool fetch_numbers(const Session &waiter);
-    void restore_numbers(ServerConnection &server, const Session &owner, Asked asked);
+    void restore_numbers(ServerConnection &server, const Session &owner, Asked reads);
 
     // Whether connecting to the node has just failed and no connection is idle, or check_standbys() bars reads there.
     bool out_of_reach(Pool &pool, int node) const;
@@ -314,11 +318,13 @@ class Pools {
     bool is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const;
 
     // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
-    bool bars(int node) const { return barred_ != Bar::nowhere && (barred_ == Bar::everywhere || node == primary_); }
+    bool bars(int node) const {
+        return hold_scope_ != HoldScope::nowhere && (hold_scope_ == HoldScope::everywhere || node == primary_);
+    }
     // Returns since when the node has been unavailable, because of a hold or because there is no primary. Returns 0 if
     // the node is available, even if all its connections are in use.
     int64_t away_since_ms(int node) const {
-        return node == primary_ || barred_ == Bar::everywhere ? away_since_ms_ : 0;
+        return node == primary_ || hold_scope_ == HoldScope::everywhere ? away_since_ms_ : 0;
     }
     // For a shutdown: whether the node will stay unavailable. False if an operation in progress will bring it back.
     bool stays_away(int node) const;
@@ -352,17 +358,15 @@ class Pools {
     // Called when the connection becomes idle, or when the last cancel request for an idle connection has ended.
     void give_back(ServerConnection &server);
     void on_closed(ServerConnection &server);
-    // Called before on_closed() if the server is still busy. Its work is cancelled unless `finishes` is set.
-    void depart(ServerConnection &server, UniqueFd fd, bool finishes);
-    void on_departed(int slot);
+    void on_process_exited(int slot); // a slot of closing() has become free
     // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
     // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
     void doubt();
     // Receives the sequence values read from the connection before they are discarded, or the result of restoring such
-    // values. `numbers` is null if the query failed. Returns false if another query for the values was sent.
-    bool on_numbers(ServerConnection &server, const std::string *numbers);
-    void on_numbers_lost() { saving_--; }
-    void on_numbers_ahead(ServerConnection &server, const SequenceQuery &answered);
+    // values. `values` is null if the query failed. Returns false if another query for the values was sent.
+    bool on_sequence_values(ServerConnection &server, const std::string *values);
+    void on_sequence_query_lost() { saving_--; }
+    void on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered);
     // Called when a Purpose::inspection query has ended. `error` is null if the query succeeded.
     void on_inspected(ServerConnection &server, const Error *error);
 
@@ -378,23 +382,24 @@ class Pools {
     void on_nodes_changed();
     // -- Replacing outdated connections (pool_opening.cpp).
     void renew(const std::vector<SharedState::Renewed> &wanted);
-    // Closes unwanted() connections that can now be replaced. Called on each tick, and after each topology refresh.
+    // Closes awaits_replacement() connections that can now be replaced. Called on each tick, and after each topology
+    // refresh.
     void expire_unwanted();
     // Whether the connection predates a server's last configuration reload, so that its reported settings may be old.
     bool may_be_behind(const ServerConnection &server) const;
 
     // Closes the connection that has been idle longest, to make room at a full server.
     void close_oldest_idle();
-    // Makes room at a full server: a lane that has no idle connection closes the next connection that is released.
+    // Makes room at a full server: a subpool that has no idle connection closes the next connection that is released.
     void yield_busy_connections();
     void close_all();
 
     bool anyone_waits_for(const ServerConnection &server) const {
-        return waiting_ > 0 && !lane_of(server).waiters.empty();
+        return waiting_ > 0 && !subpool_of(server).waiters.empty();
     }
     // A session waits for this connection, or for its slot.
     bool is_wanted(const ServerConnection &server) {
-        return !lane_of(server).waiters.empty() || lane_taking_over(lane_of(server)) != nullptr;
+        return !subpool_of(server).waiters.empty() || subpool_taking_over(subpool_of(server)) != nullptr;
     }
     int open_connections() const { return open_; }
     // Whether the primary was unreachable or full within the last second.
@@ -406,11 +411,11 @@ class Pools {
     int slot_count() const { return static_cast<int>(slots_.size()); }
 
   private:
-    static Lane &lane_of(const ServerConnection &server) { return server.pool().lane(server.node()); }
-    template <class Visit> void for_each_lane(Visit visit) {
+    static Subpool &subpool_of(const ServerConnection &server) { return server.pool().subpool(server.node()); }
+    template <class Visit> void for_each_subpool(Visit visit) {
         for (const auto &[key, pool] : pools_) {
-            for (Lane &lane : pool->lanes_) {
-                visit(lane);
+            for (Subpool &subpool : pool->subpools_) {
+                visit(subpool);
             }
         }
     }
@@ -429,89 +434,91 @@ class Pools {
             }
         }
     }
-    // Empties the queues of the lanes for which `concerned` is true. Their sessions choose a node again.
-    template <class Concerned> void send_waiters_of(Concerned concerned) {
+    // Empties the queues of the subpools for which `concerned` is true. Their sessions choose a node again.
+    template <class Concerned> void reroute_waiters(Concerned concerned) {
         std::vector<Session *> waiters;
-        for_each_lane([&](Lane &lane) {
-            if (concerned(lane)) {
-                waiters.insert(waiters.end(), lane.waiters.begin(), lane.waiters.end());
-                waiting_ -= lane.waiters.size();
-                lane.waiters.clear();
+        for_each_subpool([&](Subpool &subpool) {
+            if (concerned(subpool)) {
+                waiters.insert(waiters.end(), subpool.waiters.begin(), subpool.waiters.end());
+                waiting_ -= subpool.waiters.size();
+                subpool.waiters.clear();
             }
         });
-        send_elsewhere(waiters);
+        reroute(waiters);
     }
 
     // pool.cpp
     Session *session_at(uint32_t index) const; // null if the session no longer exists
-    bool serve_other(ServerConnection &server, Lane &released);
-    SlotClaim claim_of(const Lane &lane) const;
-    Lane *neediest_lane();
-    Lane *lane_taking_over(const Lane &owner);
+    bool give_up_slot(ServerConnection &server, Subpool &released);
+    SlotClaim claim_of(const Subpool &subpool) const;
+    Subpool *neediest_subpool();
+    Subpool *subpool_taking_over(const Subpool &owner);
     void open_for_all();
-    void fail_late_waiters(Lane &lane, int64_t now_ms);
-    void give_to(ServerConnection &server, Lane &lane);
-    void serve_from_idle(Lane &lane);
-    size_t choose_idle(const Lane &lane, const Session &waiter) const;
-    size_t choose_waiter(const Lane &lane, const ServerConnection &server) const;
-    bool awaits_own(const Lane &lane, const Session &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }
-    bool own_is_busy(const Lane &lane, const Session &waiter) const;
-    bool could_open(const Lane &lane) const;
+    void fail_late_waiters(Subpool &subpool, int64_t now_ms);
+    void give_to(ServerConnection &server, Subpool &subpool);
+    void serve_from_idle(Subpool &subpool);
+    size_t choose_idle(const Subpool &subpool, const Session &waiter) const;
+    size_t choose_waiter(const Subpool &subpool, const ServerConnection &server) const;
+    bool awaits_own(const Subpool &subpool, const Session &waiter) const {
+        return saving_ > 0 && own_is_busy(subpool, waiter);
+    }
+    bool own_is_busy(const Subpool &subpool, const Session &waiter) const;
+    bool could_open(const Subpool &subpool) const;
     void forget_unused();
-    void count();
+    void publish_counts();
     void find_longest_wait();
     void count_waiting();
     int free_slot() const;
-    void hand_over(ServerConnection &server, Lane &lane, size_t waiter_index);
+    void hand_over(ServerConnection &server, Subpool &subpool, size_t waiter_index);
     void report_slow_login(int node, int64_t began_ms, int64_t now_ms);
     void flush_output();
 
     // pool_opening.cpp
-    void open_for(Lane &lane);
-    bool open_one(Lane &lane);
-    ServerConnection &open_slot(Lane &lane);
-    const Session *first_unserved(const Lane &lane) const;
-    template <class MayGo> ServerConnection *oldest_idle(MayGo may_go) const;
-    ServerConnection *idle_elsewhere(const Lane &needy) const;
-    void close_unsuitable(const Lane &lane);
-    bool has_limit_of_zero(const Pool &pool, const ServerReport &said) const;
-    void want_room(Lane &lane, const ServerReport &said) const;
-    bool make_room(const Lane &for_whom, bool at_any_price);
+    void open_for(Subpool &subpool);
+    bool open_one(Subpool &subpool);
+    ServerConnection &open_slot(Subpool &subpool);
+    const Session *first_unserved(const Subpool &subpool) const;
+    template <class MayClose> ServerConnection *oldest_idle(MayClose may_close) const;
+    ServerConnection *idle_elsewhere(const Subpool &needy) const;
+    void close_unsuitable(const Subpool &subpool);
+    bool has_limit_of_zero(const Pool &pool, const ServerReport &server_error) const;
+    void want_room(Subpool &subpool, const ServerReport &server_error) const;
+    bool make_room(const Subpool &needy, bool force);
     void make_room_at_server(uint64_t whose);
     void expire(ServerConnection &server);
     void expire_aged(int64_t now_ms);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
-    bool lacks_defaults(const Lane &lane) const;
-    void fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth);
+    bool lacks_defaults(const Subpool &subpool) const;
+    void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
 
     // pool_pause.cpp
     bool serves(int node) const;
     bool has_moved(const ServerConnection &server) const;
     void lose(int node);
-    void believe_again();
+    void resume_connecting();
     void release();
-    void leave_primary();
+    void close_idle_on_primary();
     void lose_undelivered();
     void avoid_silent_nodes(int64_t now_ms);
-    void read_elsewhere(int node);
-    bool complies() const;
-    void admit_newcomers();
+    void reroute_reads(int node);
+    bool held_nodes_are_idle() const;
+    void enforce_hold_limits();
     void count_held();
-    void end_hopeless_reads();
-    void send_elsewhere(std::vector<Session *> &waiters);
+    void abort_reads_on_unused_nodes();
+    void reroute(std::vector<Session *> &waiters);
 
     // pool_login_checks.cpp
     Entry decide_entry(Pool &pool, int64_t came_ms, bool leases);
-    Entry decide_at_primary(Lane &lane, int64_t came_ms, bool leases);
-    bool has_recent_result(Lane &lane, int64_t came_ms);
-    void wake_unchecked();
+    Entry decide_at_primary(Subpool &subpool, int64_t came_ms, bool leases);
+    bool has_recent_result(Subpool &subpool, int64_t came_ms);
+    void wake_awaiting_check();
     bool may_check(int node) const;
-    void begin_check(Lane &lane);
-    void close_check_connection(Lane &lane);
-    void on_check_failed(Lane &lane, std::string_view report_body, bool unreachable);
-    void find_connection_for_check(Lane &lane);
+    void begin_check(Subpool &subpool);
+    void close_check_connection(Subpool &subpool);
+    void on_check_failed(Subpool &subpool, std::string_view report_body, bool unreachable);
+    void find_connection_for_check(Subpool &subpool);
     void read_login_rights(ServerConnection &server);
-    void end_check(Lane &lane, LoginCheck::Result result);
+    void end_check(Subpool &subpool, LoginCheck::Result result);
     void watch_checks(int64_t now_ms);
 
     // pool_queries.cpp
@@ -525,54 +532,55 @@ class Pools {
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);
     void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
-    void part_from_sequences(const Lane &needy);
+    void part_from_sequences(const Subpool &needy);
     Session *owner_of(const ServerConnection &server) const;
     Session *owner_of(const SequenceQuery &question) const;
-    bool ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner);
-    bool save_numbers(ServerConnection &server, const Session *next) {
-        return server.drawn_here().any() && ask_owner_for_numbers(server, next);
+    bool save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner);
+    bool save_sequences(ServerConnection &server, const Session *next) {
+        return server.drawn_here().any() && save_sequences_for_owner(server, next);
     }
-    void on_restored(ServerConnection &server, const SequenceQuery &asked, const std::string *text);
-    bool ask_owner_for_numbers(ServerConnection &server, const Session *next);
+    void on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text);
+    bool save_sequences_for_owner(ServerConnection &server, const Session *next);
     void retire(ServerConnection &idle);
     bool is_retiring() const;
     void run_query(ServerConnection &server, std::string_view sql, Purpose purpose);
 
-    enum class Bar : uint8_t { nowhere, primary, everywhere };
+    enum class HoldScope : uint8_t { nowhere, primary, everywhere };
 
     Worker &worker_;
     int primary_ = -1;
     Resolver resolver_;
-    CancelCourier cancels_;
-    SurvivalCheck survival_;
-    Unannounced unannounced_;
+    CancelRequests cancels_;
+    ShutdownCheck shutdown_check_;
+    HeldReplies held_replies_;
     std::vector<std::unique_ptr<ServerConnection>> slots_;
-    std::vector<std::unique_ptr<ServerConnection>> graveyard_;
-    Departures departures_;
+    std::vector<std::unique_ptr<ServerConnection>> closed_;
+    ClosingConnections closing_;
     std::map<std::pair<std::string, std::string>, std::unique_ptr<Pool>, std::less<>> pools_;
     std::map<std::string, std::unique_ptr<Database>> databases_;
-    Bar barred_ = Bar::nowhere;
+    HoldScope hold_scope_ = HoldScope::nowhere;
     uint32_t last_database_ = 0;
     int open_ = 0;
     size_t waiting_ = 0;
-    bool waited_ = false;      // a session was waiting at the last tick
-    int saving_ = 0;           // connections that are saving or restoring sequence values, or being inspected
-    bool parting_due_ = false; // a session waits, and others may keep connections only for their sequence values
-    uint64_t hold_ = 0;        // SharedState::hold() as take_up_hold() last read it, plus kHoldIsolated
-    uint64_t complied_ = 0;    // the hold that was last confirmed in WorkerShm::held
+    bool waited_ = false;         // a session was waiting at the last tick
+    int saving_ = 0;              // connections that are saving or restoring sequence values, or being inspected
+    bool unpinning_due_ = false;  // a session waits, and others may keep connections only for their sequence values
+    uint64_t hold_ = 0;           // SharedState::hold() as take_up_hold() last read it, plus kHoldIsolated
+    uint64_t confirmed_hold_ = 0; // the hold that was last confirmed in WorkerShm::held
     WriteRight right_ = WriteRight::held;
     std::vector<int64_t> silent_since_ms_; // by node index: when the node was marked as silent
     int64_t away_since_ms_ = 0;            // since when the primary is missing or barred; 0 if it is available
     int64_t back_since_ms_ = 0;
-    int64_t slow_login_ms_ = 0;        // when a node was last reported for a slow login
-    int64_t refused_ms_ = 0;           // when the primary last refused a connection temporarily; 0 if never
-    int64_t configured_ms_ = 0;        // when a server last reloaded its configuration; 0 if no reload is known
-    bool any_unwanted_ = false;        // some connection may be ServerConnection::unwanted()
-    std::vector<Session *> newcomers_; // sessions that began to wait for an unavailable node in this turn
-    TimerEvent doubt_;
+    int64_t slow_login_ms_ = 0;           // when a node was last reported for a slow login
+    int64_t refused_ms_ = 0;              // when the primary last refused a connection temporarily; 0 if never
+    int64_t configured_ms_ = 0;           // when a server last reloaded its configuration; 0 if no reload is known
+    bool any_awaits_replacement_ = false; // some connection may be ServerConnection::awaits_replacement()
+    std::vector<Session *> newly_held_;   // sessions that began to wait for an unavailable node in this turn
+    TimerEvent reconnect_timer_;
 
-    std::vector<Lane *> checking_;                         // the lanes whose login check is in progress
-    std::vector<std::pair<uint32_t, uint64_t>> unchecked_; // index and identity of sessions that await a login check
+    std::vector<Subpool *> checking_; // the subpools whose login check is in progress
+    std::vector<std::pair<uint32_t, uint64_t>>
+        awaiting_check_; // index and identity of sessions that await a login check
     TimerEvent checked_;
 };
 

@@ -15,12 +15,12 @@ namespace {
 
 // The delay before the next attempt to connect to a standby. Its reads go to the primary meanwhile.
 constexpr int64_t kRetryStandbyMs = 1000;
-// A lane opens at most this many connections at a time, or as many as it already has if that is more. So a newly
+// A subpool opens at most this many connections at a time, or as many as it already has if that is more. So a newly
 // promoted primary does not get the logins of all waiting sessions at once.
 constexpr int kFirstOpenings = 8;
 // How long is_refused() stays true after a refusal. While sessions wait, new attempts renew it.
 constexpr int64_t kRefusedMs = 1000;
-constexpr int64_t kRoomWantedMs = 500; // between a lane's requests for room under a role's or database's limit
+constexpr int64_t kRoomWantedMs = 500; // between a subpool's requests for room under a role's or database's limit
 // The functions of PostgreSQL that enforce CONNECTION LIMIT, as its errors name them.
 constexpr std::string_view kChecksRole = "InitializeSessionUserId";
 constexpr std::string_view kChecksDatabase = "CheckMyDatabase";
@@ -34,65 +34,65 @@ bool has_name(const Pool &pool, uint64_t key) {
 
 } // namespace
 
-void Pools::open_for(Lane &lane) {
+void Pools::open_for(Subpool &subpool) {
     // Open one connection for each waiter that no connection being opened or inspected will serve.
-    while (!lane.served() && lane.opening < std::max(kFirstOpenings, lane.open - lane.opening)) {
-        if (!open_one(lane)) {
+    while (!subpool.served() && subpool.opening < std::max(kFirstOpenings, subpool.open - subpool.opening)) {
+        if (!open_one(subpool)) {
             return;
         }
     }
 }
 
 // Returns the first waiter for which no connection is being opened, or null if there is none.
-const Session *Pools::first_unserved(const Lane &lane) const {
-    if (lane.pool->plain()) {
-        return lane.served() ? nullptr : lane.waiters[static_cast<size_t>(lane.opening)];
+const Session *Pools::first_unserved(const Subpool &subpool) const {
+    if (subpool.pool->plain()) {
+        return subpool.served() ? nullptr : subpool.waiters[static_cast<size_t>(subpool.opening)];
     }
     std::vector<const ServerConnection *> opening;
     for (const auto &server : slots_) {
-        if (server != nullptr && &lane_of(*server) == &lane && server->is_opening()) {
+        if (server != nullptr && &subpool_of(*server) == &subpool && server->is_opening()) {
             opening.push_back(server.get());
         }
     }
-    for (const Session *waiter : lane.waiters) {
+    for (const Session *waiter : subpool.waiters) {
         const auto for_waiter = std::ranges::find_if(opening, [waiter](const auto *server) {
             return server->born_with() == required_startup_settings(*waiter);
         });
         if (for_waiter != opening.end()) {
             opening.erase(for_waiter);
-        } else if (!awaits_own(lane, *waiter)) {
+        } else if (!awaits_own(subpool, *waiter)) {
             return waiter;
         }
     }
     return nullptr;
 }
 
-bool Pools::open_one(Lane &lane) {
+bool Pools::open_one(Subpool &subpool) {
     NodeSnapshot snapshot;
-    if (worker_.now_ms() < lane.retry_ms || !serves(lane.node) || away_since_ms(lane.node) != 0 ||
-        !worker_.shared().read_node(lane.node, snapshot)) {
+    if (worker_.now_ms() < subpool.retry_ms || !serves(subpool.node) || away_since_ms(subpool.node) != 0 ||
+        !worker_.shared().read_node(subpool.node, snapshot)) {
         return false;
     }
-    const Session *waiter = first_unserved(lane);
-    if (waiter == nullptr || (free_slot() < 0 && !make_room(lane, false))) {
+    const Session *waiter = first_unserved(subpool);
+    if (waiter == nullptr || (free_slot() < 0 && !make_room(subpool, false))) {
         return false;
     }
-    ServerConnection &server = open_slot(lane);
-    if (lacks_defaults(lane)) {
-        server.set_unwanted();
-        any_unwanted_ = true;
+    ServerConnection &server = open_slot(subpool);
+    if (lacks_defaults(subpool)) {
+        server.mark_for_replacement();
+        any_awaits_replacement_ = true;
     }
     server.open(snapshot, required_startup_settings(*waiter));
     return true;
 }
 
-// Creates a connection object for the lane. The caller must have checked that a slot is free.
-ServerConnection &Pools::open_slot(Lane &lane) {
+// Creates a connection object for the subpool. The caller must have checked that a slot is free.
+ServerConnection &Pools::open_slot(Subpool &subpool) {
     const int slot = free_slot();
-    slots_[static_cast<size_t>(slot)] = std::make_unique<ServerConnection>(*this, *lane.pool, slot, lane.node);
+    slots_[static_cast<size_t>(slot)] = std::make_unique<ServerConnection>(*this, *subpool.pool, slot, subpool.node);
     open_++;
-    lane.open++;
-    lane.opening++;
+    subpool.open++;
+    subpool.opening++;
     return *at(slot);
 }
 
@@ -101,10 +101,10 @@ void Pools::open_ahead(const std::string &database, const std::string &user) {
     if (primary_ < 0 || away_since_ms_ != 0 || !worker_.shared().read_node(primary_, snapshot)) {
         return;
     }
-    Lane &lane = find_or_make(database, user).lane(primary_);
-    if (lane.open == 0 && worker_.now_ms() >= lane.retry_ms && (free_slot() >= 0 || make_room(lane, false))) {
-        open_slot(lane).open(snapshot, worker_.no_settings());
-        count();
+    Subpool &subpool = find_or_make(database, user).subpool(primary_);
+    if (subpool.open == 0 && worker_.now_ms() >= subpool.retry_ms && (free_slot() >= 0 || make_room(subpool, false))) {
+        open_slot(subpool).open(snapshot, worker_.no_settings());
+        publish_counts();
     }
 }
 
@@ -119,11 +119,11 @@ ServerConnection *Pools::open_replication(Session &waiter, std::string startup_p
     if (primary_ < 0 || !worker_.shared().read_node(primary_, snapshot)) {
         return nullptr;
     }
-    Lane &lane = waiter.pool()->lane(primary_);
-    if (free_slot() < 0 && !make_room(lane, true)) {
+    Subpool &subpool = waiter.pool()->subpool(primary_);
+    if (free_slot() < 0 && !make_room(subpool, true)) {
         return nullptr;
     }
-    ServerConnection &server = open_slot(lane);
+    ServerConnection &server = open_slot(subpool);
     server.bind_replication(waiter);
     server.open_replication(snapshot, std::move(startup_packet));
     return &server;
@@ -131,61 +131,63 @@ ServerConnection *Pools::open_replication(Session &waiter, std::string startup_p
 
 // Whether "too many connections" is due to CONNECTION LIMIT 0. That is a refusal: neither waiting nor closing other
 // connections helps. The server's error does not show the limit, so the health process publishes it.
-bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &said) const {
+bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &server_error) const {
     const auto lists = [](const NameKeysShm &keys, const std::string &name) {
         const uint64_t wanted = SharedState::name_key(name);
         return std::ranges::any_of(keys,
                                    [wanted](const auto &key) { return key.load(std::memory_order_relaxed) == wanted; });
     };
-    return (said.routine == kChecksRole && lists(worker_.shared().closed_roles(), pool.user())) ||
-           (said.routine == kChecksDatabase && lists(worker_.shared().closed_databases(), pool.database()));
+    return (server_error.routine == kChecksRole && lists(worker_.shared().closed_roles(), pool.user())) ||
+           (server_error.routine == kChecksDatabase && lists(worker_.shared().closed_databases(), pool.database()));
 }
 
-// Asks all workers to close idle connections, because the server has no room for this lane's first connection.
-void Pools::want_room(Lane &lane, const ServerReport &said) const {
+// Asks all workers to close idle connections, because the server has no room for this subpool's first connection.
+void Pools::want_room(Subpool &subpool, const ServerReport &server_error) const {
     const SharedState &shared = worker_.shared();
     // If the limit of a role or database was hit, only closing its own connections helps. The request is repeated,
     // because a connection that is in use now may be idle next time.
-    const bool limited_role = said.routine == kChecksRole;
-    const bool limited_database = said.routine == kChecksDatabase;
+    const bool limited_role = server_error.routine == kChecksRole;
+    const bool limited_database = server_error.routine == kChecksDatabase;
     if (!limited_role && !limited_database) {
         shared.room_wanted().fetch_add(1, std::memory_order_acq_rel);
-    } else if (worker_.now_ms() - lane.room_wanted_ms >= kRoomWantedMs) {
-        lane.room_wanted_ms = worker_.now_ms();
-        shared.renew(Renewal::room, SharedState::name_key(limited_role ? lane.pool->user() : lane.pool->database()));
+    } else if (worker_.now_ms() - subpool.room_wanted_ms >= kRoomWantedMs) {
+        subpool.room_wanted_ms = worker_.now_ms();
+        shared.renew(Renewal::room,
+                     SharedState::name_key(limited_role ? subpool.pool->user() : subpool.pool->database()));
     }
 }
 
 // Called when the server is full. Closes an idle connection that fits no waiter, to make room for one that does.
-void Pools::close_unsuitable(const Lane &lane) {
-    ServerConnection *oldest = oldest_idle([&lane](const ServerConnection &server) {
-        return &lane_of(server) == &lane &&
-               std::ranges::none_of(lane.waiters, [&server](const Session *waiter) { return server.fits(*waiter); });
+void Pools::close_unsuitable(const Subpool &subpool) {
+    ServerConnection *oldest = oldest_idle([&subpool](const ServerConnection &server) {
+        return &subpool_of(server) == &subpool &&
+               std::ranges::none_of(subpool.waiters, [&server](const Session *waiter) { return server.fits(*waiter); });
     });
     if (oldest != nullptr) {
         oldest->close();
     }
 }
 
-// Returns the connection that has been idle longest among those that `may_go` accepts, or null if there is none.
-template <class MayGo> ServerConnection *Pools::oldest_idle(MayGo may_go) const {
+// Returns the connection that has been idle longest among those that `may_close` accepts, or null if there is none.
+template <class MayClose> ServerConnection *Pools::oldest_idle(MayClose may_close) const {
     ServerConnection *oldest = nullptr;
     for (const auto &server : slots_) {
         if (server != nullptr && server->is_free() &&
-            (oldest == nullptr || server->idle_since_ms() < oldest->idle_since_ms()) && may_go(*server)) {
+            (oldest == nullptr || server->idle_since_ms() < oldest->idle_since_ms()) && may_close(*server)) {
             oldest = server.get();
         }
     }
     return oldest;
 }
 
-ServerConnection *Pools::idle_elsewhere(const Lane &needy) const {
+ServerConnection *Pools::idle_elsewhere(const Subpool &needy) const {
     return oldest_idle([&](const ServerConnection &server) {
-        const Lane &lane = lane_of(server);
+        const Subpool &subpool = subpool_of(server);
         const int64_t idle_ms = worker_.now_ms() - server.idle_since_ms();
-        const bool same_pool = lane.pool == needy.pool;
-        return &lane != &needy && gives_way(lane.open, needy.open,
-                                            same_pool ? idle_within_pool(idle_ms, claim_of(needy).waited_ms) : idle_ms);
+        const bool same_pool = subpool.pool == needy.pool;
+        return &subpool != &needy &&
+               yields_slot(subpool.open, needy.open,
+                           same_pool ? idle_within_pool(idle_ms, claim_of(needy).waited_ms) : idle_ms);
     });
 }
 
@@ -195,22 +197,22 @@ void Pools::close_oldest_idle() {
     }
 }
 
-// Closes an idle connection of another lane, or of this lane if the waiters need another kind (unless a connection is
-// reading catalog facts and will soon be free). `at_any_price` closes any idle one, for a caller that cannot retry.
-bool Pools::make_room(const Lane &for_whom, bool at_any_price) {
-    if (!at_any_price && is_retiring()) {
+// Closes an idle connection of another subpool, or of this subpool if the waiters need another kind (unless a
+// connection is reading catalog facts and will soon be free). `force` closes any idle one, for a caller that cannot
+// retry.
+bool Pools::make_room(const Subpool &needy, bool force) {
+    if (!force && is_retiring()) {
         return false;
     }
-    const bool own_too = !for_whom.pool->plain() && !for_whom.pool->known().facts_loading;
-    ServerConnection *oldest = idle_elsewhere(for_whom);
-    if (oldest == nullptr && (own_too || at_any_price)) {
-        oldest =
-            oldest_idle([&](const ServerConnection &server) { return at_any_price || &lane_of(server) == &for_whom; });
+    const bool own_too = !needy.pool->plain() && !needy.pool->known().facts_loading;
+    ServerConnection *oldest = idle_elsewhere(needy);
+    if (oldest == nullptr && (own_too || force)) {
+        oldest = oldest_idle([&](const ServerConnection &server) { return force || &subpool_of(server) == &needy; });
     }
     if (oldest == nullptr) {
         return false;
     }
-    if (at_any_price) {
+    if (force) {
         oldest->close();
     } else {
         retire(*oldest);
@@ -219,93 +221,93 @@ bool Pools::make_room(const Lane &for_whom, bool at_any_price) {
 }
 
 void Pools::on_opened(ServerConnection &server) {
-    Lane &lane = lane_of(server);
-    lane.failing_since_ms = 0;
+    Subpool &subpool = subpool_of(server);
+    subpool.failing_since_ms = 0;
     if (server.is_login_check()) {
-        end_check(lane, LoginCheck::Result::accepted);
+        end_check(subpool, LoginCheck::Result::accepted);
         return;
     }
-    lane.opening--;
+    subpool.opening--;
     bump(worker_.counters().openings);
     bump(worker_.shared().node_counters(worker_.index(), server.node()).openings);
     if (Session *waiter = server.session()) { // a replication connection, opened for this session
         waiter->on_lease(server);
         return;
     }
-    lane.check.note(LoginCheck::Result::accepted, server.opened_ms());
+    subpool.check.note(LoginCheck::Result::accepted, server.opened_ms());
     give_back(server);
-    open_for(lane);
-    count();
+    open_for(subpool);
+    publish_counts();
 }
 
 void Pools::on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable) {
-    Lane &lane = lane_of(server);
+    Subpool &subpool = subpool_of(server);
     if (server.is_login_check()) {
-        on_check_failed(lane, report_body, unreachable);
+        on_check_failed(subpool, report_body, unreachable);
         return;
     }
     const std::string report(report_body);
-    const ServerReport said = read_report(report);
+    const ServerReport server_error = read_report(report);
     Session *own = server.session();
-    const ParameterSetRef birth = server.born_with();
-    lane.opening--;
+    const ParameterSetRef startup = server.born_with();
+    subpool.opening--;
     server.close_unopened();
     // The error is temporary if the server is starting, shutting down or full. Any other error from the server (no such
     // database, wrong password) would only repeat.
-    const bool full = said.sqlstate == "53300" && !has_limit_of_zero(*lane.pool, said);
-    const bool passing = unreachable || said.goes_down() || full;
-    if (own == nullptr && lane.node == primary_ && !passing && !birth->empty()) {
-        fail_waiters(lane, report, birth); // the cause may be their startup settings, so other waiters stay
-        open_for(lane);
+    const bool full = server_error.sqlstate == "53300" && !has_limit_of_zero(*subpool.pool, server_error);
+    const bool temporary = unreachable || server_error.goes_down() || full;
+    if (own == nullptr && subpool.node == primary_ && !temporary && !startup->empty()) {
+        fail_waiters(subpool, report, startup); // the cause may be their startup settings, so other waiters stay
+        open_for(subpool);
         return;
     }
-    if (full && own == nullptr && lane.open == lane.opening) {
-        want_room(lane, said);
+    if (full && own == nullptr && subpool.open == subpool.opening) {
+        want_room(subpool, server_error);
     }
-    if (passing && lane.node == primary_) {
+    if (temporary && subpool.node == primary_) {
         refused_ms_ = worker_.now_ms();
     }
-    lane.last_error = said.message;
-    if (lane.failing_since_ms == 0) {
-        lane.failing_since_ms = worker_.now_ms();
+    subpool.last_error = server_error.message;
+    if (subpool.failing_since_ms == 0) {
+        subpool.failing_since_ms = worker_.now_ms();
     }
     if (own != nullptr) {
         own->on_lease_failed(report);
         return;
     }
-    if (!passing && lane.check.result == LoginCheck::Result::accepted) {
-        lane.check.result = LoginCheck::Result::none; // the next client waits for a check
+    if (!temporary && subpool.check.result == LoginCheck::Result::accepted) {
+        subpool.check.result = LoginCheck::Result::none; // the next client waits for a check
     }
-    if (lane.node != primary_) { // the waiters are reads, which the primary can run as well
-        lane.retry_ms = worker_.now_ms() + kRetryStandbyMs;
-        send_waiters_of([&lane](const Lane &other) { return &other == &lane; });
+    if (subpool.node != primary_) { // the waiters are reads, which the primary can run as well
+        subpool.retry_ms = worker_.now_ms() + kRetryStandbyMs;
+        reroute_waiters([&subpool](const Subpool &other) { return &other == &subpool; });
         return;
     }
-    if (passing || lane.open > lane.opening) {
-        lane.retry_ms = worker_.now_ms() + (passing ? kRetryConnectMs : kRetryRefusedMs);
-        serve_from_idle(lane);
-        if (full && !lane.waiters.empty()) {
-            close_unsuitable(lane);
+    if (temporary || subpool.open > subpool.opening) {
+        subpool.retry_ms = worker_.now_ms() + (temporary ? kRetryConnectMs : kRetryRefusedMs);
+        serve_from_idle(subpool);
+        if (full && !subpool.waiters.empty()) {
+            close_unsuitable(subpool);
         }
-        return; // the waiters keep waiting; connect_timeout applies only while the lane has no open connection
+        return; // the waiters keep waiting; connect_timeout applies only while the subpool has no open connection
     }
-    fail_waiters(lane, report, birth);
+    fail_waiters(subpool, report, startup);
 }
 
-// Sends the error to the waiters that need a connection opened with the startup settings `birth`.
-void Pools::fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth) {
+// Sends the error to the waiters that need a connection opened with the startup settings `startup`.
+void Pools::fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup) {
     // Collect the waiters first, so that sessions which queue during the callbacks do not get the error.
-    std::vector<Session *> told;
-    std::erase_if(lane.waiters, [&](Session *waiter) {
-        if (!(required_startup_settings(*waiter) == birth)) {
+    std::vector<Session *> failed;
+    std::erase_if(subpool.waiters, [&](Session *waiter) {
+        if (!(required_startup_settings(*waiter) == startup)) {
             return false;
         }
-        told.push_back(waiter);
+        failed.push_back(waiter);
         return true;
     });
-    waiting_ -= told.size();
-    count();
-    for (Session *waiter : told) {
+    waiting_ -= failed.size();
+    publish_counts();
+    for (Session *waiter : failed) {
         waiter->on_lease_failed(report_body);
     }
 }
@@ -316,8 +318,8 @@ void Pools::fail_waiters(Lane &lane, std::string_view report_body, const Paramet
 
 void Pools::expire(ServerConnection &server) {
     if (worker_.topology()[server.node()].refuses_logins) {
-        server.set_unwanted(); // keep the connection for now, because no replacement could log in
-        any_unwanted_ = true;
+        server.mark_for_replacement(); // keep the connection for now, because no replacement could log in
+        any_awaits_replacement_ = true;
         return;
     }
     server.mark_stale();
@@ -355,7 +357,8 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
                     pool->note_defaults_changed(renewal.time_us);
                 }
             } else if (role) {
-                pool->forget_told_with("role"); // the server must confirm again that a new client may take that role
+                pool->forget_reported_with(
+                    "role"); // the server must confirm again that a new client may take that role
             }
             if (defaults && renewal.whose == SharedState::name_key(pool->database())) {
                 outdate_facts(pool->known()); // another database may have the name now
@@ -386,26 +389,26 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
 
 // Whether this standby has not yet replayed the last change of the pool's defaults, so a new connection would lack it.
 // If the standby's replay position is not known, that is assumed for kAssumedBehindMs.
-bool Pools::lacks_defaults(const Lane &lane) const {
-    const int64_t changed_us = lane.pool->defaults_us();
-    if (changed_us == 0 || lane.node == primary_) {
+bool Pools::lacks_defaults(const Subpool &subpool) const {
+    const int64_t changed_us = subpool.pool->defaults_us();
+    if (changed_us == 0 || subpool.node == primary_) {
         return false;
     }
-    const int64_t fresh_until_us = worker_.topology()[lane.node].fresh_until_us;
+    const int64_t fresh_until_us = worker_.topology()[subpool.node].fresh_until_us;
     return fresh_until_us != 0 ? fresh_until_us < changed_us : worker_.now_ms() < changed_us / 1000 + kAssumedBehindMs;
 }
 
 // Retries the connections that could not be replaced earlier. Meanwhile a standby that lacks the change gets no reads,
 // unless they are forced there or its replay position is not known (router.h).
 void Pools::expire_unwanted() {
-    if (!any_unwanted_) {
+    if (!any_awaits_replacement_) {
         return;
     }
-    any_unwanted_ = false;
+    any_awaits_replacement_ = false;
     for (const auto &server : slots_) {
-        if (server != nullptr && server->unwanted() && !server->stale()) {
-            if (lacks_defaults(lane_of(*server))) {
-                any_unwanted_ = true;
+        if (server != nullptr && server->awaits_replacement() && !server->stale()) {
+            if (lacks_defaults(subpool_of(*server))) {
+                any_awaits_replacement_ = true;
             } else {
                 expire(*server);
             }
@@ -419,12 +422,12 @@ bool Pools::may_be_behind(const ServerConnection &server) const {
 
 // Closes connections that are past connection_max_age or their replace_ms, but only if a new one can be opened.
 void Pools::expire_aged(int64_t now_ms) {
-    const int64_t most_ms = worker_.config().connection_max_age.count();
+    const int64_t max_age_ms = worker_.config().connection_max_age.count();
     for (const auto &server : slots_) {
         if (server == nullptr || server->stale() || server->is_opening() || bars(server->node())) {
             continue;
         }
-        const int64_t aged_ms = most_ms == 0 ? INT64_MAX : server->opened_ms() + server->share_of(most_ms);
+        const int64_t aged_ms = max_age_ms == 0 ? INT64_MAX : server->opened_ms() + server->age_limit(max_age_ms);
         const int64_t due_ms = std::min(aged_ms, server->inspection().replace_ms);
         if (now_ms >= due_ms && can_be_replaced(*server, due_ms)) {
             expire(*server);
@@ -435,18 +438,18 @@ void Pools::expire_aged(int64_t now_ms) {
 // Whether a new connection could log in; starts a login check if needed. Open sessions are disconnected if the primary
 // refuses a pool that has no connection left, as it does after a password change until a client has used the new one.
 bool Pools::can_be_replaced(const ServerConnection &server, int64_t since_ms) {
-    Lane &lane = lane_of(server);
-    const bool needed = lane.node == primary_ && lane.pool->sessions_ > 0;
+    Subpool &subpool = subpool_of(server);
+    const bool needed = subpool.node == primary_ && subpool.pool->sessions_ > 0;
     if (!needed) {
-        return lane.failing_since_ms == 0 || lane.pool->sessions_ == 0;
+        return subpool.failing_since_ms == 0 || subpool.pool->sessions_ == 0;
     }
-    const LoginCheck &check = lane.check;
+    const LoginCheck &check = subpool.check;
     const int64_t recent_ms = worker_.now_ms() - kLoginRecheckMs;
     if (check.result == LoginCheck::Result::accepted && check.is_newer_than(std::max(since_ms, recent_ms))) {
-        return lane.failing_since_ms == 0;
+        return subpool.failing_since_ms == 0;
     }
     if (check.result != LoginCheck::Result::refused || !check.is_newer_than(recent_ms)) {
-        begin_check(lane);
+        begin_check(subpool);
     }
     return false;
 }

@@ -3,7 +3,7 @@
 // During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or
 // failover, a restart of the primary, a missing primary, or that this instance may not use the primary (write_lease.h).
 //
-// A session that needs the node waits in its lane for at most failover_hold_timeout, and no more is read from its
+// A session that needs the node waits in its subpool for at most failover_hold_timeout, and no more is read from its
 // client. Open transactions run to their end, except on the primary: a failover gives them up, and they are frozen or
 // given up while this instance may not use it. After the hold, the queue is served in order, over the existing
 // connections and over new ones, which are opened a few at a time.
@@ -21,7 +21,7 @@ namespace pgbalancer {
 namespace {
 
 // Within this time a postmaster notices that one of its processes has crashed, and starts to refuse new connections.
-constexpr std::chrono::milliseconds kDoubt{30};
+constexpr std::chrono::milliseconds kCrashNoticeTime{30};
 
 // How long a silent node is avoided. By then the health process has usually decided whether the node is down.
 constexpr int64_t kAvoidedMs = 10'000;
@@ -33,7 +33,7 @@ constexpr int64_t kAvoidedMs = 10'000;
 ClientError Pools::why_away(std::string_view limit) const {
     ClientError error{.sqlstate = "57P03", .message = {}, .detail = {}, .hint = "Try again in a moment."};
     if (isolated()) {
-        error = worker_.write_lease().why_over();
+        error = worker_.write_lease().lease_over_error();
     } else if ((hold_ & kHoldPause) != 0) {
         error.message = "pgbalancer is paused";
         error.hint = "An administrator can end the pause with \"pgbalancer ctl resume\".";
@@ -75,11 +75,11 @@ void Pools::take_up_hold() {
     const bool gives_up = right_ == WriteRight::lost && right_before != WriteRight::lost;
     const uint64_t own = right_ == WriteRight::held ? 0 : uint64_t{kHoldIsolated};
     const uint64_t before = std::exchange(hold_, worker_.shared().hold() | own);
-    const Bar barred = std::exchange(
-        barred_, (hold_ & kHoldPause) != 0                                                   ? Bar::everywhere
-                 : (hold_ & kHoldReasons) != 0 || (primary_ >= 0 && nodes[primary_].leaving) ? Bar::primary
-                                                                                             : Bar::nowhere);
-    if (barred_ == Bar::nowhere && nodes.has_primary()) {
+    const HoldScope old_scope = std::exchange(
+        hold_scope_, (hold_ & kHoldPause) != 0                                                   ? HoldScope::everywhere
+                     : (hold_ & kHoldReasons) != 0 || (primary_ >= 0 && nodes[primary_].leaving) ? HoldScope::primary
+                                                                                                 : HoldScope::nowhere);
+    if (hold_scope_ == HoldScope::nowhere && nodes.has_primary()) {
         back_since_ms_ = was_away ? worker_.now_ms() : back_since_ms_;
         away_since_ms_ = 0;
     } else if (!was_away) {
@@ -90,21 +90,21 @@ void Pools::take_up_hold() {
     }
     if ((hold_ & ~before & kHoldIsolated) != 0 || gives_up) {
         for_each_connection_to(primary_, [](ServerConnection &server) { server.freeze(); });
-        // The waiters choose a node again: reads go elsewhere, and others keep waiting or are refused as newcomers.
-        send_waiters_of([this](const Lane &lane) { return lane.node == primary_ || lane.node < 0; });
+        // The waiters choose a node again: reads go elsewhere, and others keep waiting or are refused by the limits.
+        reroute_waiters([this](const Subpool &subpool) { return subpool.node == primary_ || subpool.node < 0; });
     } else if ((before & ~hold_ & kHoldIsolated) != 0) {
         outdate_facts(); // the facts may have come from a standby
     }
     if ((hold_ & ~before & kHoldsToStop) != 0) {
-        leave_primary();
+        close_idle_on_primary();
     }
-    if (barred != barred_ || (was_away && away_since_ms_ == 0)) {
+    if (old_scope != hold_scope_ || (was_away && away_since_ms_ == 0)) {
         release();
     }
 }
 
 // Closes the unused connections to a primary that is about to stop, because each server process slows the shutdown.
-void Pools::leave_primary() {
+void Pools::close_idle_on_primary() {
     for_each_connection_to(primary_, [](ServerConnection &server) {
         if (server.is_free() || server.runs_dispensable_query()) {
             server.close();
@@ -130,10 +130,10 @@ void Pools::lose_undelivered() {
 void Pools::release() {
     std::vector<ServerConnection *> free;
     std::vector<Session *> kept; // sessions that have a server connection and may be waiting for the hold to end
-    for_each_lane([&](Lane &lane) {
-        if (!bars(lane.node) && !lane.waiters.empty()) {
-            free.insert(free.end(), lane.idle.begin(), lane.idle.end());
-            lane.idle.clear();
+    for_each_subpool([&](Subpool &subpool) {
+        if (!bars(subpool.node) && !subpool.waiters.empty()) {
+            free.insert(free.end(), subpool.idle.begin(), subpool.idle.end());
+            subpool.idle.clear();
         }
     });
     for (const auto &server : slots_) {
@@ -147,39 +147,39 @@ void Pools::release() {
     for (ServerConnection *server : free) {
         give_back(*server);
     }
-    for_each_lane([this](Lane &lane) { open_for(lane); });
+    for_each_subpool([this](Subpool &subpool) { open_for(subpool); });
     flush_output();
 }
 
 // Whether no work is running on any held node. Idle pinned sessions do not count.
-bool Pools::complies() const {
+bool Pools::held_nodes_are_idle() const {
     return std::ranges::none_of(
         slots_, [this](const auto &server) { return server != nullptr && bars(server->node()) && server->busy(); });
 }
 
 void Pools::settle_hold() {
-    if (!newcomers_.empty()) {
-        admit_newcomers();
+    if (!newly_held_.empty()) {
+        enforce_hold_limits();
     }
-    if (std::exchange(parting_due_, false) && waiting_ > 0) {
-        for_each_lane([this](Lane &lane) {
-            if (!lane.waiters.empty()) {
-                part_from_sequences(lane);
+    if (std::exchange(unpinning_due_, false) && waiting_ > 0) {
+        for_each_subpool([this](Subpool &subpool) {
+            if (!subpool.waiters.empty()) {
+                part_from_sequences(subpool);
             }
         });
     }
     const uint64_t ordered = hold_ & ~uint64_t{kHoldIsolated};
-    if (complied_ != ordered && complies()) {
-        complied_ = ordered;
+    if (confirmed_hold_ != ordered && held_nodes_are_idle()) {
+        confirmed_hold_ = ordered;
         worker_.shared().worker(worker_.index()).held.store(ordered, std::memory_order_release);
     }
 }
 
-void Pools::admit_newcomers() {
+void Pools::enforce_hold_limits() {
     const Config &config = worker_.config();
     SharedState &shared = worker_.shared();
-    while (!newcomers_.empty()) { // a refused session may begin to wait again with its next statement
-        for (Session *waiter : std::exchange(newcomers_, {})) {
+    while (!newly_held_.empty()) { // a refused session may begin to wait again with its next statement
+        for (Session *waiter : std::exchange(newly_held_, {})) {
             if (!waiter->waiting() || away_since_ms_ == 0) {
                 continue;
             }
@@ -211,9 +211,9 @@ void Pools::admit_newcomers() {
 void Pools::count_held() {
     uint64_t bytes = 0;
     if (away_since_ms_ != 0) {
-        for_each_lane([&](const Lane &lane) {
-            for (const Session *waiter : lane.waiters) {
-                bytes += away_since_ms(lane.node) != 0 ? waiter->buffer.size() : 0;
+        for_each_subpool([&](const Subpool &subpool) {
+            for (const Session *waiter : subpool.waiters) {
+                bytes += away_since_ms(subpool.node) != 0 ? waiter->buffer.size() : 0;
             }
         });
     }
@@ -240,21 +240,21 @@ void Pools::on_nodes_changed() {
         }
     }
     // Sessions that wait for the former primary, or for a node that is out of use, must choose a node again.
-    const auto has_ended = [&](const Lane &lane) {
-        return lane.node != primary_ && (lane.node == former || !serves(lane.node));
+    const auto has_ended = [&](const Subpool &subpool) {
+        return subpool.node != primary_ && (subpool.node == former || !serves(subpool.node));
     };
-    for_each_lane([&](Lane &lane) {
-        lane.retry_ms = lane.failing_since_ms = 0;
-        if (!has_ended(lane)) {
-            open_for(lane);
+    for_each_subpool([&](Subpool &subpool) {
+        subpool.retry_ms = subpool.failing_since_ms = 0;
+        if (!has_ended(subpool)) {
+            open_for(subpool);
         }
     });
-    send_waiters_of(has_ended);
-    end_hopeless_reads();
+    reroute_waiters(has_ended);
+    abort_reads_on_unused_nodes();
 }
 
 // Closes connections whose read runs on a node that no longer serves reads, and may never answer. The read is repeated.
-void Pools::end_hopeless_reads() {
+void Pools::abort_reads_on_unused_nodes() {
     for_each_connection([this](ServerConnection &server) {
         if (!serves(server.node()) && !worker_.topology()[server.node()].leaving && server.read_guard() != nullptr &&
             server.read_guard()->may_run_again()) {
@@ -280,7 +280,7 @@ bool Pools::serves(int node) const {
 
 // Closes all connections to the node, including those in use. Their sessions handle that as a lost connection.
 void Pools::lose(int node) {
-    departures_.forget_node(node);
+    closing_.forget_node(node);
     for_each_connection_to(node, [](ServerConnection &server) {
         if (server.is_opening()) {
             server.give_up_login("connection attempt canceled because the node is no longer in use");
@@ -298,33 +298,33 @@ void Pools::doubt() {
             server.close();
         }
     });
-    for_each_lane([this](Lane &lane) {
-        if (lane.node == primary_) {
-            lane.retry_ms = worker_.now_ms() + kRetryConnectMs;
+    for_each_subpool([this](Subpool &subpool) {
+        if (subpool.node == primary_) {
+            subpool.retry_ms = worker_.now_ms() + kRetryConnectMs;
         }
     });
-    doubt_.arm<&Pools::believe_again>(worker_.loop(), kDoubt, this);
+    reconnect_timer_.arm<&Pools::resume_connecting>(worker_.loop(), kCrashNoticeTime, this);
 }
 
-void Pools::believe_again() {
-    for_each_lane([this](Lane &lane) {
-        if (lane.node == primary_) {
-            lane.retry_ms = 0;
-            open_for(lane);
+void Pools::resume_connecting() {
+    for_each_subpool([this](Subpool &subpool) {
+        if (subpool.node == primary_) {
+            subpool.retry_ms = 0;
+            open_for(subpool);
         }
     });
 }
 
 bool Pools::out_of_reach(Pool &pool, int node) const {
-    const Lane &lane = pool.lane(node);
-    return lane.check.bars_reads ||
-           (lane.failing_since_ms != 0 && worker_.now_ms() < lane.retry_ms && lane.idle.empty());
+    const Subpool &subpool = pool.subpool(node);
+    return subpool.check.blocks_reads ||
+           (subpool.failing_since_ms != 0 && worker_.now_ms() < subpool.retry_ms && subpool.idle.empty());
 }
 
 // Makes these sessions choose a node again, longest wait first. The caller has removed them from their queues.
-void Pools::send_elsewhere(std::vector<Session *> &waiters) {
+void Pools::reroute(std::vector<Session *> &waiters) {
     std::ranges::stable_sort(waiters, {}, &Session::waiting_since_ms);
-    count();
+    publish_counts();
     for (Session *waiter : waiters) {
         waiter->look_again();
     }
@@ -349,25 +349,25 @@ void Pools::avoid_silent_nodes(int64_t now_ms) {
         }
         const bool used = nodes[node].up && nodes.any_standby();
         const bool silent = used && std::ranges::any_of(slots_, [node](const auto &server) {
-                                return server != nullptr && server->node() == node && server->is_unheard();
+                                return server != nullptr && server->node() == node && server->is_unresponsive();
                             });
         if (silent) {
             silent_since_ms_[static_cast<size_t>(node)] = now_ms;
             nodes.note_silent(node, true);
             worker_.report_suspect(node);
-            read_elsewhere(node);
+            reroute_reads(node);
         }
     }
 }
 
-void Pools::read_elsewhere(int node) {
+void Pools::reroute_reads(int node) {
     for_each_connection_to(node, [](ServerConnection &server) {
         if (server.state() == ServerConnection::State::leased && server.has_undelivered() &&
             server.can_be_read_elsewhere()) {
             server.give_up();
         }
     });
-    send_waiters_of([node](const Lane &lane) { return lane.node == node; });
+    reroute_waiters([node](const Subpool &subpool) { return subpool.node == node; });
 }
 
 } // namespace pgbalancer

@@ -26,7 +26,7 @@ constexpr int64_t kLoginSettingsHoldMs = 8000;
 constexpr int64_t kCheckLateMs = 1000;
 
 // Returns the key under which workers share this result of a function check; see FunctionChecksShm.
-uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
+uint64_t check_result_key(const ServerConnection &server, const std::string &digest) {
     return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().database(), '\0', server.node(), digest));
 }
 
@@ -73,7 +73,7 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     if (inspect_after_ddl(server)) {
         return; // the function check comes first, so loaded facts imply checked functions
     }
-    if (save_numbers(server, nullptr)) {
+    if (save_sequences(server, nullptr)) {
         return; // save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile
     }
     // Facts that have only expired stay in use, and many databases expire together, so their query is charged double.
@@ -114,17 +114,17 @@ void Pools::want_outdated_facts() {
     }
     for (const auto &[key, pool] : pools_) {
         Database &known = pool->known();
-        Lane &lane = pool->lane(primary_);
+        Subpool &subpool = pool->subpool(primary_);
         const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
         if (known.facts.loaded() ? !expired : !known.facts_wanted) {
             continue;
         }
         known.facts_wanted = true;
-        if (!lane.idle.empty() && !known.facts_loading) {
-            ServerConnection &server = *lane.idle.back();
+        if (!subpool.idle.empty() && !known.facts_loading) {
+            ServerConnection &server = *subpool.idle.back();
             use_idle_for_facts(server);
             if (!server.is_idle()) {
-                lane.idle.pop_back();
+                subpool.idle.pop_back();
             }
         }
     }
@@ -139,15 +139,15 @@ bool Pools::inspect(ServerConnection &server) {
     Database &known = server.pool().known();
     Inspection &inspection = server.inspection();
     if (inspection.discard_due) {
-        if (!save_numbers(server, nullptr)) { // otherwise inspect() runs again after the values are saved
+        if (!save_sequences(server, nullptr)) { // otherwise inspect() runs again after the values are saved
             inspection.discard_due = false;
             run_query(server, "DISCARD ALL", Purpose::discard);
         }
         return true;
     }
     const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-    const uint64_t finding = finding_of(server, known.functions.digest(server.node()));
-    known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(finding), generation);
+    const uint64_t result_key = check_result_key(server, known.functions.digest(server.node()));
+    known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(result_key), generation);
     inspection.question =
         known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
     if (inspection.question) {
@@ -185,29 +185,29 @@ bool Pools::inspect_after_ddl(ServerConnection &server) {
 
 void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
     server.inspection().under_way = true;
-    lane_of(server).inspecting++;
+    subpool_of(server).inspecting++;
     saving_++; // makes a session wait for this connection if its sequence values are there
     run_query(server, sql, Purpose::inspection);
 }
 
 void Pools::end_inspection(ServerConnection &server) {
     if (std::exchange(server.inspection().under_way, false)) {
-        lane_of(server).inspecting--;
+        subpool_of(server).inspecting--;
         saving_--;
     }
 }
 
 // Runs the function checks in idle databases too, because a client may connect at any time.
 void Pools::inspect_idle(int64_t now_ms) {
-    for_each_lane([&](Lane &lane) {
-        if (lane.idle.empty() || lane.inspecting > 0 || bars(lane.node) ||
-            now_ms < lane.pool->known().functions.due_ms(lane.node)) {
+    for_each_subpool([&](Subpool &subpool) {
+        if (subpool.idle.empty() || subpool.inspecting > 0 || bars(subpool.node) ||
+            now_ms < subpool.pool->known().functions.due_ms(subpool.node)) {
             return;
         }
-        ServerConnection &server = *lane.idle.back();
-        lane.idle.pop_back();
+        ServerConnection &server = *subpool.idle.back();
+        subpool.idle.pop_back();
         if (!inspect(server)) {
-            lane.idle.push_back(&server);
+            subpool.idle.push_back(&server);
         }
     });
 }
@@ -235,22 +235,23 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     } else {
         take_function_answer(server, std::move(found.functions));
     }
-    Lane &lane = lane_of(server);
+    Subpool &subpool = subpool_of(server);
     end_inspection(server);
     server.end_inspection();
-    if (!std::exchange(inspection.numbers_wanted, false) || !save_numbers(server, nullptr)) {
+    if (!std::exchange(inspection.sequences_wanted, false) || !save_sequences(server, nullptr)) {
         inspection.just_checked = complete;
         give_back(server);
         inspection.just_checked = false;
     }
-    open_for(lane);
+    open_for(subpool);
 }
 
 void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer) {
     Database &known = server.pool().known();
     const bool primary = server.node() == primary_;
     const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
-    worker_.shared().function_checks().note(finding_of(server, answer.digest), server.inspection().question.sent_ms);
+    worker_.shared().function_checks().note(check_result_key(server, answer.digest),
+                                            server.inspection().question.sent_ms);
     const std::vector<std::string> names = std::move(answer.custom_settings);
     const FunctionWatch::Change change =
         known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
@@ -298,7 +299,7 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
             server->established().distrust_settings_after(known.custom_settings.size());
         }
         if (server->is_free()) {
-            std::erase(lane_of(*server).idle, server.get());
+            std::erase(subpool_of(*server).idle, server.get());
             give_back(*server);
         }
     }
@@ -315,10 +316,10 @@ Session *Pools::owner_of(const ServerConnection &server) const {
 }
 
 // Saves the sequence values before `next` (may be null) gets the connection. Returns true if it is busy with that now.
-bool Pools::ask_owner_for_numbers(ServerConnection &server, const Session *next) {
+bool Pools::save_sequences_for_owner(ServerConnection &server, const Session *next) {
     Session *owner = owner_of(server);
     if (owner == nullptr || owner == next || !owner->sequences.need_saving(*owner) ||
-        (next != nullptr && ask_ahead_of(*next, server, *owner))) {
+        (next != nullptr && save_sequences_ahead(*next, server, *owner))) {
         return false;
     }
     ask_for_numbers(server, *owner, owner->sequences.values()->from);
@@ -327,12 +328,12 @@ bool Pools::ask_owner_for_numbers(ServerConnection &server, const Session *next)
 
 // Sends the query for the values in front of the next session's statement. It cannot be repeated then,
 // so this is only for one sequence: an error loses no other value. Not used if `next` asks for values itself.
-bool Pools::ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner) {
+bool Pools::save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner) {
     const DrawnNumbers &drawn = *owner.sequences.values();
     const auto *known = drawn.hidden ? nullptr : server.pool().known().sequence_sources.find(drawn.from);
     if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 ||
         next.sequences.will_be_read(next) || next.blocked() ||
-        !server.ask_numbers_ahead(
+        !server.send_sequence_query_ahead(
             sure_statements(worker_, known->sequences),
             {.sources = drawn.from, .sequences = known->sequences, .owner = owner.sequences.user(owner)})) {
         return false;
@@ -349,7 +350,7 @@ Session *Pools::owner_of(const SequenceQuery &question) const {
     return same && owner->sequences.need_saving(*owner) ? owner : nullptr;
 }
 
-void Pools::on_numbers_ahead(ServerConnection &server, const SequenceQuery &answered) {
+void Pools::on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered) {
     const auto saved = answered.failed ? std::nullopt : read_sure_numbers(answered.answer, answered.sequences);
     if (!saved) {
         server.pool().known().sequence_sources.doubt(answered.sources);
@@ -369,36 +370,36 @@ void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std:
     const auto *known = server.pool().known().sequence_sources.find(sources);
     const bool hidden = owner.sequences.values()->hidden || sources.empty();
     const bool search = !hidden && (known == nullptr || known->missing);
-    SequenceQuery asked{.sources = std::move(sources), .searched = search};
-    std::string question;
+    SequenceQuery query{.sources = std::move(sources), .searched = search};
+    std::string sql;
     if (hidden || search || !known->complete) {
-        asked.partly = server.transaction_status() != 'I';
-        question = search_numbers_query(search ? asked.sources : std::string_view(), asked.partly);
+        query.in_open_transaction = server.transaction_status() != 'I';
+        sql = search_numbers_query(search ? query.sources : std::string_view(), query.in_open_transaction);
     } else if (known->sure && server.transaction_status() == 'I') {
-        asked.sequences = known->sequences;
-        asked.sure = true;
+        query.sequences = known->sequences;
+        query.sure = true;
     } else {
-        question = careful_numbers_query(known->sequences);
+        sql = careful_numbers_query(known->sequences);
     }
     saving_++;
-    if (asked.sure) {
-        server.send_internal_batch(sure_statements(worker_, asked.sequences), Purpose::numbers);
+    if (query.sure) {
+        server.send_internal_batch(sure_statements(worker_, query.sequences), Purpose::numbers);
     } else {
-        server.send_internal_query(question, Purpose::numbers);
+        server.send_internal_query(sql, Purpose::numbers);
     }
-    server.drawn_here().note_asked(std::move(asked));
+    server.drawn_here().set_pending_query(std::move(query));
     worker_.to_servers().flush();
 }
 
 // Restores the session's saved sequence values on its leased server connection, which has none.
-void Pools::restore_numbers(ServerConnection &server, const Session &owner, Asked asked) {
+void Pools::restore_numbers(ServerConnection &server, const Session &owner, Asked reads) {
     const bool in_transaction = server.transaction_status() != 'I';
     saving_++;
-    server.drawn_here().note_asked({.partly = in_transaction, .restored = asked});
-    run_query(server, restore_numbers_query(owner.sequences.values()->told, asked, in_transaction), Purpose::numbers);
+    server.drawn_here().set_pending_query({.in_open_transaction = in_transaction, .restored = reads});
+    run_query(server, restore_numbers_query(owner.sequences.values()->told, reads, in_transaction), Purpose::numbers);
 }
 
-void Pools::on_restored(ServerConnection &server, const SequenceQuery &asked, const std::string *text) {
+void Pools::on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text) {
     const auto restored = text != nullptr ? read_restored_numbers(*text) : std::nullopt;
     DrawnHere &there = server.drawn_here();
     if (server.session() == nullptr) {
@@ -413,13 +414,13 @@ void Pools::on_restored(ServerConnection &server, const SequenceQuery &asked, co
     }
     if (restored->temporary) {
         server.note_temp_schema();
-        there.note_temporary(there.has_temporary() || !asked.partly);
+        there.note_temporary(there.has_temporary() || !query.in_open_transaction);
     }
     const bool may_vanish = restored->temporary && !there.has_temporary();
     if (!restored->last) {
         there.forget();
     } else {
-        const Asked lasting = may_vanish ? Asked::nothing : restored->failed ? Asked::last : asked.restored;
+        const Asked lasting = may_vanish ? Asked::nothing : restored->failed ? Asked::last : query.restored;
         there.note_restored(user, lasting, !restored->failed && !restored->denied);
     }
     if (!restored->last || restored->failed || may_vanish) {
@@ -434,7 +435,8 @@ void Pools::on_restored(ServerConnection &server, const SequenceQuery &asked, co
 // Fetches the session's sequence values from another connection that still has them. Returns true if they are coming.
 bool Pools::fetch_numbers(const Session &waiter) {
     for (const auto &server : slots_) {
-        if (server != nullptr && server->numbers_ahead() != nullptr && owner_of(*server->numbers_ahead()) == &waiter) {
+        if (server != nullptr && server->sequence_query_ahead() != nullptr &&
+            owner_of(*server->sequence_query_ahead()) == &waiter) {
             worker_.to_servers().flush(); // the query may have been sent ahead of this session's own statement
             return true;
         }
@@ -442,10 +444,10 @@ bool Pools::fetch_numbers(const Session &waiter) {
             continue;
         }
         if (server->is_idle()) {
-            std::erase(lane_of(*server).idle, server.get());
+            std::erase(subpool_of(*server).idle, server.get());
             ask_for_numbers(*server, waiter, waiter.sequences.values()->from);
         }
-        server->inspection().numbers_wanted = server->inspection().under_way;
+        server->inspection().sequences_wanted = server->inspection().under_way;
         return server->is_internal();
     }
     return false;
@@ -453,12 +455,12 @@ bool Pools::fetch_numbers(const Session &waiter) {
 
 // Closes an idle connection, after its sequence values have been saved for their owner.
 void Pools::retire(ServerConnection &idle) {
-    if (!save_numbers(idle, nullptr)) {
+    if (!save_sequences(idle, nullptr)) {
         idle.close();
         return;
     }
     idle.mark_stale();
-    std::erase(lane_of(idle).idle, &idle);
+    std::erase(subpool_of(idle).idle, &idle);
 }
 
 // Whether a connection is about to be closed, and so will free its slot in a moment.
@@ -468,30 +470,30 @@ bool Pools::is_retiring() const {
            });
 }
 
-bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
+bool Pools::on_sequence_values(ServerConnection &server, const std::string *text) {
     saving_--;
-    const SequenceQuery asked = server.drawn_here().take_asked();
-    if (asked.restored != Asked::nothing) {
-        on_restored(server, asked, text);
+    const SequenceQuery query = server.drawn_here().take_pending_query();
+    if (query.restored != Asked::nothing) {
+        on_restored(server, query, text);
         return true;
     }
     SequenceSources &sources = server.pool().known().sequence_sources;
     std::optional<SavedNumbers> saved;
     if (text != nullptr) {
-        saved = asked.sure ? read_sure_numbers(*text, asked.sequences) : read_saved_numbers(*text);
+        saved = query.sure ? read_sure_numbers(*text, query.sequences) : read_saved_numbers(*text);
     }
     Session *owner = server.session() != nullptr ? server.session() : owner_of(server);
-    if (!saved && asked.sure) {
-        sources.doubt(asked.sources);
+    if (!saved && query.sure) {
+        sources.doubt(query.sources);
         if (owner != nullptr) {
-            ask_for_numbers(server, *owner, asked.sources);
+            ask_for_numbers(server, *owner, query.sources);
             return false;
         }
     }
-    if (asked.searched) {
-        sources.learn(asked.sources, saved.value_or(SavedNumbers()));
-    } else if (saved && !asked.sure) {
-        sources.confirm(asked.sources, saved->drawn);
+    if (query.searched) {
+        sources.learn(query.sources, saved.value_or(SavedNumbers()));
+    } else if (saved && !query.sure) {
+        sources.confirm(query.sources, saved->drawn);
     }
     if (saved) {
         server.drawn_here().forget();
@@ -501,7 +503,7 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
         server.drawn_here().disown();
     }
     if (owner != nullptr && saved) {
-        if (asked.partly && !saved->complete && owner->sequences.values() != nullptr &&
+        if (query.in_open_transaction && !saved->complete && owner->sequences.values() != nullptr &&
             owner->sequences.values()->earlier) {
             owner->sequences.forget(); // the answer is incomplete, so drop the saved values, which may be outdated
         }
@@ -523,7 +525,7 @@ void Pools::disown(const Session &waiter, const ServerConnection *own) {
 
 // If all slots are taken, asks sessions to release connections that they keep only for currval() and do not use now.
 // One connection is released for each waiter for which none is being opened.
-void Pools::part_from_sequences(const Lane &needy) {
+void Pools::part_from_sequences(const Subpool &needy) {
     if (free_slot() >= 0 || !serves(needy.node) || away_since_ms(needy.node) != 0) {
         return;
     }

@@ -28,7 +28,7 @@ class Choice {
     Route standby();
 
     // Whether the standby is known to have replayed everything that the session must see.
-    bool shows_enough(int index) const {
+    bool is_fresh_enough(int index) const {
         const RoutingNode &node = nodes_[index];
         if (node.shown_lsn < shown_lsn_ || node.settings_unknown) {
             return false;
@@ -48,15 +48,15 @@ class Choice {
     }
 
   private:
-    // The nodes that draw() may pick.
-    struct Among {
+    // The nodes that pick() may pick.
+    struct Candidates {
         bool primary = true;
         bool standbys = true;
         bool fresh_only = false;
         bool unweighted = false; // ignore weights, so that a node with weight 0 is eligible too
         int only = -1;
-        int but = -1;
-        bool but_standbys = false;
+        int except = -1;
+        bool except_standbys = false;
     };
 
     bool lags(int index) const {
@@ -64,11 +64,13 @@ class Choice {
         return (how_.max_lag_bytes != 0 && (!node.lag_known || node.lag_bytes > how_.max_lag_bytes)) ||
                (how_.max_delay_us != 0 && (node.delay_us < 0 || node.delay_us > how_.max_delay_us));
     }
-    bool eligible(int index, const Among &among) const;
-    int draw(const Among &among, uint32_t random) const;
-    double weight(int index, const Among &among) const { return among.unweighted ? 1 : nodes_[index].weight; }
+    bool eligible(int index, const Candidates &candidates) const;
+    int pick(const Candidates &candidates, uint32_t random) const;
+    double weight(int index, const Candidates &candidates) const {
+        return candidates.unweighted ? 1 : nodes_[index].weight;
+    }
     int choose(RouteReason &reason) const;
-    Among preferred() const;
+    Candidates preferred() const;
     Route resolve(int chosen, RouteReason reason) const;
     Route to_primary(RouteReason reason) const { return {.node = nodes_.primary(), .reason = reason}; }
     // Routes to the primary because no standby is fresh enough, and finds the reason to report.
@@ -95,48 +97,49 @@ class Choice {
     uint64_t random_;
 };
 
-bool Choice::eligible(int index, const Among &among) const {
+bool Choice::eligible(int index, const Candidates &candidates) const {
     const RoutingNode &node = nodes_[index];
-    if ((among.only >= 0 && index != among.only) || index == among.but || (among.but_standbys && node.standby) ||
-        node.silent || node.settings_differ) {
+    if ((candidates.only >= 0 && index != candidates.only) || index == candidates.except ||
+        (candidates.except_standbys && node.standby) || node.silent || node.settings_differ) {
         return false;
     }
     if (node.standby) {
-        return among.standbys && (node.weight > 0 || among.unweighted) && (!among.fresh_only || shows_enough(index));
+        return candidates.standbys && (node.weight > 0 || candidates.unweighted) &&
+               (!candidates.fresh_only || is_fresh_enough(index));
     }
-    return among.primary && index == nodes_.primary() && node.up && !nodes_.isolated() &&
-           (node.weight > 0 || among.unweighted);
+    return candidates.primary && index == nodes_.primary() && node.up && !nodes_.isolated() &&
+           (node.weight > 0 || candidates.unweighted);
 }
 
 // Picks a node by weight; with least_connections, only among those with the lowest load per weight. Returns -1 if none.
-int Choice::draw(const Among &among, uint32_t random) const {
-    const auto load = [&](int i) { return nodes_[i].active / weight(i, among); };
+int Choice::pick(const Candidates &candidates, uint32_t random) const {
+    const auto load = [&](int i) { return nodes_[i].active / weight(i, candidates); };
     double most = std::numeric_limits<double>::infinity();
     for (int i = 0; how_.policy == LoadBalancePolicy::least_connections && i < nodes_.size(); i++) {
-        most = eligible(i, among) ? std::min(most, load(i)) : most;
+        most = eligible(i, candidates) ? std::min(most, load(i)) : most;
     }
-    const auto may = [&](int i) { return eligible(i, among) && load(i) <= most; };
+    const auto may = [&](int i) { return eligible(i, candidates) && load(i) <= most; };
     double total = 0;
     int last = -1;
     for (int i = 0; i < nodes_.size(); i++) {
         if (may(i)) {
-            total += weight(i, among);
+            total += weight(i, candidates);
             last = i;
         }
     }
     double point = total * (static_cast<double>(random) / kRandoms);
     for (int i = 0; i < last; i++) {
         if (may(i)) {
-            if (point < weight(i, among)) {
+            if (point < weight(i, candidates)) {
                 return i;
             }
-            point -= weight(i, among);
+            point -= weight(i, candidates);
         }
     }
     return last;
 }
 
-Choice::Among Choice::preferred() const {
+Choice::Candidates Choice::preferred() const {
     switch (session_.redirect.kind) {
     case Kind::primary: return {.standbys = false, .unweighted = true};
     case Kind::standby: return {.primary = false};
@@ -149,34 +152,34 @@ Choice::Among Choice::preferred() const {
 // Chooses a node for the session, transaction or statement, regardless of lag. Returns -1 if no node is eligible.
 int Choice::choose(RouteReason &reason) const {
     const RedirectTarget &redirect = session_.redirect;
-    const Among all{};
+    const Candidates all{};
     if (redirect.kind == Kind::none || (redirect.kind == Kind::node && nodes_.find_id(redirect.node_id) < 0)) {
-        return draw(all, low_bits());
+        return pick(all, low_bits());
     }
     const auto threshold = static_cast<double>(redirect.ratio) * kRandoms;
     if (static_cast<double>(random_ >> 32) < threshold) {
-        Among target = preferred();
-        int node = draw(target, low_bits());
+        Candidates target = preferred();
+        int node = pick(target, low_bits());
         if (node < 0) { // the preferred nodes may all have weight 0
             target.unweighted = true;
-            node = draw(target, low_bits());
+            node = pick(target, low_bits());
         }
         if (node >= 0) {
             reason = RouteReason::preference;
             return node;
         }
-        return draw(all, low_bits());
+        return pick(all, low_bits());
     }
     // The choices outside the preference's ratio go to the other nodes.
-    Among others{};
+    Candidates others{};
     switch (redirect.kind) {
     case Kind::primary: others.primary = false; break;
-    case Kind::standby: others.but_standbys = true; break;
-    case Kind::node: others.but = nodes_.find_id(redirect.node_id); break;
+    case Kind::standby: others.except_standbys = true; break;
+    case Kind::node: others.except = nodes_.find_id(redirect.node_id); break;
     case Kind::none: break;
     }
-    const int node = draw(others, low_bits());
-    return node >= 0 ? node : draw(all, low_bits());
+    const int node = pick(others, low_bits());
+    return node >= 0 ? node : pick(all, low_bits());
 }
 
 // Returns the route for this statement: the chosen node, or another node if the chosen standby is stale or lags.
@@ -184,8 +187,8 @@ Route Choice::resolve(int chosen, RouteReason reason) const {
     if (!nodes_[chosen].standby) {
         return to_primary(reason);
     }
-    if (!shows_enough(chosen)) {
-        chosen = draw({.primary = false, .fresh_only = true}, low_bits());
+    if (!is_fresh_enough(chosen)) {
+        chosen = pick({.primary = false, .fresh_only = true}, low_bits());
         if (chosen < 0) {
             return to_primary();
         }
@@ -226,12 +229,11 @@ Route Choice::make() {
 }
 
 Route Choice::standby() {
-    const int node = draw({.primary = false, .fresh_only = true, .unweighted = false}, low_bits());
-    if (node >= 0) {
-        return {.node = node, .reason = RouteReason::hint};
+    int node = pick({.primary = false, .fresh_only = true}, low_bits());
+    if (node < 0) {
+        node = pick({.primary = false, .fresh_only = true, .unweighted = true}, low_bits());
     }
-    const int any = draw({.primary = false, .fresh_only = true, .unweighted = true}, low_bits());
-    return any >= 0 ? Route{.node = any, .reason = RouteReason::hint} : to_primary();
+    return node >= 0 ? Route{.node = node, .reason = RouteReason::hint} : to_primary();
 }
 
 RouteReason reason_of(Tie tie) {
@@ -242,7 +244,7 @@ RouteReason reason_of(Tie tie) {
     }
 }
 
-bool wrote_too_much(const RouteSession &session, DisableOnWrite on_write) {
+bool disabled_by_write(const RouteSession &session, DisableOnWrite on_write) {
     switch (on_write) {
     case DisableOnWrite::always: return session.wrote;
     case DisableOnWrite::trans_transaction:
@@ -330,7 +332,7 @@ Route decide_route(const RoutingNeed &need, const RouteSession &session, const T
     if (!how.enabled) {
         return to_primary(RouteReason::off);
     }
-    if (wrote_too_much(session, how.on_write)) {
+    if (disabled_by_write(session, how.on_write)) {
         return to_primary(RouteReason::wrote);
     }
     return choice.make();
@@ -353,11 +355,6 @@ void note_transaction_end(RouteSession &session, const LoadBalancing &how) {
     }
 }
 
-void Destination::go(const Route &route) {
-    route_ = route;
-    sent_ = false;
-}
-
 void Destination::choose(const Route &route, int primary, size_t bytes, bool repeatable) {
     reconsider();
     go(route);
@@ -369,21 +366,11 @@ void Destination::choose(const Route &route, int primary, size_t bytes, bool rep
     }
 }
 
-void Destination::choose_as_read(size_t bytes) {
-    left_ = static_cast<uint32_t>(bytes);
-    state_ = State::chosen;
-}
-
 void Destination::reconsider() {
     left_ = kept_ = 0;
     if (state_ == State::chosen) {
         state_ = State::none;
     }
-}
-
-uint32_t Destination::retry() {
-    state_ = State::retried;
-    return std::exchange(left_, 0U);
 }
 
 } // namespace pgbalancer

@@ -6,7 +6,7 @@
 // The basic rule is that no transaction is ever open on a standby. A read runs on a standby as its own implicit
 // transaction, while the client's BEGIN, if any, stays deferred. The first statement that is not a plain read opens the
 // transaction on the primary. The session then stays on that server connection until the transaction ends, and needs no
-// routing. RouteSession records this (Tie) only for the counters and for EXPLAIN ROUTE.
+// routing. RouteSession records this (`tie`) only for the counters and for EXPLAIN ROUTE.
 #pragma once
 
 #include "child/routing/topology.h"
@@ -178,11 +178,17 @@ class Destination {
 
     // -- The choice.
     // Sets a route that needs no look at the request: the same node as before, or the primary.
-    void go(const Route &route);
+    void go(const Route &route) {
+        route_ = route;
+        sent_ = false;
+    }
     // Sets the router's choice for a request of `bytes` bytes. A `repeatable` request is rerun if the primary is lost.
     void choose(const Route &route, int primary, size_t bytes, bool repeatable);
     // Makes the primary run the request as a standby would: outside the deferred transaction.
-    void choose_as_read(size_t bytes);
+    void choose_as_read(size_t bytes) {
+        left_ = static_cast<uint32_t>(bytes);
+        state_ = State::chosen;
+    }
     // Drops a choice that has not been acted on, so that the request is routed again.
     void reconsider();
 
@@ -203,7 +209,10 @@ class Destination {
     void handled(size_t bytes) { left_ -= static_cast<uint32_t>(std::min<size_t>(bytes, left_)); }
     void refuse() { state_ = State::refused; } // the standby refused; the request is retried when the lease ends
     // Marks the request for a retry. Returns the number of its unhandled bytes, which the retry replaces too.
-    uint32_t retry();
+    uint32_t retry() {
+        state_ = State::retried;
+        return std::exchange(left_, 0U);
+    }
     // Call when the request has been answered or lost.
     void end() {
         left_ = 0;

@@ -123,15 +123,6 @@ std::string_view bare(std::string_view text) {
                : text.substr(first, last + 1 - first);
 }
 
-RedirectTarget::Kind kind_of(RedirectEntry::Kind kind) {
-    switch (kind) {
-    case RedirectEntry::Kind::primary: return RedirectTarget::Kind::primary;
-    case RedirectEntry::Kind::standby: return RedirectTarget::Kind::standby;
-    case RedirectEntry::Kind::node: return RedirectTarget::Kind::node;
-    }
-    return RedirectTarget::Kind::none;
-}
-
 } // namespace
 
 RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded) {
@@ -257,13 +248,14 @@ RedirectPreferences::RedirectPreferences(const Config &config)
       by_app_name_(compiled(config.app_name_redirect_preference_list)) {}
 
 std::vector<RedirectPreferences::Entry> RedirectPreferences::compiled(const std::vector<RedirectEntry> &list) {
+    using Kind = RedirectTarget::Kind;
     std::vector<Entry> entries;
     for (const RedirectEntry &each : list) {
+        const Kind kind = each.kind == RedirectEntry::Kind::primary   ? Kind::primary
+                          : each.kind == RedirectEntry::Kind::standby ? Kind::standby
+                                                                      : Kind::node;
         if (auto pattern = Pattern::compile(each.pattern, Pattern::Case::matters)) { // src/config refuses bad patterns
-            entries.push_back({.pattern = std::move(*pattern),
-                               .target = {.kind = kind_of(each.kind),
-                                          .node_id = each.node_id,
-                                          .ratio = static_cast<float>(each.ratio)}});
+            entries.push_back({std::move(*pattern), {kind, each.node_id, static_cast<float>(each.ratio)}});
         }
     }
     return entries;

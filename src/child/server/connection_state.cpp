@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-bool Established::set(ParameterSetRef settings) {
+bool ConnectionSettings::set(ParameterSetRef settings) {
     now_ = std::move(settings);
     bool differs = false;
     for (const auto &entry : now_->entries()) {
@@ -16,7 +16,7 @@ bool Established::set(ParameterSetRef settings) {
     return differs;
 }
 
-bool Established::note_custom(const std::string &name) {
+bool ConnectionSettings::note_custom(const std::string &name) {
     const bool leaves_trace =
         name.find('.') != std::string::npos ||
         std::ranges::find(login_settings_, name, &ParameterSet::Entry::name) != login_settings_.end();
@@ -27,8 +27,8 @@ bool Established::note_custom(const std::string &name) {
     return true;
 }
 
-ParameterSet::Entries Established::settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
-                                                       const std::vector<std::string> &asked) const {
+ParameterSet::Entries ConnectionSettings::settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
+                                                              const std::vector<std::string> &asked) const {
     for (const ParameterSet::Entry &at_login : login_settings_) {
         const auto is_it = [&at_login](const ParameterSet::Entry &entry) { return entry.name == at_login.name; };
         const auto now = std::ranges::find_if(found, is_it);
@@ -48,19 +48,20 @@ ParameterSet::Entries Established::settings_of_session(ParameterSet::Entries fou
     return found;
 }
 
-bool Established::fits(const Needs &needs) const {
-    return (born_with_ == needs.birth || born_with_ == needs.at_start) && !(has_temp_schema_ && needs.no_temp_schema) &&
+bool ConnectionSettings::fits(const Needs &needs) const {
+    return (startup_settings_ == needs.startup || startup_settings_ == needs.at_start) &&
+           !(has_temp_schema_ && needs.no_temp_schema) &&
            std::ranges::all_of(custom_, [&needs](const auto &name) { return needs.now->find(name) != nullptr; });
 }
 
-const std::string *Established::digest() const {
+const std::string *ConnectionSettings::digest() const {
     const auto at = std::ranges::find(digests_, now_, &decltype(digests_)::value_type::first);
     return at == digests_.end() ? nullptr : &at->second;
 }
 
-void Established::note_digest(std::string digest) {
+void ConnectionSettings::note_digest(std::string digest) {
     std::erase_if(digests_, [this](const auto &known) { return known.first == now_; });
-    if (digests_.size() == kMostDigests) {
+    if (digests_.size() == kMaxDigests) {
         digests_.erase(digests_.begin());
     }
     digests_.emplace_back(now_, std::move(digest));
@@ -73,14 +74,14 @@ void append_columns(std::string_view body, std::string &text) {
     }
 }
 
-void OwnAnswer::begin(Purpose purpose) {
+void OwnQueryResult::begin(Purpose purpose) {
     failed_ = false;
     if (purpose == Purpose::probe || purpose == Purpose::inspection) {
         probe_ = {};
     }
 }
 
-void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known) {
+void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &known) {
     if (purpose == Purpose::probe || purpose == Purpose::inspection) {
         failed_ = !read_probe_row(body, probe_) || failed_;
         return;
@@ -106,7 +107,7 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
     }
 }
 
-void OwnAnswer::note_error(const ServerReport &report, std::string_view body) {
+void OwnQueryResult::note_error(const ServerReport &report, std::string_view body) {
     failed_ = true;
     error_ = {std::string(report.message), std::string(report.sqlstate)};
     report_ = body;

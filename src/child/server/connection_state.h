@@ -24,28 +24,28 @@ namespace pgbalancer {
 
 struct Database;
 
-// Established holds the settings of one server connection, and decides which sessions it can serve.
+// ConnectionSettings holds the settings of one server connection, and decides which sessions it can serve.
 //
 // A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
 // has not set it must not see it. A connection that logged in with startup settings serves only sessions with the same
 // startup settings, and a session that needs such a connection gets no other.
 // A server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
 // temporary objects. So a session with pg_temp in its search_path gets a process without a temporary schema.
-class Established {
+class ConnectionSettings {
   public:
-    explicit Established(const ParameterSetRef &none) : now_(none), born_with_(none) {}
+    explicit ConnectionSettings(const ParameterSetRef &none) : now_(none), startup_settings_(none) {}
 
     const ParameterSetRef &now() const { return now_; }
     // The settings in the connection's own startup packet, which RESET restores. Empty for a general connection.
-    const ParameterSetRef &born_with() const { return born_with_; }
-    void be_born_with(const ParameterSetRef &birth) { born_with_ = birth; }
+    const ParameterSetRef &born_with() const { return startup_settings_; }
+    void set_startup_settings(const ParameterSetRef &startup) { startup_settings_ = startup; }
     // Both functions return true if they record a new setting that makes this connection differ from others.
     bool set(ParameterSetRef settings);
     bool note_custom(const std::string &name);
     void note_temp_schema() { has_temp_schema_ = true; }
     bool has_temp_schema() const { return has_temp_schema_; }
     void discard_all() {
-        now_ = born_with_;
+        now_ = startup_settings_;
         trusted_settings_ = SIZE_MAX;
     }
 
@@ -67,7 +67,7 @@ class Established {
                                               const std::vector<std::string> &asked) const;
 
     struct Needs {
-        const ParameterSetRef &birth; // required startup settings of the connection; empty if there is no requirement
+        const ParameterSetRef &startup; // required startup settings of the connection; empty if there is no requirement
         const ParameterSetRef &at_start; // the client's startup settings
         const ParameterSetRef &now;
         bool no_temp_schema; // the connection must not have a temporary schema yet
@@ -86,10 +86,10 @@ class Established {
     void note_digest(std::string digest);
 
   private:
-    static constexpr size_t kMostDigests = 8;
+    static constexpr size_t kMaxDigests = 8;
 
     ParameterSetRef now_;
-    ParameterSetRef born_with_;
+    ParameterSetRef startup_settings_;
     ParameterSetRef reported_;
     ParameterSetRef reported_first_;
     std::vector<std::string> custom_;
@@ -112,8 +112,8 @@ struct SequenceQuery {
     std::vector<uint32_t> sequences = {}; // the sequences to read, if `sure` is set or the query was sent ahead
     bool searched = false;
     bool sure = false;
-    bool partly = false;             // runs in a transaction; a read omits sequences advanced only before it began
-    Asked restored = Asked::nothing; // if set, the query restores values instead: see Pools::restore_numbers()
+    bool in_open_transaction = false; // runs in a transaction; a read omits sequences advanced only before it began
+    Asked restored = Asked::nothing;  // if set, the query restores values instead: see Pools::restore_numbers()
 
     // -- Only for a query that is sent ahead of another session's statement.
     SequenceUser owner = {};
@@ -153,7 +153,7 @@ class DrawnHere {
     uint64_t owner() const { return owner_ == kSeveral ? 0 : owner_; }
     uint32_t owner_index() const { return index_; }
     // Returns true if the session owns the values here and has drawn none on another connection since.
-    bool are_last_of(const SequenceUser &session) const {
+    bool holds_latest_of(const SequenceUser &session) const {
         return owner_ == session.identity && draws_ == session.draws;
     }
 
@@ -183,8 +183,8 @@ class DrawnHere {
     bool written_by_another(uint64_t identity) const { return writer_ != 0 && writer_ != identity; }
 
     // Remembers a query for sequence values until its answer arrives.
-    void note_asked(SequenceQuery asked) { asked_ = std::move(asked); }
-    SequenceQuery take_asked() { return std::exchange(asked_, {}); }
+    void set_pending_query(SequenceQuery asked) { pending_query_ = std::move(asked); }
+    SequenceQuery take_pending_query() { return std::exchange(pending_query_, {}); }
 
   private:
     static constexpr uint64_t kSeveral = UINT64_MAX;
@@ -197,7 +197,7 @@ class DrawnHere {
     bool has_temporary_ = false;
     uint64_t attempted_for_ = 0;
     uint64_t writer_ = 0;
-    SequenceQuery asked_;
+    SequenceQuery pending_query_;
 };
 
 // A copy of what a client has sent since its lease began, kept until the server answers.
@@ -221,12 +221,12 @@ class InputCopy {
         bytes_.clear();
         transaction_ = transaction;
     }
-    // Appends client bytes that the session has handled. Gives up copying beyond kMostBytes.
+    // Appends client bytes that the session has handled. Gives up copying beyond kMaxBytes.
     void add(std::string_view handled) {
         if (const char *first = std::exchange(first_, nullptr)) {
             handled.remove_prefix(static_cast<size_t>(first - handled.data()));
         }
-        if (bytes_.size() + handled.size() > kMostBytes) {
+        if (bytes_.size() + handled.size() > kMaxBytes) {
             give_up();
         } else {
             bytes_.append(handled);
@@ -239,7 +239,7 @@ class InputCopy {
 
   private:
     enum class State : uint8_t { off, wanted, on };
-    static constexpr size_t kMostBytes = 65536;
+    static constexpr size_t kMaxBytes = 65536;
 
     State state_ = State::off;
     const char *first_ = nullptr;
@@ -251,7 +251,7 @@ class InputCopy {
 void append_columns(std::string_view body, std::string &text);
 
 // Collects a server's answer to one of pgbalancer's own queries.
-class OwnAnswer {
+class OwnQueryResult {
   public:
     // Called when a query is sent. The previous answer must have been taken.
     void begin(Purpose purpose);

@@ -185,7 +185,7 @@ Expectation OwedReplies::fail_first() {
     return failed;
 }
 
-const std::string *OwedReplies::told_instead() const {
+const std::string *OwedReplies::substitute_error() const {
     const auto note = notes_.find(expected_.front().note);
     return note == notes_.end() || note->second.substitute.empty() ? nullptr : &note->second.substitute;
 }
@@ -246,9 +246,9 @@ void OwedReplies::undo_first(size_t count, bool query_too, ClientStatements *cli
     // own unnamed statement.
     const bool dropped = expected_.front().note == kUnnamedNote;
     const bool by_client = expected_.front().purpose == Purpose::client;
-    ClientStatement nobodys;
+    ClientStatement unused;
     unnamed_changes_.take_back(changes, {.clients = query_too || (dropped && by_client), .servers = dropped},
-                               client != nullptr ? client->unnamed() : nobodys, unnamed_);
+                               client != nullptr ? client->unnamed() : unused, unnamed_);
 }
 
 // Undoes what was assumed for one message that failed or was skipped.
@@ -282,14 +282,14 @@ void OwedReplies::undo(const Expectation &skipped, ClientStatements *client) {
     }
 }
 
-void OwedReplies::take_back_all(ClientStatements *client) {
+void OwedReplies::undo_all(ClientStatements *client) {
     if (client != nullptr) {
         undo_first(expected_.size(), false, client);
     }
     notes_.clear();
 }
 
-void OwedReplies::end_account() {
+void OwedReplies::reset_lease_state() {
     rolled_back_ = false;
     if (!notes_.empty()) {
         notes_.clear(); // a note can be large, and the next lease creates its own

@@ -93,7 +93,7 @@ class OwedReplies {
     }
 
   protected:
-    explicit OwedReplies(size_t most_statements) : statements_(most_statements) {}
+    explicit OwedReplies(size_t max_statements) : statements_(max_statements) {}
     ~OwedReplies() = default;
 
     // -- Called when replies arrive. `client` points to the leasing session's statements; null if there is no session.
@@ -130,7 +130,7 @@ class OwedReplies {
     // Handles ErrorResponse: returns the first queue entry, which has failed. The queue must not be empty.
     Expectation fail_first();
     // Returns the whole ErrorResponse that replaces the server's error for the failed entry, or null if there is none.
-    const std::string *told_instead() const;
+    const std::string *substitute_error() const;
     // Returns the client's name for the statement of the failed entry, or an empty string.
     std::string_view failed_name() const;
     // After an extended-protocol error, drops the entries that the server skips up to the next Sync. Returns true if
@@ -138,10 +138,10 @@ class OwedReplies {
     bool skip_to_sync(ClientStatements *client);
 
     // Undoes the assumptions of all pending entries, because their replies will never arrive.
-    void take_back_all(ClientStatements *client);
+    void undo_all(ClientStatements *client);
     void forget_owed() { expected_.clear(); }
     // Clears the state of the finished lease, so that it does not affect the next session.
-    void end_account();
+    void reset_lease_state();
 
   private:
     static constexpr size_t kMaxExpected = 4096;

@@ -21,24 +21,24 @@ namespace {
 constexpr int64_t kCancelAgainMs = 500;
 
 // Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
-constexpr size_t kLongestAnswer = 4096;
+constexpr size_t kMaxErrorBytes = 4096;
 
 } // namespace
 
 // -- Cancel requests.
 
-bool CancelCourier::send(ServerConnection &server, const CancelSender &sender) {
+bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) {
     const TlsConnectorRef connector = server.encrypted() ? worker_.connectors().to(server.node()) : nullptr;
     if (!start(server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
         return false;
     }
-    errands_.back().sender = sender;
+    requests_.back().sender = sender;
     server.cancel_started();
     return true;
 }
 
-bool CancelCourier::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
-                          ServerConnection *server) {
+bool CancelRequests::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
+                           ServerConnection *server) {
     sockaddr_storage storage{};
     socklen_t size = sizeof storage;
     if (getpeername(peer, reinterpret_cast<sockaddr *>(&storage), &size) != 0) {
@@ -53,26 +53,26 @@ bool CancelCourier::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorR
         log_at(LogLevel::warning, "could not forward a cancel request: could not connect to the server");
         return false;
     }
-    Errand &errand = errands_.emplace_back();
-    errand.courier = this;
-    errand.server = server;
-    errand.pid = pid;
-    errand.secret = secret;
-    errand.fd = std::move(fd);
+    Request &request = requests_.emplace_back();
+    request.owner = this;
+    request.server = server;
+    request.pid = pid;
+    request.secret = secret;
+    request.fd = std::move(fd);
     if (connector != nullptr) {
-        errand.connector = std::move(connector);
-        errand.encryption = std::make_unique<TlsOpening>(*errand.connector, errand.fd.get());
+        request.connector = std::move(connector);
+        request.encryption = std::make_unique<TlsOpening>(*request.connector, request.fd.get());
     }
-    errand.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
-    errand.wait_for(EV_WRITE);
+    request.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
+    request.wait_for(EV_WRITE);
     return true;
 }
 
-void CancelCourier::Errand::wait_for(short what) {
-    io.arm<&Errand::on_io>(courier->worker_.loop(), fd.get(), what, this);
+void CancelRequests::Request::wait_for(short what) {
+    io.arm<&Request::on_io>(owner->worker_.loop(), fd.get(), what, this);
 }
 
-void CancelCourier::Errand::on_io(short) {
+void CancelRequests::Request::on_io(short) {
     if (done) {
         return;
     }
@@ -89,10 +89,10 @@ void CancelCourier::Errand::on_io(short) {
     if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
-    courier->finish(*this); // the server closes the socket after it has sent the signal
+    owner->finish(*this); // the server closes the socket after it has sent the signal
 }
 
-void CancelCourier::Errand::encrypt() {
+void CancelRequests::Request::encrypt() {
     switch (encryption->go_on()) {
     case TlsOpening::Step::wants_to_read: wait_for(EV_READ); return;
     case TlsOpening::Step::wants_to_write: wait_for(EV_WRITE); return;
@@ -105,10 +105,10 @@ void CancelCourier::Errand::encrypt() {
     case TlsOpening::Step::failed: break;
     }
     log_at(LogLevel::warning, "could not forward a cancel request: {}", encryption->problem());
-    courier->finish(*this);
+    owner->finish(*this);
 }
 
-void CancelCourier::Errand::write() {
+void CancelRequests::Request::write() {
     std::string packet;
     MessageWriter w(packet);
     w.begin_untyped().u32(kCancelRequestCode).u32(pid).u32(secret).end();
@@ -116,233 +116,237 @@ void CancelCourier::Errand::write() {
     const ssize_t n =
         tls != nullptr ? tls->write({&all, 1}) : ::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL);
     if (n != static_cast<ssize_t>(packet.size())) {
-        courier->finish(*this); // an empty socket buffer takes 16 bytes unless the socket is broken
+        owner->finish(*this); // an empty socket buffer takes 16 bytes unless the socket is broken
         return;
     }
     sent = true;
     wait_for(EV_READ);
 }
 
-void CancelCourier::finish(Errand &errand) {
-    errand.done = true;
-    errand.io.disarm();
-    errand.tls.reset();
-    errand.fd.reset();
-    if (ServerConnection *server = std::exchange(errand.server, nullptr)) {
+void CancelRequests::finish(Request &request) {
+    request.done = true;
+    request.io.disarm();
+    request.tls.reset();
+    request.fd.reset();
+    if (ServerConnection *server = std::exchange(request.server, nullptr)) {
         server->cancel_finished();
     }
-    worker_.on_cancel_done(errand.sender);
+    worker_.on_cancel_done(request.sender);
 }
 
-void CancelCourier::forget(const ServerConnection &server) {
-    for (Errand &errand : errands_) {
-        if (errand.server == &server) {
-            errand.server = nullptr;
+void CancelRequests::forget(const ServerConnection &server) {
+    for (Request &request : requests_) {
+        if (request.server == &server) {
+            request.server = nullptr;
         }
     }
 }
 
-bool CancelCourier::all_sent() const {
-    return std::ranges::all_of(errands_, [](const Errand &errand) { return errand.sent || errand.done; });
+bool CancelRequests::all_sent() const {
+    return std::ranges::all_of(requests_, [](const Request &request) { return request.sent || request.done; });
 }
 
-void CancelCourier::tick(int64_t now_ms) {
-    for (Errand &errand : errands_) {
-        if (!errand.done && now_ms >= errand.deadline_ms) {
+void CancelRequests::tick(int64_t now_ms) {
+    for (Request &request : requests_) {
+        if (!request.done && now_ms >= request.deadline_ms) {
             // The request may still arrive later, so the target connection must not serve another session.
-            if (errand.server != nullptr) {
-                errand.server->mark_stale();
+            if (request.server != nullptr) {
+                request.server->mark_stale();
             }
-            finish(errand);
+            finish(request);
         }
     }
 }
 
-void CancelCourier::reap() {
-    if (!errands_.empty()) { // this runs in every turn of the loop
-        errands_.remove_if([](const Errand &errand) { return errand.done; });
+void CancelRequests::reap() {
+    if (!requests_.empty()) { // this runs in every turn of the loop
+        requests_.remove_if([](const Request &request) { return request.done; });
     }
 }
 
 // -- Connections that were closed while their server process was busy.
 
-void Departures::add(int slot, const Process &process, UniqueFd fd) {
-    auto &place = places_[static_cast<size_t>(slot)];
-    place = std::make_unique<Departure>();
-    place->all = this;
-    place->slot = slot;
-    place->process = process;
-    place->fd = std::move(fd);
+void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, bool finishes) {
+    auto &entry = slots_[static_cast<size_t>(server.slot())];
+    entry.reset(new ClosingConnection{.all = this,
+                                      .slot = server.slot(),
+                                      .node = server.node(),
+                                      .pid = server.server_pid(),
+                                      .secret = server.server_secret(),
+                                      .encrypted = server.encrypted(),
+                                      .cancelled = !finishes,
+                                      .cancelled_ms = 0,
+                                      .fd = std::move(fd),
+                                      .io = {}});
     count_++;
-    log_at(LogLevel::debug, "node {}: server process {} {}", process.node, process.pid,
-           process.cancelled ? "is canceled because no session is waiting for it"
-                             : "keeps running although no session is waiting for it");
-    if (process.cancelled) {
-        cancel(*place);
+    log_at(LogLevel::debug, "node {}: server process {} {}", entry->node, entry->pid,
+           finishes ? "keeps running although no session is waiting for it"
+                    : "is canceled because no session is waiting for it");
+    if (entry->cancelled) {
+        cancel(*entry);
     }
-    shutdown(place->fd.get(), SHUT_WR);
-    place->io.arm<&Departure::on_io>(pools_.worker().loop(), place->fd.get(), EV_READ, place.get());
+    shutdown(entry->fd.get(), SHUT_WR);
+    entry->io.arm<&ClosingConnection::on_io>(pools_.worker().loop(), entry->fd.get(), EV_READ, entry.get());
 }
 
-void Departures::cancel(Departure &departure) {
-    departure.cancelled_ms = pools_.worker().now_ms();
-    const Process &process = departure.process;
-    const TlsConnectors &connectors = pools_.worker().connectors();
-    pools_.cancels().send(departure.fd.get(), process.pid, process.secret,
-                          process.encrypted ? connectors.to(process.node) : nullptr);
+void ClosingConnections::cancel(ClosingConnection &connection) {
+    connection.cancelled_ms = pools_.worker().now_ms();
+    pools_.cancels().send(connection.fd.get(), connection.pid, connection.secret,
+                          connection.encrypted ? pools_.worker().connectors().to(connection.node) : nullptr);
 }
 
-void Departures::Departure::on_io(short) {
+void ClosingConnections::ClosingConnection::on_io(short) {
     const ssize_t n = recv(fd.get(), all->pools_.worker().server_scratch(), Worker::kScratchBytes, 0);
     if (n == 0 || (n < 0 && errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)) {
         all->finish(slot);
     }
 }
 
-void Departures::finish(int slot) {
-    auto &place = places_[static_cast<size_t>(slot)];
-    place->io.disarm();
-    place->fd.reset();
-    over_.push_back(std::move(place));
+void ClosingConnections::finish(int slot) {
+    auto &entry = slots_[static_cast<size_t>(slot)];
+    entry->io.disarm();
+    entry->fd.reset();
+    finished_.push_back(std::move(entry));
     count_--;
-    pools_.on_departed(slot);
+    pools_.on_process_exited(slot);
 }
 
-void Departures::forget_node(int node) {
-    for (size_t slot = 0; slot < places_.size(); slot++) {
-        if (places_[slot] != nullptr && places_[slot]->process.node == node) {
+void ClosingConnections::forget_node(int node) {
+    for (size_t slot = 0; slot < slots_.size(); slot++) {
+        if (slots_[slot] != nullptr && slots_[slot]->node == node) {
             finish(static_cast<int>(slot));
         }
     }
 }
 
-void Departures::tick(int64_t now_ms) {
-    over_.clear();
-    for (const auto &place : places_) {
-        if (place != nullptr && place->process.cancelled && now_ms - place->cancelled_ms >= kCancelAgainMs) {
-            cancel(*place);
+void ClosingConnections::tick(int64_t now_ms) {
+    finished_.clear();
+    for (const auto &entry : slots_) {
+        if (entry != nullptr && entry->cancelled && now_ms - entry->cancelled_ms >= kCancelAgainMs) {
+            cancel(*entry);
         }
     }
 }
 
 // -- Whether the server is shutting down.
 
-void SurvivalCheck::ask(ServerConnection &server) {
-    for (Visit &visit : visits_) {
-        if (!visit.done && visit.node == server.node()) {
-            visit.late.push_back(&server);
+void ShutdownCheck::ask(ServerConnection &server) {
+    for (Attempt &attempt : attempts_) {
+        if (!attempt.done && attempt.node == server.node()) {
+            attempt.late.push_back(&server);
             return;
         }
     }
     begin({&server});
 }
 
-void SurvivalCheck::begin(std::vector<ServerConnection *> asking) {
-    const ServerConnection &first = *asking.front();
+void ShutdownCheck::begin(std::vector<ServerConnection *> waiting) {
+    const ServerConnection &first = *waiting.front();
     const ResolvedAddress &address = first.address();
-    Visit &visit = visits_.emplace_back();
-    visit.check = this;
-    visit.node = first.node();
-    visit.asking = std::move(asking);
-    visit.deadline_ms = worker_.now_ms() + kPatienceMs;
-    visit.fd.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-    if (visit.fd && connect(visit.fd.get(), reinterpret_cast<const sockaddr *>(&address.storage), address.size) != 0 &&
+    Attempt &attempt = attempts_.emplace_back();
+    attempt.check = this;
+    attempt.node = first.node();
+    attempt.waiting = std::move(waiting);
+    attempt.deadline_ms = worker_.now_ms() + kTimeoutMs;
+    attempt.fd.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (attempt.fd &&
+        connect(attempt.fd.get(), reinterpret_cast<const sockaddr *>(&address.storage), address.size) != 0 &&
         errno != EINPROGRESS) {
-        visit.fd.reset();
+        attempt.fd.reset();
     }
-    if (!visit.fd) {
-        unreachable_.arm<&SurvivalCheck::on_unreachable>(worker_.loop(), std::chrono::milliseconds(0), this);
+    if (!attempt.fd) {
+        unreachable_.arm<&ShutdownCheck::on_unreachable>(worker_.loop(), std::chrono::milliseconds(0), this);
         return; // the timer reports the failure, because the caller is not ready for a callback
     }
-    visit.io.arm<&Visit::on_io>(worker_.loop(), visit.fd.get(), EV_WRITE, &visit);
+    attempt.io.arm<&Attempt::on_io>(worker_.loop(), attempt.fd.get(), EV_WRITE, &attempt);
 }
 
-void SurvivalCheck::Visit::on_io(short) {
+void ShutdownCheck::Attempt::on_io(short) {
     if (done) {
         return;
     }
     if (!sent) {
-        const Pool &pool = (asking.empty() ? late : asking).front()->pool();
+        const Pool &pool = (waiting.empty() ? late : waiting).front()->pool();
         const std::string packet = make_startup_packet(pool, *check->worker_.no_settings());
         if (::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(packet.size())) {
             check->finish(*this, false);
             return;
         }
         sent = true;
-        io.arm<&Visit::on_io>(check->worker_.loop(), fd.get(), EV_READ, this);
+        io.arm<&Attempt::on_io>(check->worker_.loop(), fd.get(), EV_READ, this);
         return;
     }
-    char bytes[kLongestAnswer];
+    char bytes[kMaxErrorBytes];
     const ssize_t n = recv(fd.get(), bytes, sizeof bytes, 0);
     if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
-    heard.append(bytes, n > 0 ? static_cast<size_t>(n) : 0);
-    if (n > 0 && heard.size() < kHeaderBytes) {
+    received.append(bytes, n > 0 ? static_cast<size_t>(n) : 0);
+    if (n > 0 && received.size() < kHeaderBytes) {
         return;
     }
-    if (n <= 0 || heard[0] != 'E') {
+    if (n <= 0 || received[0] != 'E') {
         check->finish(*this, n > 0); // an authentication message means that the server is running
         return;
     }
-    const MessageHeader header = read_header(heard.data());
-    if (heard.size() >= std::min(header.total(), kLongestAnswer)) {
-        check->finish(*this, !read_report(std::string_view(heard).substr(kHeaderBytes)).goes_down());
+    const MessageHeader header = read_header(received.data());
+    if (received.size() >= std::min(header.total(), kMaxErrorBytes)) {
+        check->finish(*this, !read_report(std::string_view(received).substr(kHeaderBytes)).goes_down());
     }
 }
 
-void SurvivalCheck::Visit::close() {
+void ShutdownCheck::Attempt::close() {
     done = true;
     io.disarm();
     fd.reset();
 }
 
-void SurvivalCheck::finish(Visit &visit, bool goes_on) {
-    visit.close();
-    if (!goes_on) {
-        visit.asking.insert(visit.asking.end(), visit.late.begin(), visit.late.end());
-        visit.late.clear();
+void ShutdownCheck::finish(Attempt &attempt, bool is_running) {
+    attempt.close();
+    if (!is_running) {
+        attempt.waiting.insert(attempt.waiting.end(), attempt.late.begin(), attempt.late.end());
+        attempt.late.clear();
     }
-    // Remove one connection at a time, because on_survival() may close other connections in the list.
-    while (!visit.asking.empty()) {
-        ServerConnection *server = visit.asking.back();
-        visit.asking.pop_back();
-        server->on_survival(goes_on);
+    // Remove one connection at a time, because on_shutdown_checked() may close other connections in the list.
+    while (!attempt.waiting.empty()) {
+        ServerConnection *server = attempt.waiting.back();
+        attempt.waiting.pop_back();
+        server->on_shutdown_checked(is_running);
     }
-    if (!visit.late.empty()) {
-        begin(std::exchange(visit.late, {}));
+    if (!attempt.late.empty()) {
+        begin(std::exchange(attempt.late, {}));
     }
 }
 
-void SurvivalCheck::forget(const ServerConnection &server) {
-    for (Visit &visit : visits_) {
-        std::erase(visit.asking, &server);
-        std::erase(visit.late, &server);
-        if (!visit.done && visit.asking.empty() && visit.late.empty()) {
-            visit.close(); // no connection is waiting for the result any more
+void ShutdownCheck::forget(const ServerConnection &server) {
+    for (Attempt &attempt : attempts_) {
+        std::erase(attempt.waiting, &server);
+        std::erase(attempt.late, &server);
+        if (!attempt.done && attempt.waiting.empty() && attempt.late.empty()) {
+            attempt.close(); // no connection is waiting for the result any more
         }
     }
 }
 
-void SurvivalCheck::tick(int64_t now_ms) {
-    for (Visit &visit : visits_) {
-        if (!visit.done && now_ms >= visit.deadline_ms) {
-            finish(visit, false);
+void ShutdownCheck::tick(int64_t now_ms) {
+    for (Attempt &attempt : attempts_) {
+        if (!attempt.done && now_ms >= attempt.deadline_ms) {
+            finish(attempt, false);
         }
     }
 }
 
-void SurvivalCheck::on_unreachable() {
-    for (Visit &visit : visits_) {
-        if (!visit.done && !visit.fd) {
-            finish(visit, false);
+void ShutdownCheck::on_unreachable() {
+    for (Attempt &attempt : attempts_) {
+        if (!attempt.done && !attempt.fd) {
+            finish(attempt, false);
         }
     }
 }
 
-void SurvivalCheck::reap() {
-    if (!visits_.empty()) { // this runs in every turn of the loop
-        visits_.remove_if([](const Visit &visit) { return visit.done; });
+void ShutdownCheck::reap() {
+    if (!attempts_.empty()) { // this runs in every turn of the loop
+        attempts_.remove_if([](const Attempt &attempt) { return attempt.done; });
     }
 }
 
@@ -350,27 +354,27 @@ void SurvivalCheck::reap() {
 
 // True if the connection was reset, which shows that the server did not read all input. The process was then terminated
 // before the client's statement arrived, so the statement was not the reason.
-bool ServerConnection::left_unread() const {
+bool ServerConnection::was_reset() const {
     int error = 0;
     socklen_t size = sizeof error;
     getsockopt(fd_.get(), SOL_SOCKET, SO_ERROR, &error, &size);
     return broken() || error != 0;
 }
 
-// Starts a survival check. Returns false if its result would make no difference to the session.
-bool ServerConnection::ask_survival() {
-    if (farewell_ == Farewell::none || session_ == nullptr || !expected().owes(Purpose::client) || left_unread()) {
+// Starts a shutdown check. Returns false if its result would make no difference to the session.
+bool ServerConnection::check_for_shutdown() {
+    if (farewell_ == Farewell::none || session_ == nullptr || !expected().owes(Purpose::client) || was_reset()) {
         return false;
     }
     end_ = End::awaited;
     wait_for(0);
     session_->pause_input(Wait::ready);
-    pools_.survival().ask(*this);
+    pools_.shutdown_check().ask(*this);
     return true;
 }
 
-void ServerConnection::on_survival(bool goes_on) {
-    if (goes_on) {
+void ServerConnection::on_shutdown_checked(bool is_running) {
+    if (is_running) {
         farewell_ = Farewell::alone;
         if (holding()) {
             release_held(); // the read was terminated on purpose, so it must not be retried on the primary

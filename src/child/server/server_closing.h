@@ -22,18 +22,18 @@ class Pools;
 class ServerConnection;
 class Worker;
 
-// CancelCourier sends cancel requests to servers (manual: Message Flow, Cancelling Requests in
+// CancelRequests sends cancel requests to servers (manual: Message Flow, Cancelling Requests in
 // Progress).
 //
 // Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
 // connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
 // are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
 // each request may take connect_timeout, or one second if that setting is lower.
-class CancelCourier {
+class CancelRequests {
   public:
-    explicit CancelCourier(Worker &worker) : worker_(worker) {}
-    CancelCourier(const CancelCourier &) = delete;
-    CancelCourier &operator=(const CancelCourier &) = delete;
+    explicit CancelRequests(Worker &worker) : worker_(worker) {}
+    CancelRequests(const CancelRequests &) = delete;
+    CancelRequests &operator=(const CancelRequests &) = delete;
 
     // Returns true if the request was started. Worker::on_cancel_done() is then called when the request has ended.
     bool send(ServerConnection &server, const CancelSender &sender = {});
@@ -50,8 +50,8 @@ class CancelCourier {
     void reap();
 
   private:
-    struct Errand {
-        CancelCourier *courier;
+    struct Request {
+        CancelRequests *owner;
         ServerConnection *server;
         uint32_t pid;
         uint32_t secret;
@@ -70,97 +70,95 @@ class CancelCourier {
         void write();
     };
     bool start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector, ServerConnection *server);
-    void finish(Errand &errand);
+    void finish(Request &request);
 
     Worker &worker_;
-    std::list<Errand> errands_;
+    std::list<Request> requests_;
 };
 
-// Departures tracks server connections that were closed while their server process was still busy.
+// ClosingConnections tracks server connections that were closed while their server process was still busy.
 //
 // A server process notices a closed connection only after it has finished its work. Until the process exits, it counts
 // as one of the worker's connections and keeps its slot. The worker shuts down the sending side, discards all input and
 // waits for end of file: PostgreSQL leaves the socket open until the process exits. Work that would not be committed is
 // cancelled.
-class Departures {
+class ClosingConnections {
   public:
-    Departures(Pools &pools, int slots) : pools_(pools), places_(static_cast<size_t>(slots)) {}
-    Departures(const Departures &) = delete;
-    Departures &operator=(const Departures &) = delete;
+    ClosingConnections(Pools &pools, int slots) : pools_(pools), slots_(static_cast<size_t>(slots)) {}
+    ClosingConnections(const ClosingConnections &) = delete;
+    ClosingConnections &operator=(const ClosingConnections &) = delete;
 
-    struct Process {
-        int node;
-        uint32_t pid;
-        uint32_t secret;
-        bool cancelled; // the process's work must be cancelled
-        bool encrypted = false;
-    };
-    void add(int slot, const Process &process, UniqueFd fd);
-    bool holds(int slot) const { return places_[static_cast<size_t>(slot)] != nullptr; }
+    // Takes over the socket of a connection that is being closed. Its work is cancelled unless `finishes` is set.
+    void add(const ServerConnection &server, UniqueFd fd, bool finishes);
+    bool holds(int slot) const { return slots_[static_cast<size_t>(slot)] != nullptr; }
     int count() const { return count_; }
     // Frees the slots of a lost node, whose processes may never be seen to exit.
     void forget_node(int node);
     void tick(int64_t now_ms);
 
   private:
-    struct Departure {
-        Departures *all;
+    struct ClosingConnection {
+        ClosingConnections *all;
         int slot;
-        Process process;
+        int node;
+        uint32_t pid;
+        uint32_t secret;
+        bool encrypted;
+        bool cancelled; // the process's work must be cancelled
         int64_t cancelled_ms;
         UniqueFd fd;
         IoEvent io;
         void on_io(short what);
     };
-    void cancel(Departure &departure);
+    void cancel(ClosingConnection &connection);
     void finish(int slot);
 
     Pools &pools_;
-    std::vector<std::unique_ptr<Departure>> places_; // indexed by slot
-    std::vector<std::unique_ptr<Departure>> over_;   // finished entries, kept until the next tick()
+    std::vector<std::unique_ptr<ClosingConnection>> slots_;    // indexed by slot
+    std::vector<std::unique_ptr<ClosingConnection>> finished_; // finished entries, kept until the next tick()
     int count_ = 0;
 };
 
-// SurvivalCheck finds out whether a server is still running after one of its processes was terminated.
+// ShutdownCheck finds out whether a server is still running after one of its processes was terminated.
 //
 // pg_terminate_backend() and a shutdown send the same error (57P01). But a server that shuts down refuses new logins
 // before it signals its processes (postmaster.c). So a test connection opened after the error shows the difference.
-// At most one test runs per node, asynchronously in the worker. No answer within kPatienceMs counts as a shutdown.
-class SurvivalCheck {
+// At most one test runs per node, asynchronously in the worker. No answer within kTimeoutMs counts as a shutdown.
+class ShutdownCheck {
   public:
-    explicit SurvivalCheck(Worker &worker) : worker_(worker) {}
-    SurvivalCheck(const SurvivalCheck &) = delete;
-    SurvivalCheck &operator=(const SurvivalCheck &) = delete;
+    explicit ShutdownCheck(Worker &worker) : worker_(worker) {}
+    ShutdownCheck(const ShutdownCheck &) = delete;
+    ShutdownCheck &operator=(const ShutdownCheck &) = delete;
 
-    // Calls server.on_survival() later. If the connection closes before that, forget() must be called.
+    // Calls server.on_shutdown_checked() later. If the connection closes before that, forget() must be called.
     void ask(ServerConnection &server);
     void forget(const ServerConnection &server);
     void tick(int64_t now_ms);
     void reap();
 
   private:
-    static constexpr int64_t kPatienceMs = 1000;
+    static constexpr int64_t kTimeoutMs = 1000;
 
-    struct Visit {
-        SurvivalCheck *check;
+    struct Attempt {
+        ShutdownCheck *check;
         int node;
-        std::vector<ServerConnection *> asking;
+        std::vector<ServerConnection *> waiting;
         std::vector<ServerConnection *> late; // asked during this test, so they need another if this one succeeds
         UniqueFd fd;
         IoEvent io;
         int64_t deadline_ms = 0;
-        std::string heard;
+        std::string received;
         bool sent = false;
         bool done = false;
         void on_io(short what);
         void close();
     };
-    void begin(std::vector<ServerConnection *> asking);
-    void finish(Visit &visit, bool goes_on);
+    void begin(std::vector<ServerConnection *> waiting);
+    void finish(Attempt &attempt, bool is_running);
     void on_unreachable();
 
     Worker &worker_;
-    std::list<Visit> visits_;
+    std::list<Attempt> attempts_;
     TimerEvent unreachable_;
 };
 

@@ -38,7 +38,7 @@ ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
     : OwedReplies(static_cast<size_t>(pools.worker().config().prepared_statement_cache_size)), pools_(pools),
       worker_(pools.worker()), out_(worker_.to_servers()), pool_(pool), slot_(slot), node_(node),
       age_share_(static_cast<uint8_t>(worker_.dice().roll())), opened_ms_(worker_.now_ms()),
-      copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), established_(worker_.no_settings()),
+      copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), settings_(worker_.no_settings()),
       unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
       published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
       created_us_(wall_now_us()) {}
@@ -130,7 +130,7 @@ void ServerConnection::read_some() {
     char *scratch = worker_.server_scratch();
     const ssize_t n = receive({scratch, Worker::kScratchBytes});
     if (n > 0) {
-        take_in({scratch, static_cast<size_t>(n)});
+        on_input({scratch, static_cast<size_t>(n)});
     } else {
         on_nothing_read(n);
     }
@@ -138,7 +138,7 @@ void ServerConnection::read_some() {
 
 void ServerConnection::on_received(const char *bytes, ssize_t result) {
     if (result > 0) {
-        take_in({bytes, static_cast<size_t>(result)});
+        on_input({bytes, static_cast<size_t>(result)});
     } else if (result != -EINTR) {
         errno = static_cast<int>(-result);
         on_nothing_read(result);
@@ -159,7 +159,7 @@ void ServerConnection::on_nothing_read(ssize_t n) {
     on_broken();
 }
 
-void ServerConnection::take_in(std::string_view fresh) {
+void ServerConnection::on_input(std::string_view fresh) {
     if (cancel_in_flight() && state_ == State::leased) {
         // Hold the reply until cancel_finished(). Otherwise the signal could cancel the client's next statement.
         in_.append(fresh);
@@ -171,7 +171,7 @@ void ServerConnection::take_in(std::string_view fresh) {
         if (state_ == State::closed) {
             return; // the node may no longer be the primary, so its replies must not reach a client
         }
-        if (frozen() || must_wait_for_others()) {
+        if (frozen() || must_await_announcement()) {
             in_.append(fresh);
             return;
         }
@@ -181,9 +181,9 @@ void ServerConnection::take_in(std::string_view fresh) {
 
 // Returns true if the input must be held, because it may acknowledge a write that other pgbalancers must know of first.
 // go_on() is called once they know.
-bool ServerConnection::must_wait_for_others() {
+bool ServerConnection::must_await_announcement() {
     if (session_ == nullptr || !session_->this_lease.changes_data() || !worker_.announces() ||
-        worker_.announcement().stands()) {
+        worker_.announcement().is_valid()) {
         return false;
     }
     pools_.unannounced().hold(*this);
@@ -192,8 +192,8 @@ bool ServerConnection::must_wait_for_others() {
 }
 
 void ServerConnection::go_on() {
-    const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in take_in()
-    if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_wait_for_others()) {
+    const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in on_input()
+    if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_await_announcement()) {
         return;
     }
     read_buffered({});
@@ -241,7 +241,7 @@ bool ServerConnection::has_undelivered() const {
     return address_.family() != AF_UNIX && ioctl(fd_.get(), SIOCOUTQ, &bytes) == 0 && bytes > 0;
 }
 
-bool ServerConnection::is_unheard() const {
+bool ServerConnection::is_unresponsive() const {
     constexpr unsigned kAgain = 2; // two retransmissions take about 0.6 s in a local network
     tcp_info info{};
     socklen_t size = sizeof info;
@@ -290,7 +290,7 @@ void ServerConnection::on_broken() {
         close(); // the server's fatal error has already been handled
         return;
     }
-    if (!ask_survival()) {
+    if (!check_for_shutdown()) {
         lose();
     }
 }
@@ -327,9 +327,9 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     worker_.to_servers().flush();
     worker_.turn_receives().forget(*this);
     send_at_once();
-    const bool polite = state_ == State::idle && !broken();
-    const bool works = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
-    const bool finishes = works && last != nullptr && last->is_worth_finishing(*this);
+    const bool sends_terminate = state_ == State::idle && !broken();
+    const bool is_working = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
+    const bool finishes = is_working && last != nullptr && last->is_worth_finishing(*this);
     if (state_ >= State::idle && !is_login_check()) {
         bump(worker_.shared().node_counters(worker_.index(), node_).closings);
     }
@@ -337,31 +337,32 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     if (opening_ != nullptr) {
         opening_->resolving.cancel();
     }
-    if (polite) {
+    if (sends_terminate) {
         static constexpr char kTerminate[] = {'X', 0, 0, 0, 4};
         out_.add(*this, {kTerminate, sizeof kTerminate});
         out_.flush();
     }
     io_.disarm();
     unread_.disarm();
-    if (works) {
-        pools_.depart(*this, std::move(fd_), finishes);
+    if (is_working) {
+        publish_lease();
+        pools_.closing().add(*this, std::move(fd_), finishes);
     }
     tls_.reset();
     fd_.reset();
     worker_.to_servers().forget(*this);
     pools_.cancels().forget(*this);
-    pools_.survival().forget(*this);
+    pools_.shutdown_check().forget(*this);
     if (expected().owes(Purpose::facts)) {
         pool_.known().abandon_facts();
     }
     if (expected().owes(Purpose::numbers)) {
-        pools_.on_numbers_lost();
+        pools_.on_sequence_query_lost();
     }
     pending_.clear();
     in_.clear();
-    take_back_all(clients());
-    if (!works) {
+    undo_all(clients());
+    if (!is_working) {
         published_.clear();
     }
     Session *session = std::exchange(session_, nullptr);
@@ -418,14 +419,14 @@ void ServerConnection::end_lease() {
     state_ = State::idle;
     idle_since_ms_ = worker_.now_ms();
     batch_began_ms_ = 0;
-    end_account();
+    reset_lease_state();
     resume_reading();
     publish_lease();
 }
 
 void ServerConnection::end_inspection() {
     state_ = State::idle;
-    end_account();
+    reset_lease_state();
     publish_lease();
 }
 
@@ -450,7 +451,7 @@ void ServerConnection::abandon() {
     resume_reading();
     const bool discards =
         session->pins() != 0 || session->this_lease.may_leave_state() || !(settings() == session->settings.now());
-    if (session->leaves_unknown_state() || (discards && established_.has_login_settings())) {
+    if (session->leaves_unknown_state() || (discards && settings_.has_login_settings())) {
         close(); // no statement can undo the session's state
         return;
     }
@@ -476,7 +477,7 @@ void ServerConnection::cancel_finished() {
         return;
     }
     if (worker_.write_lease().watched()) {
-        worker_.write_lease().look(); // check the write lease before forwarding, as in take_in()
+        worker_.write_lease().look(); // check the write lease before forwarding, as in on_input()
     }
     go_on();
 }
@@ -489,7 +490,7 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     send_copy(message);
     expect(Reply::query, purpose);
     set_unnamed({}); // a Query destroys the unnamed statement
-    begin_own_question(purpose);
+    begin_own_query(purpose);
 }
 
 void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose) {
@@ -498,10 +499,11 @@ void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef>
     }
     send_sync();
     expect(Reply::sync, purpose);
-    begin_own_question(purpose);
+    begin_own_query(purpose);
 }
 
-bool ServerConnection::ask_numbers_ahead(std::span<const PreparedStatementRef> statements, SequenceQuery question) {
+bool ServerConnection::send_sequence_query_ahead(std::span<const PreparedStatementRef> statements,
+                                                 SequenceQuery question) {
     const auto is_prepared = [this](const auto &statement) { return this->statements().touch(*statement) != nullptr; };
     if (has_sent_ahead() || !std::ranges::all_of(statements, is_prepared)) {
         return false;
@@ -528,8 +530,8 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
     set_unnamed({.exists = true, .statement = {}});
 }
 
-void ServerConnection::begin_own_question(Purpose purpose) {
-    own_answer_.begin(purpose);
+void ServerConnection::begin_own_query(Purpose purpose) {
+    own_result_.begin(purpose);
     if (purpose == Purpose::facts) {
         pool_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
     }
@@ -540,19 +542,18 @@ void ServerConnection::begin_own_question(Purpose purpose) {
 }
 
 bool ServerConnection::fits(const Session &session) const {
-    return established_.fits(
-        {.birth = required_startup_settings(session),
-         .at_start = session.settings.at_start(),
-         .now = session.settings.now(),
-         .no_temp_schema = established_.has_temp_schema() && session.settings.searches_temp_schema()});
+    return settings_.fits({.startup = required_startup_settings(session),
+                           .at_start = session.settings.at_start(),
+                           .now = session.settings.now(),
+                           .no_temp_schema = settings_.has_temp_schema() && session.settings.searches_temp_schema()});
 }
 
 bool ServerConnection::has_numbers_of(const Session &session) const {
-    return drawn_here_.are_last_of(session.sequences.user(session));
+    return sequence_state_.holds_latest_of(session.sequences.user(session));
 }
 
 void ServerConnection::note_temp_schema() {
-    established_.note_temp_schema();
+    settings_.note_temp_schema();
     pool_.not_plain();
 }
 
@@ -563,13 +564,13 @@ void ServerConnection::publish_session() {
 }
 
 void ServerConnection::set_settings(ParameterSetRef settings) {
-    if (established_.set(std::move(settings))) {
+    if (settings_.set(std::move(settings))) {
         pool_.not_plain();
     }
 }
 
 void ServerConnection::note_custom_setting(const std::string &name) {
-    if (established_.note_custom(name)) {
+    if (settings_.note_custom(name)) {
         pool_.not_plain();
     }
 }
@@ -617,18 +618,18 @@ void ServerConnection::publish_lease() {
     published_.publish(lease);
 }
 
-void Unannounced::start() {
+void HeldReplies::start() {
     if (bell_ >= 0) {
-        event_.arm<&Unannounced::on_bell>(pools_.worker().loop(), bell_, EV_READ, this);
+        event_.arm<&HeldReplies::on_bell>(pools_.worker().loop(), bell_, EV_READ, this);
     }
 }
 
-void Unannounced::on_bell(short) {
+void HeldReplies::on_bell(short) {
     answer_bell(bell_);
     go_on();
 }
 
-void Unannounced::go_on() {
+void HeldReplies::go_on() {
     for (const int slot : std::exchange(held_, {})) {
         if (ServerConnection *server = pools_.at(slot)) {
             server->go_on(); // harmless if another connection has taken the slot by now

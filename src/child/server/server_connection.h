@@ -37,10 +37,10 @@ class Worker;
 
 // The function checks and the login probe of one connection (pool_queries.cpp).
 struct Inspection {
-    int64_t next_ms = 0;         // until this time the connection is lent without checking whether an inspection is due
-    FunctionQuestion question;   // the running function check, alone or with a probe
-    bool under_way = false;      // the pool waits for an answer
-    bool numbers_wanted = false; // a session asked for the connection's sequence values during the inspection
+    int64_t next_ms = 0;       // until this time the connection is lent without checking whether an inspection is due
+    FunctionQuestion question; // the running function check, alone or with a probe
+    bool under_way = false;    // the pool waits for an answer
+    bool sequences_wanted = false;  // a session asked for the connection's sequence values during the inspection
     int64_t replace_ms = INT64_MAX; // at this time the connection is closed, as if by connection_max_age
     bool discard_due = false;       // a changed function may have left state on the connection
     bool just_checked = false;      // lend it even if more DDL has run, so that sessions do not wait for the DDL to end
@@ -58,9 +58,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     ServerConnection(Pools &pools, Pool &pool, int slot, int node);
     ~ServerConnection();
 
-    // Both functions start to connect and log in, and report the outcome to the pool. `birth` holds the startup
+    // Both functions start to connect and log in, and report the outcome to the pool. `startup` holds the startup
     // settings to log in with, as statements (setting_statement); it may be empty. `startup_packet` is sent as it is.
-    void open(const NodeSnapshot &node, const ParameterSetRef &birth);
+    void open(const NodeSnapshot &node, const ParameterSetRef &startup);
     void open_replication(const NodeSnapshot &node, std::string startup_packet);
     // Assigns a replication connection to its session before the connection is open.
     void bind_replication(Session &session) { session_ = &session; }
@@ -84,7 +84,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Whether the server process was terminated, and whether its server is still running (server_closing.h).
     Farewell farewell() const { return farewell_; }
     const std::string &last_words() const { return last_words_; } // body of the ErrorResponse
-    void on_survival(bool goes_on);
+    void on_shutdown_checked(bool is_running);
     const ResolvedAddress &address() const { return address_; }
 
     State state() const { return state_; }
@@ -109,10 +109,10 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void mark_stale() { reuse_ = Reuse::no; }
     // True if the connection is to be replaced as soon as a new one can be opened. Either its standby had not replayed
     // the latest defaults of the role or database at login, or it has expired while its server refuses logins.
-    bool unwanted() const { return reuse_ == Reuse::until_replaced; }
-    void set_unwanted() { reuse_ = stale() ? Reuse::no : Reuse::until_replaced; }
-    // Returns this connection's age limit, 75 to 100 % of `most`, so that connections do not all expire together.
-    int64_t share_of(int64_t most) const { return most - most / 4 * age_share_ / 256; }
+    bool awaits_replacement() const { return reuse_ == Reuse::until_replaced; }
+    void mark_for_replacement() { reuse_ = stale() ? Reuse::no : Reuse::until_replaced; }
+    // Returns this connection's age limit, 75 to 100 % of `max_age`, so that connections do not all expire together.
+    int64_t age_limit(int64_t max_age) const { return max_age - max_age / 4 * age_share_ / 256; }
     const std::string &host() const { return node_host_; }
     bool encrypted() const { return tls_ != nullptr; }
     bool cancel_in_flight() const { return cancels_in_flight_ > 0; }
@@ -178,7 +178,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
     // Rows (kind, name, value) collected by the last probe.
-    ProbeResult take_probe() { return own_answer_.take_probe(); }
+    ProbeResult take_probe() { return own_result_.take_probe(); }
 
     // -- Statements that go to the server in front of a session's first message. They cost no round trip: the session
     // does not wait for their replies, and these are not among the OwedReplies. The replies arrive first, and
@@ -186,36 +186,34 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Asks for the sequence value that the previous session has drawn. The query is a batch with its own Sync, so its
     // failure does not concern the session. The connection must be quiet(). Returns false and sends nothing if a
     // statement is not prepared here, or earlier replies sent ahead are pending.
-    bool ask_numbers_ahead(std::span<const PreparedStatementRef> statements, SequenceQuery query);
-    const SequenceQuery *numbers_ahead() const { return query_ahead_.get(); }
+    bool send_sequence_query_ahead(std::span<const PreparedStatementRef> statements, SequenceQuery query);
+    const SequenceQuery *sequence_query_ahead() const { return query_ahead_.get(); }
     // Sends the session's settings, between BEGIN and COMMIT and without a Sync. If one fails, the server skips the
     // session's statement, which therefore never runs with wrong settings.
     void send_settings_ahead(const std::vector<std::string> &statements);
 
     // -- The settings of this connection.
-    const ParameterSetRef &settings() const { return established_.now(); }
+    const ParameterSetRef &settings() const { return settings_.now(); }
     void set_settings(ParameterSetRef settings);
-    const ParameterSetRef &born_with() const { return established_.born_with(); }
+    const ParameterSetRef &born_with() const { return settings_.born_with(); }
     bool fits(const Session &session) const;
     void note_custom_setting(const std::string &name);
     void note_temp_schema();
-    const std::string *digest() const { return established_.digest(); }
-    void note_digest(std::string digest) { established_.note_digest(std::move(digest)); }
-    const ParameterSetRef &reported() const { return established_.reported(); }
+    const std::string *digest() const { return settings_.digest(); }
+    void note_digest(std::string digest) { settings_.note_digest(std::move(digest)); }
+    const ParameterSetRef &reported() const { return settings_.reported(); }
     // Returns the value that the server reported for a setting at login, or null if it reported none.
-    const std::string *reported_at_login(std::string_view name) const {
-        return established_.reported_first()->find(name);
-    }
+    const std::string *reported_at_login(std::string_view name) const { return settings_.reported_first()->find(name); }
 
-    Established &established() { return established_; }
+    ConnectionSettings &established() { return settings_; }
     Inspection &inspection() { return inspection_; }
     bool was_leased() const { return leases_ > 0; }
     // The client user of the last lease if server_user_map gave it another server user; else empty.
     std::string &mapped_user() { return mapped_user_; }
 
     ChangedTables &changed_tables() { return changed_tables_; }
-    DrawnHere &drawn_here() { return drawn_here_; } // which session owns the connection's sequence values
-    const DrawnHere &drawn_here() const { return drawn_here_; }
+    DrawnHere &drawn_here() { return sequence_state_; } // which session owns the connection's sequence values
+    const DrawnHere &drawn_here() const { return sequence_state_; }
     bool has_numbers_of(const Session &session) const;
 
     // -- Published in shared memory, for SHOW POOL_PROCESSES and the REST API.
@@ -236,7 +234,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // True if the server's host has not yet acknowledged all bytes written to the socket.
     bool has_undelivered() const;
     // True if the server's host does not acknowledge TCP retransmissions. A server that is only busy does not count.
-    bool is_unheard() const;
+    bool is_unresponsive() const;
     // True if the running request is a read that another server can still answer.
     bool can_be_read_elsewhere() const {
         return unanswered_read() != nullptr || (guard_ != nullptr && guard_->may_run_again());
@@ -248,7 +246,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     enum class End : uint8_t {
         none,
         told,    // the server has sent a fatal error, which was forwarded, or withheld so that a read can be retried
-        awaited, // the process has exited; the session is notified after the survival check
+        awaited, // the process has exited; the session is notified after the shutdown check
         lost,
         given_up,
     };
@@ -256,17 +254,17 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void on_io(short what);
     void read_some();
     void on_received(const char *bytes, ssize_t result) override;
-    void take_in(std::string_view fresh);
+    void on_input(std::string_view fresh);
     void on_nothing_read(ssize_t n);
     void read_buffered(std::string_view fresh);
-    bool must_wait_for_others();
+    bool must_await_announcement();
     size_t process(std::string_view data);
     void protocol_violation(const char *what);
     void close_after(const Session *last, std::string_view why);
     void return_to_pool(); // called when pgbalancer's own queries have finished
     void on_broken();
-    bool ask_survival();
-    bool left_unread() const;
+    bool check_for_shutdown();
+    bool was_reset() const;
     void on_blocked() override;
     void wait_for(short what) {
         if (io_.interest() != what) {
@@ -278,10 +276,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void on_unread();
 
     // Connecting and logging in (server_login.cpp)
-    void begin_opening(const NodeSnapshot &node);
+    void begin_opening(const NodeSnapshot &node, std::string startup_packet, std::string_view pinned_reason);
     std::unique_ptr<Opening> make_opening(std::string startup_packet) const;
     std::unique_ptr<Opening> make_opening_again(std::string_view refusal);
-    void begin_login();
     void ask_for_password();
     void on_password(short what);
     bool try_another_password(std::string_view sqlstate, std::string_view refusal);
@@ -290,7 +287,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void on_connected();
     void encrypt();
     void log_in();
-    bool try_otherwise(std::string_view refusal = {});
+    bool retry_with_other_encryption(std::string_view refusal = {});
     size_t process_login(std::string_view data);
     // `cause` follows the message in the log, and is the detail for the client.
     void fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause = {},
@@ -300,26 +297,26 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // Replies (server_replies.cpp). These run for every message, so they are marked inline despite their length.
     inline size_t take_message(std::string_view data);
-    inline size_t let_pass(MessageHeader header, std::string_view data, bool for_client);
-    inline size_t pass_rest(std::string_view data);
+    inline size_t stream_message(MessageHeader header, std::string_view data, bool for_client);
+    inline size_t stream_rest(std::string_view data);
     inline void take_whole(char type, std::string_view message, bool for_client);
-    // The on_*() functions and tell_failure() return true if the message is to be forwarded. The other tell_*()
+    // The on_*() functions and report_batch_error() return true if the message is to be forwarded. The other tell_*()
     // functions return true if they have sent a replacement. `for_client` says that the reply belongs to the client.
     bool on_message(char type, std::string_view body, bool for_client);
     bool on_error(std::string_view body, bool for_client);
-    bool on_last_words(const ServerReport &report, std::string_view body);
+    bool on_fatal_error(const ServerReport &report, std::string_view body);
     bool on_query_failed(Purpose purpose, const ServerReport &report, std::string_view body);
     bool on_batch_failed(const ServerReport &report, std::string_view body);
-    bool tell_failure(const ServerReport &report, std::string_view body);
-    bool tell_with_hint(const ServerReport &report, std::string_view body);
-    bool tell_renamed(std::string_view body);
+    bool report_batch_error(const ServerReport &report, std::string_view body);
+    bool send_with_hint(const ServerReport &report, std::string_view body);
+    bool send_with_client_name(std::string_view body);
     bool on_description(char type, std::string_view body);
     bool on_ready(std::string_view body);
     bool on_parameter_status(std::string_view body);
     [[gnu::cold]] void pass_notification(std::string_view body, bool for_client);
     bool accept(Violation violation);
     void count_batch();
-    bool is_last_warning(std::string_view body) const;
+    bool is_exit_warning(std::string_view body) const;
     void settle_local_replies();
     ClientStatements *clients() const; // the leasing session's statements; null if there is no session
 
@@ -329,18 +326,18 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void pass(char type, std::string_view message);
     void release_held();
     bool refuse_read(const ServerReport &report, bool ours = false);
-    std::string_view told_value(std::string_view name, std::string_view value) const;
+    std::string_view client_visible_value(std::string_view name, std::string_view value) const;
 
     // Replies to pgbalancer's own queries (server_replies.cpp)
-    void begin_own_question(Purpose purpose);
+    void begin_own_query(Purpose purpose);
     bool has_sent_ahead() const { return query_ahead_ != nullptr || settings_ahead_ != 0; }
     bool take_reply_ahead(char type, std::string_view body);
-    void take_numbers_ahead(char type, std::string_view body);
+    void take_sequence_reply_ahead(char type, std::string_view body);
     void on_settings_refused(const ServerReport &report, std::string_view body);
-    void on_own_answer(Purpose purpose);
+    void on_own_query_end(Purpose purpose);
     void on_cleaned_up(bool failed, bool discarded);
     void on_facts(bool failed);
-    void on_numbers(bool failed);
+    void on_sequence_values(bool failed);
 
     // Owners
     Pools &pools_;
@@ -385,12 +382,12 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::unique_ptr<ReadGuard> guard_;
 
     // State on the server
-    Established established_;
+    ConnectionSettings settings_;
     Inspection inspection_;
     std::string mapped_user_;
-    DrawnHere drawn_here_;
+    DrawnHere sequence_state_;
     ChangedTables changed_tables_;
-    OwnAnswer own_answer_;
+    OwnQueryResult own_result_;
     std::unique_ptr<Opening> opening_; // null after the login
     TimerEvent unread_;                // triggers a read of bytes that OpenSSL has buffered
 
@@ -402,12 +399,12 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint64_t leases_ = 0;
 };
 
-// Unannounced lists server connections whose replies are held until the other pgbalancers know that this
+// HeldReplies lists server connections whose replies are held until the other pgbalancers know that this
 // one is writing (Announcement in write_lease.h). One per worker; nothing blocks.
-class Unannounced {
+class HeldReplies {
   public:
     // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
-    Unannounced(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
+    HeldReplies(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
     void start();
 
     // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.

@@ -85,7 +85,7 @@ LoginToServer::Outcome LoginToServer::fail(std::string message, std::string_view
     return Outcome::failed;
 }
 
-LoginToServer::Outcome LoginToServer::violate(std::string_view what) {
+LoginToServer::Outcome LoginToServer::protocol_violation(std::string_view what) {
     failure_ = {std::string(what), "08P01"};
     return Outcome::violation;
 }
@@ -98,14 +98,14 @@ LoginToServer::Outcome LoginToServer::take(char type, std::string_view body, std
         const std::string_view name = fields.string();
         const std::string_view value = fields.string();
         if (!fields.ok()) {
-            return violate("malformed ParameterStatus");
+            return protocol_violation("malformed ParameterStatus");
         }
         reported_.push_back({std::string(name), std::string(value)});
         return Outcome::go_on;
     }
     case 'K':
         if (body.size() != 8) {
-            return violate("malformed BackendKeyData");
+            return protocol_violation("malformed BackendKeyData");
         }
         process_id_ = read_u32(body.data());
         cancel_secret_ = read_u32(body.data() + 4);
@@ -113,8 +113,10 @@ LoginToServer::Outcome LoginToServer::take(char type, std::string_view body, std
     case 'E': return Outcome::refused;
     case 'N':
     case 'v': return Outcome::go_on;
-    case 'Z': return lacks_proof() ? violate("login finished before the server proved its identity") : Outcome::done;
-    default: return violate("unexpected message during login");
+    case 'Z':
+        return lacks_proof() ? protocol_violation("login finished before the server proved its identity")
+                             : Outcome::done;
+    default: return protocol_violation("unexpected message during login");
     }
 }
 
@@ -122,12 +124,12 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
     FieldReader fields(body);
     const uint32_t code = fields.u32();
     if (!fields.ok()) {
-        return violate("malformed authentication request");
+        return protocol_violation("malformed authentication request");
     }
     const Secret *secret = secret_ ? &*secret_ : nullptr;
     const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
     const bool have_key = verifier != nullptr && keys_.client_key(*verifier) != nullptr;
-    const auto able = [&](ServerAuthRequest request) {
+    const auto can_answer = [&](ServerAuthRequest request) {
         const Status decision = decide_server_auth(request, secret, have_key);
         if (!decision) {
             (void)fail(decision.error().message, "28000");
@@ -137,21 +139,21 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
     MessageWriter w(answer);
     switch (code) {
     case kAuthOk:
-        return lacks_proof() ? violate("AuthenticationOk received before the server proved its identity")
+        return lacks_proof() ? protocol_violation("AuthenticationOk received before the server proved its identity")
                              : Outcome::go_on;
     case kAuthCleartextPassword:
-        if (!able(ServerAuthRequest::cleartext_password)) {
+        if (!can_answer(ServerAuthRequest::cleartext_password)) {
             return Outcome::failed;
         }
         w.begin('p').string(std::get<PlainSecret>(*secret).password.view()).end();
         return Outcome::go_on;
     case kAuthMd5Password: {
-        if (!able(ServerAuthRequest::md5_password)) {
+        if (!can_answer(ServerAuthRequest::md5_password)) {
             return Outcome::failed;
         }
         const std::string_view given = fields.bytes(4);
         if (!fields.ok()) {
-            return violate("malformed authentication request");
+            return protocol_violation("malformed authentication request");
         }
         Md5Salt salt{};
         std::ranges::copy(given, salt.begin());
@@ -163,7 +165,7 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
         return Outcome::go_on;
     }
     case kAuthSasl:
-        if (!able(ServerAuthRequest::sasl_scram)) {
+        if (!can_answer(ServerAuthRequest::sasl_scram)) {
             return Outcome::failed;
         }
         scram_ = std::make_unique<ScramClient>(*secret, keys_);
@@ -176,7 +178,7 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
 
 LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view data, std::string &answer) {
     if (scram_ == nullptr) {
-        return violate("SASL message out of order");
+        return protocol_violation("SASL message out of order");
     }
     if (code == kAuthSaslFinal) {
         const Status verified = scram_->on_final(data);
@@ -195,7 +197,7 @@ void Resolver::resolve(const std::string &host, uint16_t port, ResolverTicket &t
     const std::string key = fmt::format("{}:{}", host, port);
     const auto on_addresses = [this, done, key](const DnsClient::Addresses &found) {
         if (found) {
-            known_[key] = {found->front(), monotonic_now() + kKeep};
+            known_[key] = {found->front(), monotonic_now() + kCacheTime};
             done(found->front());
         } else {
             done(make_error("could not translate host name: {}", found.error().message));
@@ -230,13 +232,36 @@ std::string make_startup_packet(const Pool &pool, const ParameterSet &settings) 
 
 // -- The steps of opening a ServerConnection.
 
-void ServerConnection::begin_opening(const NodeSnapshot &node) {
+void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &startup) {
+    // Usually only the user and the database are sent. Each session applies its own settings when it gets the lease.
+    if (!startup->empty()) {
+        settings_.set_startup_settings(startup);
+        set_settings(startup);
+        pool_.not_plain();
+    }
+    begin_opening(node, make_startup_packet(pool_, *startup), {});
+}
+
+void ServerConnection::open_replication(const NodeSnapshot &node, std::string startup_packet) {
+    pass_through_ = true;
+    begin_opening(node, std::move(startup_packet), pin_reason_text(kPinnedByReplication));
+}
+
+void ServerConnection::begin_opening(const NodeSnapshot &node, std::string startup_packet,
+                                     std::string_view pinned_reason) {
     node_host_ = node.where();
     node_port_ = node.port;
-    opening_ = make_opening({});
+    opening_ = make_opening(std::move(startup_packet));
     opening_->host = node.hostname.view();
     opening_->connector = worker_.connectors().to(node_);
     opening_->encrypts = opening_->connector != nullptr && opening_->connector->begins_encrypted();
+    publish_info(pinned_reason);
+    publish_lease();
+    if (asks_password_command(worker_.config(), pool_.user())) {
+        ask_for_password();
+    } else {
+        resolve_host();
+    }
 }
 
 std::unique_ptr<Opening> ServerConnection::make_opening(std::string startup_packet) const {
@@ -261,14 +286,6 @@ std::unique_ptr<Opening> ServerConnection::make_opening_again(std::string_view r
     tls_.reset();
     pending_.clear();
     return again;
-}
-
-void ServerConnection::begin_login() {
-    if (asks_password_command(worker_.config(), pool_.user())) {
-        ask_for_password();
-    } else {
-        resolve_host();
-    }
 }
 
 void ServerConnection::ask_for_password() {
@@ -313,29 +330,6 @@ bool ServerConnection::try_another_password(std::string_view sqlstate, std::stri
     state_ = State::resolving;
     ask_for_password();
     return true;
-}
-
-void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &birth) {
-    begin_opening(node);
-    // Usually only the user and the database are sent. Each session applies its own settings when it gets the lease.
-    opening_->startup_packet = make_startup_packet(pool_, *birth);
-    if (!birth->empty()) {
-        established_.be_born_with(birth);
-        set_settings(birth);
-        pool_.not_plain();
-    }
-    publish_info({});
-    publish_lease();
-    begin_login();
-}
-
-void ServerConnection::open_replication(const NodeSnapshot &node, std::string startup_packet) {
-    begin_opening(node);
-    opening_->startup_packet = std::move(startup_packet);
-    pass_through_ = true;
-    publish_info(pin_reason_text(kPinnedByReplication));
-    publish_lease();
-    begin_login();
 }
 
 void ServerConnection::resolve_host() {
@@ -403,7 +397,7 @@ void ServerConnection::encrypt() {
     }
     if (!opening_->refusal.empty()) {
         login_refused(opening_->refusal); // the server's earlier refusal explains more than the TLS error
-    } else if (!try_otherwise()) {
+    } else if (!retry_with_other_encryption()) {
         fail_login(opening_->encryption->problem(), "08004");
     }
 }
@@ -417,7 +411,7 @@ void ServerConnection::log_in() {
 }
 
 // With sslmode allow or prefer, retries a failed login once with the opposite encryption. Returns true if it does.
-bool ServerConnection::try_otherwise(std::string_view refusal) {
+bool ServerConnection::retry_with_other_encryption(std::string_view refusal) {
     if (opening_->second || address_.family() == AF_UNIX || !opening_->connector->has_choice()) {
         return false;
     }
@@ -451,9 +445,9 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
 }
 
 void ServerConnection::login_refused(std::string_view report) {
-    const ServerReport said = read_report(report);
+    const ServerReport server_error = read_report(report);
     log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: server refused the login: {}", node_number(),
-           node_host_, node_port_, pool_.database(), pool_.user(), said.message);
+           node_host_, node_port_, pool_.database(), pool_.user(), server_error.message);
     pools_.on_open_failed(*this, report, false);
 }
 
@@ -485,7 +479,7 @@ size_t ServerConnection::process_login(std::string_view data) {
         case LoginToServer::Outcome::refused: {
             // SQLSTATE 28000 may mean that pg_hba.conf has no line for this kind of encryption.
             const std::string sqlstate(read_report(body).sqlstate);
-            if ((sqlstate != "28000" || !try_otherwise(body)) && !try_another_password(sqlstate, body)) {
+            if ((sqlstate != "28000" || !retry_with_other_encryption(body)) && !try_another_password(sqlstate, body)) {
                 login_refused(body);
             }
             return data.size();
@@ -509,12 +503,12 @@ void ServerConnection::logged_in() {
     server_secret_ = opening_->login.cancel_secret();
     ParameterSet::Entries reported = opening_->login.take_reported();
     for (auto &entry : reported) {
-        entry.value = told_value(entry.name, entry.value);
+        entry.value = client_visible_value(entry.name, entry.value);
     }
     if (tls_ != nullptr) {
         opening_->connector->note_encrypted();
     }
-    established_.log_in(worker_.parameters().intern(std::move(reported)));
+    settings_.log_in(worker_.parameters().intern(std::move(reported)));
     opening_.reset();
     state_ = State::idle;
     gather(worker_.turn_sends());

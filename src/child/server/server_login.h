@@ -59,7 +59,7 @@ class LoginToServer {
     Outcome on_authentication(std::string_view body, std::string &answer);
     Outcome on_sasl(uint32_t code, std::string_view data, std::string &answer);
     Outcome fail(std::string message, std::string_view sqlstate);
-    Outcome violate(std::string_view what);
+    Outcome protocol_violation(std::string_view what);
     // True if a SCRAM exchange has begun and the server has not yet proved that it knows the password.
     bool lacks_proof() const { return scram_ != nullptr && !scram_->server_verified(); }
 
@@ -87,7 +87,7 @@ class Resolver {
                  const std::function<void(const Result<ResolvedAddress> &)> &done);
 
   private:
-    static constexpr std::chrono::seconds kKeep{10};
+    static constexpr std::chrono::seconds kCacheTime{10};
     struct Known {
         ResolvedAddress address;
         std::chrono::nanoseconds until;

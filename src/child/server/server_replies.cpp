@@ -34,7 +34,7 @@ bool is_payload(char type) {
 }
 
 // True for NoticeResponse, which can arrive while no request is pending.
-bool is_news(char type) { return type == 'N'; }
+bool is_notice(char type) { return type == 'N'; }
 
 // CommandComplete, EmptyQueryResponse, PortalSuspended.
 bool ends_statement(char type) { return type == 'C' || type == 'I' || type == 's'; }
@@ -60,7 +60,7 @@ size_t ServerConnection::process(std::string_view data) {
         return data.size();
     }
     while (pos < data.size()) {
-        const size_t taken = rest_bytes_ > 0 ? pass_rest(data.substr(pos)) : take_message(data.substr(pos));
+        const size_t taken = rest_bytes_ > 0 ? stream_rest(data.substr(pos)) : take_message(data.substr(pos));
         if (state_ == State::closed) {
             return pos;
         }
@@ -106,13 +106,13 @@ size_t ServerConnection::take_message(std::string_view data) {
             return whole ? header.total() : 0;
         }
     }
-    if (header.type == 'N' && !ours && whole && is_last_warning(data.substr(kHeaderBytes, header.body()))) {
+    if (header.type == 'N' && !ours && whole && is_exit_warning(data.substr(kHeaderBytes, header.body()))) {
         return header.total();
     }
     // A message that began before the lease is not forwarded, even if it ends during the lease.
     const bool for_client = session_ != nullptr && !ours && !muted();
     if (is_payload(header.type) && !(ours && header.type == 'D')) {
-        return let_pass(header, data, for_client);
+        return stream_message(header, data, for_client);
     }
     if (header.type == 'E' && header.total() > kMaxErrorHead) {
         // An error can quote text of any length. Parse only its start, which has the needed fields; stream the rest.
@@ -121,7 +121,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         }
         forward_rest_ = on_error(data.substr(kHeaderBytes, kMaxErrorHead - kHeaderBytes), for_client);
         rest_bytes_ = header.total();
-        return pass_rest(data);
+        return stream_rest(data);
     }
     if (!whole) {
         if (header.total() > kMaxWholeBytes) {
@@ -133,8 +133,8 @@ size_t ServerConnection::take_message(std::string_view data) {
     return header.total();
 }
 
-size_t ServerConnection::let_pass(MessageHeader header, std::string_view data, bool for_client) {
-    if (expected().empty() && !is_news(header.type)) {
+size_t ServerConnection::stream_message(MessageHeader header, std::string_view data, bool for_client) {
+    if (expected().empty() && !is_notice(header.type)) {
         protocol_violation("data received while no request was pending");
         return 0;
     }
@@ -146,13 +146,13 @@ size_t ServerConnection::let_pass(MessageHeader header, std::string_view data, b
                        "Select fewer or shorter columns, or raise pgbalancer.max_row_size."});
         return 0;
     }
-    unanswered_ = unanswered_ && (!for_client || is_news(header.type));
+    unanswered_ = unanswered_ && (!for_client || is_notice(header.type));
     forward_rest_ = for_client;
     rest_bytes_ = header.total();
-    return pass_rest(data);
+    return stream_rest(data);
 }
 
-size_t ServerConnection::pass_rest(std::string_view data) {
+size_t ServerConnection::stream_rest(std::string_view data) {
     const size_t n = std::min<uint64_t>(rest_bytes_, data.size());
     if (forward_rest_ && session_ != nullptr) {
         worker_.to_clients().add(*session_, data.substr(0, n));
@@ -176,7 +176,7 @@ void ServerConnection::take_whole(char type, std::string_view message, bool for_
 
 // True for the warning that each server process sends before it exits after a crash or an immediate shutdown, but only
 // if the session survives. That warning is not forwarded, because the client's own connection stays open.
-bool ServerConnection::is_last_warning(std::string_view body) const {
+bool ServerConnection::is_exit_warning(std::string_view body) const {
     if (session_ == nullptr || !session_->outlives_server()) {
         return false;
     }
@@ -195,7 +195,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case '1': return accept(complete(Reply::parse, clients())) && for_client;
     case '2': return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
-    case 'D': own_answer_.add_row(next_purpose(), body, pool_.known()); return false;
+    case 'D': own_result_.add_row(next_purpose(), body, pool_.known()); return false;
     case 't':
     case 'T':
     case 'n': return on_description(type, body) && for_client;
@@ -247,8 +247,8 @@ bool ServerConnection::on_parameter_status(std::string_view body) {
         protocol_violation("malformed ParameterStatus");
         return false;
     }
-    const std::string_view told = told_value(name, value);
-    established_.report(worker_.parameters().with(*reported(), name, told));
+    const std::string_view told = client_visible_value(name, value);
+    settings_.report(worker_.parameters().with(*reported(), name, told));
     return session_ != nullptr && told == value && note_parameter_status(*session_, name, value);
 }
 
@@ -278,7 +278,7 @@ bool ServerConnection::on_ready(std::string_view body) {
         return false;
     }
     if (purpose != Purpose::client) {
-        on_own_answer(purpose);
+        on_own_query_end(purpose);
         return false;
     }
     count_batch();
@@ -314,7 +314,7 @@ void ServerConnection::count_batch() {
 bool ServerConnection::on_error(std::string_view body, bool for_client) {
     const ServerReport report = read_report(body);
     if (report.fatal()) {
-        return on_last_words(report, body);
+        return on_fatal_error(report, body);
     }
     if (expected().empty()) {
         log_at(LogLevel::warning, "node {}: server process {} sent an error while no request was pending: {}",
@@ -323,7 +323,7 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
     }
     const Expectation failed = fail_first();
     if (!ends_with_ready(failed.reply) && (failed.purpose == Purpose::probe || failed.purpose == Purpose::numbers)) {
-        own_answer_.note_error(report, body);
+        own_result_.note_error(report, body);
         if (report.sqlstate == "26000") {
             mark_stale(); // a function has deallocated statements
         }
@@ -335,7 +335,7 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
 }
 
 // Handles a FATAL or PANIC error, which is the server process's last message.
-bool ServerConnection::on_last_words(const ServerReport &report, std::string_view body) {
+bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_view body) {
     timed_out_ = report.sqlstate == "57P05";
     if (timed_out_) {
         pool_.note_idle_timeout();
@@ -362,7 +362,7 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
         log_at(LogLevel::info, "node {}: server process {} is exiting: {}", node_number(), server_pid_, report.message);
     }
     if (outlived && report.sqlstate == "57P01") {
-        farewell_ = Farewell::with_its_server; // unless the survival check finds the server running
+        farewell_ = Farewell::with_its_server; // unless the shutdown check finds the server running
         last_words_ = body;
         return false;
     }
@@ -380,7 +380,7 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
 // Handles an error in a Query, FunctionCall or Sync. ReadyForQuery follows, and the server skips nothing.
 bool ServerConnection::on_query_failed(Purpose purpose, const ServerReport &report, std::string_view body) {
     if (purpose != Purpose::client) {
-        own_answer_.note_error(report, body);
+        own_result_.note_error(report, body);
         return false;
     }
     if (refuse_read(report)) {
@@ -390,12 +390,12 @@ bool ServerConnection::on_query_failed(Purpose purpose, const ServerReport &repo
         return true;
     }
     session_->on_error(report);
-    return !tell_with_hint(report, body);
+    return !send_with_hint(report, body);
 }
 
 // Handles an error in the extended protocol. The server skips the following messages up to Sync.
 bool ServerConnection::on_batch_failed(const ServerReport &report, std::string_view body) {
-    const bool as_it_is = tell_failure(report, body);
+    const bool forward_unchanged = report_batch_error(report, body);
     // A session that waits for a comparison of result types has sent nothing after it, so that entry is the last.
     const bool comparing = expected().back().purpose == Purpose::compare;
     if (skip_to_sync(clients()) && (session_ == nullptr || session_->may_send_sync())) {
@@ -407,13 +407,13 @@ bool ServerConnection::on_batch_failed(const ServerReport &report, std::string_v
     if (comparing && session_ != nullptr) {
         on_own_query_done(*session_, Purpose::compare, nullptr, {});
     }
-    return as_it_is;
+    return forward_unchanged;
 }
 
 // Reports a batch's error to the client, even if pgbalancer sent the failed message (BEGIN, a lazy Parse). Returns true
 // if the caller must forward the server's error unchanged.
-bool ServerConnection::tell_failure(const ServerReport &report, std::string_view body) {
-    const std::string *instead = told_instead();
+bool ServerConnection::report_batch_error(const ServerReport &report, std::string_view body) {
+    const std::string *instead = substitute_error();
     const bool refused = instead == nullptr
                              ? refuse_read(report)
                              : refuse_read(read_report(std::string_view(*instead).substr(kHeaderBytes)), true);
@@ -424,12 +424,12 @@ bool ServerConnection::tell_failure(const ServerReport &report, std::string_view
         worker_.to_clients().add_copy(*session_, *instead);
     }
     session_->on_error(report);
-    return instead == nullptr && !tell_renamed(body) && !tell_with_hint(report, body);
+    return instead == nullptr && !send_with_client_name(body) && !send_with_hint(report, body);
 }
 
 // Sends the error with the session's hint added, and returns true if it did. Such hints explain errors that a direct
 // connection would not get.
-bool ServerConnection::tell_with_hint(const ServerReport &report, std::string_view body) {
+bool ServerConnection::send_with_hint(const ServerReport &report, std::string_view body) {
     const std::string_view hint = session_->sequences.hint_on(report);
     if (hint.empty() || !body.ends_with('\0')) {
         return false;
@@ -442,7 +442,7 @@ bool ServerConnection::tell_with_hint(const ServerReport &report, std::string_vi
 }
 
 // If the error contains pgbalancer's name of a statement, sends it with the client's name instead and returns true.
-bool ServerConnection::tell_renamed(std::string_view body) {
+bool ServerConnection::send_with_client_name(std::string_view body) {
     const size_t at = body.find(kServerStatementPrefix);
     if (at == std::string_view::npos || body.size() + kHeaderBytes >= kMaxErrorHead) {
         return false;
@@ -484,7 +484,7 @@ bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
         return false;
     }
     if (query_ahead_ != nullptr) {
-        take_numbers_ahead(type, body);
+        take_sequence_reply_ahead(type, body);
     } else if (type == 'C') {
         settings_ahead_--;
     } else if (type == 'E') {
@@ -493,7 +493,7 @@ bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
     return true;
 }
 
-void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
+void ServerConnection::take_sequence_reply_ahead(char type, std::string_view body) {
     SequenceQuery &question = *query_ahead_;
     if (type == 'D') {
         append_columns(body, question.answer);
@@ -506,7 +506,7 @@ void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
         }
     } else if (type == 'Z') {
         const std::unique_ptr<SequenceQuery> answered = std::move(query_ahead_);
-        pools_.on_numbers_ahead(*this, *answered);
+        pools_.on_sequence_query_ahead(*this, *answered);
     }
 }
 
@@ -523,36 +523,36 @@ void ServerConnection::on_settings_refused(const ServerReport &report, std::stri
 
 // -- Replies to queries that a session or the pool waits for.
 
-void ServerConnection::on_own_answer(Purpose purpose) {
-    const bool failed = own_answer_.take_failed();
+void ServerConnection::on_own_query_end(Purpose purpose) {
+    const bool failed = own_result_.take_failed();
     switch (purpose) {
     case Purpose::cleanup:
     case Purpose::discard: on_cleaned_up(failed, purpose == Purpose::discard); return;
     case Purpose::defaults:
-        pool_.take_default_isolation(*this, failed ? std::string() : own_answer_.take_value());
+        pool_.take_default_isolation(*this, failed ? std::string() : own_result_.take_value());
         return_to_pool();
         return;
     case Purpose::rights: // a role that cannot read the catalog still counts as allowed to log in
-        pools_.on_login_rights(*this, own_answer_.take_value() != "f");
+        pools_.on_login_rights(*this, own_result_.take_value() != "f");
         return_to_pool();
         return;
     case Purpose::facts: on_facts(failed); return;
-    case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_answer_.error() : nullptr); return;
-    case Purpose::numbers: on_numbers(failed); return;
+    case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_result_.error() : nullptr); return;
+    case Purpose::numbers: on_sequence_values(failed); return;
     case Purpose::ticket:
     case Purpose::check: {
-        const std::string answer = own_answer_.take_value();
+        const std::string answer = own_result_.take_value();
         if (session_ != nullptr && purpose == Purpose::ticket) {
-            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_answer_.error());
+            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_result_.error());
         } else if (session_ != nullptr) {
-            on_privilege_check(*session_, failed ? nullptr : &answer, own_answer_.error());
+            on_privilege_check(*session_, failed ? nullptr : &answer, own_result_.error());
         }
         return;
     }
     default: {
-        const std::string report = own_answer_.take_report();
+        const std::string report = own_result_.take_report();
         if (session_ != nullptr) {
-            on_own_query_done(*session_, purpose, failed ? &own_answer_.error() : nullptr, report);
+            on_own_query_done(*session_, purpose, failed ? &own_result_.error() : nullptr, report);
         }
         return;
     }
@@ -568,9 +568,9 @@ void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
         return;
     }
     if (discarded) {
-        established_.discard_all();
-        drawn_here_.forget();
-        drawn_here_.note_temporary(false);
+        settings_.discard_all();
+        sequence_state_.forget();
+        sequence_state_.note_temporary(false);
         forget_statements();
     }
     publish_info({});
@@ -583,7 +583,7 @@ void ServerConnection::on_facts(bool failed) {
         known.abandon_facts();
         known.retry_ms = worker_.now_ms() + 1000;
         log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", pool_.database(),
-               own_answer_.error().message);
+               own_result_.error().message);
     } else {
         const std::string before(known.facts.function_of_all());
         known.finish_facts(worker_.now_ms());
@@ -597,9 +597,9 @@ void ServerConnection::on_facts(bool failed) {
     return_to_pool();
 }
 
-void ServerConnection::on_numbers(bool failed) {
-    const std::string numbers = own_answer_.take_value();
-    if (!pools_.on_numbers(*this, failed ? nullptr : &numbers)) {
+void ServerConnection::on_sequence_values(bool failed) {
+    const std::string numbers = own_result_.take_value();
+    if (!pools_.on_sequence_values(*this, failed ? nullptr : &numbers)) {
         return;
     }
     if (session_ != nullptr) {
@@ -658,7 +658,7 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
 
 // Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
 // the server connection and not the session.
-std::string_view ServerConnection::told_value(std::string_view name, std::string_view value) const {
+std::string_view ServerConnection::client_visible_value(std::string_view name, std::string_view value) const {
     return name == "in_hot_standby" && node_ != pools_.primary() ? std::string_view("off") : value;
 }
 

@@ -43,10 +43,16 @@ void send_close(ServerConnection &server, std::string_view name, Purpose purpose
     server.expect(Reply::close, purpose, note);
 }
 
-// Sends Close for a statement that was already removed from the server connection's list.
-void evict(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
+Note note_about(const PreparedStatementRef &statement, std::string_view client_name = {}) {
     Note note;
     note.statement = statement;
+    note.name = client_name;
+    return note;
+}
+
+// Sends Close for a statement that was already removed from the server connection's list.
+void evict(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
+    Note note = note_about(statement);
     note.version = version;
     send_close(server, statement->server_name(), Purpose::evict, server.add_note(std::move(note)));
 }
@@ -59,9 +65,7 @@ void make_room(ServerConnection &server) {
 
 // Adds a client's or pgbalancer's statement to the server connection's list. Returns the note for its Parse.
 uint32_t add_statement(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
-    Note note;
-    note.statement = statement;
-    const uint32_t number = server.add_note(std::move(note));
+    const uint32_t number = server.add_note(note_about(statement));
     server.statements().add(statement, version, number, server.batch());
     return number;
 }
@@ -135,9 +139,7 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
     }
     NamedStatement named(name, statement);
     named.batch = server_.batch();
-    Note note;
-    note.name = name;
-    note.statement = statement;
+    Note note = note_about(statement, name);
     if (client_.real_names() && !name.starts_with(kServerStatementPrefix) && (old == nullptr || old->materialised)) {
         uint32_t number = 0;
         if (old == nullptr) {
@@ -176,9 +178,7 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
 void Preparing::close(std::string_view name, bool exists, std::string_view message) {
     NamedStatement *named = exists ? client_.find_named(name) : nullptr;
     if (named != nullptr && !named->materialised) {
-        Note note;
-        note.name = name;
-        note.statement = named->statement;
+        Note note = note_about(named->statement, name);
         note.shape = named->shape;
         note.version = named->version;
         named->closed = true;
@@ -253,8 +253,7 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
     if (need == Need::parse) {
         return Ready::yes;
     }
-    Note note;
-    note.statement = statement;
+    Note note = note_about(statement);
     note.unnamed = unnamed;
     note.shape = known.shape;
     std::string message;
@@ -321,8 +320,7 @@ Preparing::Made Preparing::materialise(const Classification &what) {
     Made made;
     const auto make = [&](NamedStatement &named) {
         if (!named.materialised && !named.closed) {
-            Note note;
-            note.name = named.name;
+            Note note = note_about({}, named.name);
             note.materialise = true;
             send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
             named.materialised = true;

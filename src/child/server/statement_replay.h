@@ -1,9 +1,9 @@
-// statement_replay.h: Preparing makes a client's prepared statements available on its leased server connection.
+// statement_replay.h: StatementReplay makes a client's prepared statements available on its leased server connection.
 //
 // A statement is prepared on first use under a name chosen by pgbalancer, so that sessions can share it. It is closed
 // when other statements need the room. A statement that SQL refers to is prepared under the client's own name. To
 // refuse a message, pgbalancer makes the server fail at that position and replaces the error with its own.
-// A Preparing object lives for one client message. It sends messages and queues their replies, but never waits.
+// A StatementReplay object lives for one client message. It sends messages and queues their replies, but never waits.
 #pragma once
 
 #include "child/protocol/expectation.h"

@@ -1,4 +1,4 @@
-// Whom a server connection can serve, by what is set there.
+// The state of a server connection: its settings, its sequence values, and the results of pgbalancer's own queries.
 #include "child/server/connection_state.h"
 #include "child/state/database.h"
 
@@ -11,127 +11,110 @@
 
 using namespace pgbalancer;
 
-struct Client {
-    ParameterSetRef birth;
-    ParameterSetRef at_start;
-    ParameterSetRef now;
-    bool no_temp_schema = false;
-    bool suits(const Established &there) const {
-        return there.fits({.birth = birth, .at_start = at_start, .now = now, .no_temp_schema = no_temp_schema});
+// A connection without settings, and the sets of settings that the tests use.
+struct Connection {
+    ParameterSetTable table;
+    const ParameterSetRef none = table.empty();
+    ConnectionSettings settings{none};
+
+    bool fits(const ParameterSetRef &required, const ParameterSetRef &at_start, const ParameterSetRef &now,
+              bool no_temp_schema = false) const {
+        return settings.fits({required, at_start, now, no_temp_schema});
     }
+    bool fits_plain_session() const { return fits(none, none, none); }
 };
 
-TEST(custom_settings_are_for_those_who_have_them) {
-    ParameterSetTable table;
-    const ParameterSetRef none = table.empty();
-    const ParameterSetRef custom = table.intern({{"app.user", "SET app.user = 'a'"}});
-    Established there(none);
-    assert_true((Client{none, none, none}.suits(there)));
-    assert_false(there.set(table.intern({{"datestyle", "SET datestyle = 'ISO'"}})));
-    assert_true((Client{none, none, none}.suits(there)));
-    assert_true(there.set(custom));
-    assert_false(there.set(custom)); // nothing new
-    assert_false((Client{none, none, none}.suits(there)));
-    assert_true((Client{none, none, custom}.suits(there)));
-    (void)there.set(none);
-    assert_false((Client{none, none, none}.suits(there))); // still visible, as an empty string
+TEST(a_connection_with_a_custom_setting_fits_only_sessions_that_have_it) {
+    Connection c;
+    const ParameterSetRef custom = c.table.intern({{"app.user", "SET app.user = 'a'"}});
+    assert_true(c.fits_plain_session());
+    assert_false(c.settings.set(c.table.intern({{"datestyle", "SET datestyle = 'ISO'"}})));
+    assert_true(c.fits_plain_session());
+    assert_true(c.settings.set(custom));
+    assert_false(c.settings.set(custom)); // nothing new
+    assert_false(c.fits_plain_session());
+    assert_true(c.fits(c.none, c.none, custom));
+    (void)c.settings.set(c.none);
+    assert_false(c.fits_plain_session()); // still visible, as an empty string
 }
 
-TEST(one_born_with_settings_is_for_those_who_started_with_them) {
-    ParameterSetTable table;
-    const ParameterSetRef none = table.empty();
-    const ParameterSetRef mine = table.intern({{"work_mem", "SET work_mem = '8MB'"}});
-    const ParameterSetRef others = table.intern({{"work_mem", "SET work_mem = '9MB'"}});
-    Established there(none);
-    there.be_born_with(mine);
-    assert_false((Client{none, none, none}.suits(there)));
-    assert_false((Client{none, others, others}.suits(there)));
-    assert_true((Client{none, mine, mine}.suits(there)));
-    assert_true((Client{mine, mine, mine}.suits(there)));
-    Established neutral(none);
-    assert_true((Client{none, mine, mine}.suits(neutral)));
-    assert_false((Client{mine, mine, mine}.suits(neutral))); // it needs one on which RESET restores
+TEST(a_connection_with_startup_settings_fits_only_sessions_with_the_same) {
+    Connection c;
+    const ParameterSetRef mine = c.table.intern({{"work_mem", "SET work_mem = '8MB'"}});
+    const ParameterSetRef others = c.table.intern({{"work_mem", "SET work_mem = '9MB'"}});
+    assert_true(c.fits(c.none, mine, mine));
+    assert_false(c.fits(mine, mine, mine)); // the session needs a connection on which RESET restores its values
+    c.settings.set_startup_settings(mine);
+    assert_false(c.fits_plain_session());
+    assert_false(c.fits(c.none, others, others));
+    assert_true(c.fits(c.none, mine, mine));
+    assert_true(c.fits(mine, mine, mine));
 }
 
 TEST(the_temporary_schema_is_made_once) {
-    ParameterSetTable table;
-    const ParameterSetRef none = table.empty();
-    Established there(none);
-    assert_true((Client{none, none, none, true}.suits(there)));
-    there.note_temp_schema();
-    assert_false((Client{none, none, none, true}.suits(there)));
-    assert_true((Client{none, none, none, false}.suits(there)));
+    Connection c;
+    assert_true(c.fits(c.none, c.none, c.none, true));
+    c.settings.note_temp_schema();
+    assert_false(c.fits(c.none, c.none, c.none, true));
+    assert_true(c.fits_plain_session());
 }
 
 TEST(digests_belong_to_sets_of_settings) {
-    ParameterSetTable table;
-    const ParameterSetRef none = table.empty();
-    Established there(none);
-    assert_null(there.digest());
-    there.note_digest("first");
-    (void)there.set(table.intern({{"a", "SET a = 1"}}));
-    assert_null(there.digest());
-    there.note_digest("second");
-    (void)there.set(none);
-    assert_string_equal(there.digest()->c_str(), "first");
+    Connection c;
+    assert_null(c.settings.digest());
+    c.settings.note_digest("first");
+    (void)c.settings.set(c.table.intern({{"a", "SET a = 1"}}));
+    assert_null(c.settings.digest());
+    c.settings.note_digest("second");
+    (void)c.settings.set(c.none);
+    assert_string_equal(c.settings.digest()->c_str(), "first");
     for (int i = 0; i < 8; i++) { // no more than these are remembered
-        (void)there.set(table.intern({{"a", std::to_string(i)}}));
-        there.note_digest("another");
+        (void)c.settings.set(c.table.intern({{"a", std::to_string(i)}}));
+        c.settings.note_digest("another");
     }
-    (void)there.set(none);
-    assert_null(there.digest());
+    (void)c.settings.set(c.none);
+    assert_null(c.settings.digest());
 }
 
-// PART
-// Whose numbers of sequences a server connection knows: those of who drew there last, if he alone did.
+// -- Sequence values.
 
 constexpr SequenceUser kAnn{.identity = 11, .index = 1, .draws = 1};
 constexpr SequenceUser kBob{.identity = 12, .index = 2, .draws = 1};
 constexpr SequenceUser kAnnElsewhere{.identity = 11, .index = 1, .draws = 2}; // has drawn on another connection since
 
-TEST(numbers_are_for_who_drew_them) {
-    enum class Does { ann, bob, ann_again, forget, disown };
-    struct Case {
-        std::vector<Does> done;
+TEST(sequence_values_belong_to_the_only_session_that_drew_them) {
+    const struct {
+        std::string_view steps; // a, b: Ann or Bob draws; A: Ann draws after drawing elsewhere; f: forget; d: disown
         bool any;
         uint64_t owner;
-        bool ann_knows_all; // of one who has drawn nothing elsewhere since
+        bool holds_anns_latest; // if she has drawn nothing elsewhere since
+    } cases[] = {
+        {"", false, 0, false},   {"a", true, 11, true},  {"aa", true, 11, true},  {"aA", true, 11, false},
+        {"b", true, 12, false},  {"ba", true, 0, false}, {"baa", true, 0, false}, {"bfa", true, 11, true},
+        {"af", false, 0, false}, {"ad", true, 0, false}, {"ada", true, 0, false},
     };
-    const Case cases[] = {
-        {{}, false, 0, false},
-        {{Does::ann}, true, 11, true},
-        {{Does::ann, Does::ann}, true, 11, true},
-        {{Does::ann, Does::ann_again}, true, 11, false},
-        {{Does::bob}, true, 12, false},
-        {{Does::bob, Does::ann}, true, 0, false},
-        {{Does::bob, Does::ann, Does::ann}, true, 0, false},
-        {{Does::bob, Does::forget, Does::ann}, true, 11, true},
-        {{Does::ann, Does::forget}, false, 0, false},
-        {{Does::ann, Does::disown}, true, 0, false},
-        {{Does::ann, Does::disown, Does::ann}, true, 0, false},
-    };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         DrawnHere drawn;
-        for (const Does does : c.done) {
-            switch (does) {
-            case Does::ann: drawn.note_draw(kAnn); break;
-            case Does::ann_again: drawn.note_draw(kAnnElsewhere); break;
-            case Does::bob: drawn.note_draw(kBob); break;
-            case Does::forget: drawn.forget(); break;
-            case Does::disown: drawn.disown(); break;
+        for (const char step : c.steps) {
+            switch (step) {
+            case 'a': drawn.note_draw(kAnn); break;
+            case 'A': drawn.note_draw(kAnnElsewhere); break;
+            case 'b': drawn.note_draw(kBob); break;
+            case 'f': drawn.forget(); break;
+            default: drawn.disown(); break;
             }
         }
         assert_int_equal(drawn.any(), c.any);
         assert_int_equal(drawn.owner(), c.owner);
-        assert_int_equal(drawn.are_last_of(kAnn), c.ann_knows_all);
+        assert_int_equal(drawn.holds_latest_of(kAnn), c.holds_anns_latest);
     }
 }
 
-TEST(what_it_was_told_is_known_until_it_forgets) {
+TEST(restored_values_are_known_until_the_owner_changes) {
     DrawnHere drawn;
     assert_true(drawn.has_restored(Asked::nothing) && !drawn.has_restored(Asked::last));
     drawn.note_restored(kAnn, Asked::last, true);
-    assert_true(drawn.are_last_of(kAnn) && drawn.has_restored(Asked::last) && !drawn.has_restored(Asked::any));
+    assert_true(drawn.holds_latest_of(kAnn) && drawn.has_restored(Asked::last) && !drawn.has_restored(Asked::any));
     assert_false(drawn.knows_all());
     drawn.note_restored(kAnn, Asked::any, false);
     assert_true(drawn.has_restored(Asked::any) && !drawn.knows_all());
@@ -152,17 +135,17 @@ TEST(what_it_was_told_is_known_until_it_forgets) {
     assert_false(drawn.take_attempt(kBob));
 }
 
-TEST(a_writer_matters_to_others) {
+TEST(a_write_is_reported_only_to_other_sessions) {
     DrawnHere drawn;
-    const bool at_first = drawn.written_by_another(kAnn.identity);
+    assert_false(drawn.written_by_another(kAnn.identity));
     drawn.note_writer(kAnn.identity);
-    assert_false(at_first);
     assert_false(drawn.written_by_another(kAnn.identity));
     assert_true(drawn.written_by_another(kBob.identity));
 }
 
-// PART
-// What pgbalancer reads out of answers to its own questions.
+// -- Results of own queries.
+
+CatalogVersionShm catalog_version{};
 
 // Body of a DataRow.
 std::string row(std::initializer_list<std::string_view> values) {
@@ -177,9 +160,8 @@ std::string row(std::initializer_list<std::string_view> values) {
 }
 
 TEST(columns_are_kept_apart) {
-    CatalogVersionShm version{};
-    Database known(1, "db", version);
-    OwnAnswer answer;
+    Database known(1, "db", catalog_version);
+    OwnQueryResult answer;
     answer.begin(Purpose::numbers);
     answer.add_row(Purpose::numbers, row({"16384", "7"}), known);
     answer.add_row(Purpose::numbers, row({"16390"}), known);
@@ -189,9 +171,8 @@ TEST(columns_are_kept_apart) {
 }
 
 TEST(facts_belong_to_the_database) {
-    CatalogVersionShm version{};
-    Database known(1, "db", version);
-    OwnAnswer answer;
+    Database known(1, "db", catalog_version);
+    OwnQueryResult answer;
     answer.begin(Purpose::facts);
     known.facts.begin();
     answer.add_row(Purpose::facts, row({"function", "f1", "sql", "public", "harmless", ""}), known);
@@ -202,8 +183,8 @@ TEST(facts_belong_to_the_database) {
     assert_true(answer.take_failed());
 }
 
-TEST(an_error_is_told_once) {
-    OwnAnswer answer;
+TEST(a_query_error_is_reported_once) {
+    OwnQueryResult answer;
     answer.begin(Purpose::settings);
     std::string message;
     append_error(message, "ERROR", "22023", "invalid value");
@@ -215,10 +196,9 @@ TEST(an_error_is_told_once) {
     assert_false(answer.take_failed());
 }
 
-TEST(the_next_question_starts_anew) {
-    CatalogVersionShm version{};
-    Database known(1, "db", version);
-    OwnAnswer answer;
+TEST(a_new_query_clears_the_failure) {
+    Database known(1, "db", catalog_version);
+    OwnQueryResult answer;
     answer.begin(Purpose::probe);
     answer.add_row(Purpose::probe, "nonsense", known);
     answer.begin(Purpose::probe);

@@ -1,4 +1,4 @@
-// What a server owes: which answers fit, what an error takes with it, and what becomes of statements and transactions.
+// The replies that a server owes: which replies fit, what an error skips, and how statements and transactions change.
 #include "child/server/owed_replies.h"
 
 #include <cstring>
@@ -17,17 +17,9 @@ constexpr std::string_view kLetters = "QfSPBspEClc";
 
 struct Server : OwedReplies {
     Server() : OwedReplies(100) {}
-    using OwedReplies::begin_copy_in;
-    using OwedReplies::complete;
-    using OwedReplies::describe;
-    using OwedReplies::end_batch;
-    using OwedReplies::end_statement;
-    using OwedReplies::fail_first;
-    using OwedReplies::failed_name;
-    using OwedReplies::skip_to_sync;
-    using OwedReplies::take_local;
-    using OwedReplies::take_rolled_back;
-    using OwedReplies::told_instead;
+    using OwedReplies::begin_copy_in, OwedReplies::complete, OwedReplies::describe, OwedReplies::end_batch;
+    using OwedReplies::end_statement, OwedReplies::fail_first, OwedReplies::failed_name, OwedReplies::skip_to_sync;
+    using OwedReplies::substitute_error, OwedReplies::take_local, OwedReplies::take_rolled_back;
 
     void send(std::string_view messages) {
         for (size_t i = 0; i < messages.size(); i++) {
@@ -68,15 +60,14 @@ struct Server : OwedReplies {
 };
 
 TEST(an_answer_fits_what_was_sent) {
-    struct Case {
+    const struct {
         std::string_view sent;
         std::string_view fits; // each as the first answer
-    };
-    const Case cases[] = {
+    } cases[] = {
         {"", ""},    {"P", "1"},    {"B", "2"}, {"C", "3"}, {"s", "t"},  {"p", "Tn"},
         {"E", "CI"}, {"Q", "TCIZ"}, {"f", "Z"}, {"S", "Z"}, {"PS", "1"}, {"BQ", "2"},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         std::string fits;
         for (const char type : "123tTnCIZ"sv) {
             Server server;
@@ -89,30 +80,27 @@ TEST(an_answer_fits_what_was_sent) {
     }
 }
 
-TEST(nonsense_is_no_answer) {
+TEST(a_malformed_reply_is_a_violation) {
     const std::string_view statuses[] = {"", "X", "II", "\0"sv};
     for (const std::string_view status : statuses) {
         Server server;
         server.send("S");
-        const bool refused = server.end_batch(status, nullptr) != nullptr;
-        assert_true(refused);
+        assert_non_null(server.end_batch(status, nullptr));
     }
     Server server;
     server.send("s");
-    const bool columns_first = server.describe('T', "\0\0"sv, nullptr) != nullptr;
-    const bool parameters = server.describe('t', "\0\1"sv, nullptr) != nullptr; // says one, has none
-    assert_true(columns_first && parameters);
+    assert_non_null(server.describe('T', "\0\0"sv, nullptr)); // columns before parameters
+    assert_non_null(server.describe('t', "\0\1"sv, nullptr)); // announces one parameter, has none
 }
 
-TEST(an_error_ends_what_is_under_way_up_to_sync) {
-    struct Case {
+TEST(an_error_skips_pending_messages_up_to_sync) {
+    const struct {
         const char *description;
         std::string_view sent;
         std::string_view left;
         bool skipping;   // up to a Sync that has not been sent yet
         bool needs_sync; // which has to be ours
-    };
-    const Case cases[] = {
+    } cases[] = {
         {"a batch", "PBES", "S", false, false},
         {"and the next", "BESPBES", "SPBES", false, false},
         {"without its Sync", "PBE", "", true, false},
@@ -124,7 +112,7 @@ TEST(an_error_ends_what_is_under_way_up_to_sync) {
         {"our Parse, in the client's batch", "P'BEQ", "", true, false},
         {"what we would answer", "PlES", "S", false, false},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         Server server;
         server.send(c.sent);
         (void)server.fail_first();
@@ -138,15 +126,14 @@ TEST(an_error_ends_what_is_under_way_up_to_sync) {
 }
 
 TEST(syncs_sent_before_a_copy_are_not_answered) {
-    struct Case {
+    const struct {
         std::string_view sent;
         bool copying; // the client has not sent its end
         std::string_view left;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {"Q", true, "Q"}, {"ES", true, "E"}, {"ESS", true, "E"}, {"EScS", false, "EcS"}, {"QcQ", false, "QcQ"},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         Server server;
         server.send(c.sent);
         const bool copying = server.begin_copy_in();
@@ -164,31 +151,27 @@ TEST(syncs_sent_before_a_copy_are_not_answered) {
     assert_true(server.quiet()); // the copy has failed, and its end is nothing to wait for
 }
 
-TEST(answers_of_ours_wait_for_those_before) {
+TEST(local_replies_wait_for_earlier_replies) {
     Server server;
     server.send("PllS");
-    const size_t too_early = server.take_local(nullptr);
-    const bool parsed = server.answer('1') == nullptr;
-    const size_t then = server.take_local(nullptr);
-    assert_int_equal(too_early, 0);
-    assert_true(parsed);
-    assert_int_equal(then, 2);
+    assert_int_equal(server.take_local(nullptr), 0);
+    assert_null(server.answer('1'));
+    assert_int_equal(server.take_local(nullptr), 2);
     assert_string_equal(server.owed().c_str(), "S");
 }
 
-TEST(what_was_sent_last_says_how_it_ends) {
-    struct Case {
+TEST(the_last_message_decides_whether_the_batch_is_open) {
+    const struct {
         std::string_view sent;
         bool quiet;
         bool open_batch;
         bool ends_by_itself;
         uint32_t batch;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {"", true, false, false, 0},    {"Q", false, false, true, 1},    {"PB", false, true, false, 0},
         {"PBS", false, false, true, 1}, {"PBSP", false, true, false, 1}, {"QfS", false, false, true, 3},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         Server server;
         server.send(c.sent);
         assert_int_equal(server.quiet(), c.quiet);
@@ -200,13 +183,12 @@ TEST(what_was_sent_last_says_how_it_ends) {
 
 TEST(the_client_is_told_of_a_transactions_end) {
     using ToldEnd = OwedReplies::ToldEnd;
-    struct Case {
+    const struct {
         std::vector<std::string_view> tags; // "": EmptyQueryResponse; "!": an error
         ToldEnd told;
         char status; // that follows
         bool rolled_back;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {{"SELECT 1"}, ToldEnd::no, 'I', false},
         {{"COMMIT"}, ToldEnd::last, 'I', false},
         {{"COMMIT", "SELECT 1"}, ToldEnd::before, 'I', false},
@@ -218,7 +200,7 @@ TEST(the_client_is_told_of_a_transactions_end) {
         {{"!"}, ToldEnd::no, 'I', true},
         {{"!"}, ToldEnd::no, 'E', false}, // not yet
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         Server server;
         server.send("Q");
         for (const std::string_view tag : c.tags) {
@@ -240,11 +222,9 @@ TEST(the_client_is_told_of_a_transactions_end) {
     server.send("QQ");
     (void)server.fail_first();
     (void)server.end_batch("E", nullptr);
-    const bool at_once = server.take_rolled_back();
+    assert_false(server.take_rolled_back());
     (void)server.end_batch("I", nullptr);
-    const bool in_the_end = server.take_rolled_back();
-    assert_false(at_once);
-    assert_true(in_the_end);
+    assert_true(server.take_rolled_back());
 }
 
 // What the client has by its names, and what the server has.
@@ -298,50 +278,42 @@ struct Statements {
     }
 };
 
-TEST(what_is_assumed_of_statements_is_confirmed_or_taken_back) {
+TEST(statement_changes_are_confirmed_or_undone) {
     Statements here;
     here.parse("a", "1");
-    const std::string assumed = here.known();
+    assert_string_equal(here.known().c_str(), "a=1? 1-");
     (void)here.server.answer('1', &here.client);
-    const std::string confirmed = here.known();
+    assert_string_equal(here.known().c_str(), "a=1 1-");
     here.parse("b", "2");
     here.close("a");
     here.evict("1");
-    const std::string sent = here.known();
+    assert_string_equal(here.known().c_str(), "a=1x? b=2? -2");
     here.refuse();
-    const std::string taken_back = here.known();
+    assert_string_equal(here.known().c_str(), "a=1 1-");
     here.server.stop_skipping();
     here.close("a");
     (void)here.server.take_local(&here.client);
-    const std::string closed = here.known();
-    assert_string_equal(assumed.c_str(), "a=1? 1-");
-    assert_string_equal(confirmed.c_str(), "a=1 1-");
-    assert_string_equal(sent.c_str(), "a=1x? b=2? -2");
-    assert_string_equal(taken_back.c_str(), "a=1 1-");
-    assert_string_equal(closed.c_str(), "1-");
+    assert_string_equal(here.known().c_str(), "1-");
 }
 
-TEST(an_error_speaks_of_the_clients_statement) {
+TEST(an_error_uses_the_clients_statement_name) {
     Statements here;
     here.parse("a", "1");
-    const std::string parsed(here.server.failed_name());
+    assert_true(here.server.failed_name() == "a");
     (void)here.server.answer('1', &here.client);
     here.server.expect(Reply::bind, Purpose::client, here.server.add_bound("b"));
-    const std::string bound(here.server.failed_name());
-    const bool servers_words = here.server.told_instead() == nullptr;
+    assert_true(here.server.failed_name() == "b");
+    assert_null(here.server.substitute_error());
     here.refuse();
     Note note;
     note.substitute = "ours";
     here.server.expect(Reply::bind, Purpose::client, here.server.add_note(std::move(note)));
-    const std::string *instead = here.server.told_instead();
-    assert_string_equal(parsed.c_str(), "a");
-    assert_string_equal(bound.c_str(), "b");
-    assert_true(servers_words);
+    const std::string *instead = here.server.substitute_error();
     assert_non_null(instead);
     assert_string_equal(instead->c_str(), "ours");
 }
 
-TEST(a_description_is_remembered_where_it_is_of_use) {
+TEST(a_compared_description_is_kept_only_for_the_server) {
     Statements here;
     here.parse("a", "1");
     (void)here.server.answer('1', &here.client);
@@ -355,6 +327,6 @@ TEST(a_description_is_remembered_where_it_is_of_use) {
         const bool servers = here.server.statements().touch(*here.intern("1"))->shape != 0;
         const bool clients = here.client.find_named("a")->shape != 0;
         assert_true(right && servers);
-        assert_int_equal(clients, purpose == Purpose::client); // who compares was shown another one
+        assert_int_equal(clients, purpose == Purpose::client); // after a comparison the client keeps its own
     }
 }

@@ -1,4 +1,4 @@
-// The table of test/support/routing.tsv, and what a table does not say: shares, and what sessions remember.
+// Routing: the table in test/support/routing.tsv, shares by weight, what sessions remember, retries and redirect lists.
 #include "child/routing/router.h"
 #include "child/routing/routing_need.h"
 #include "sql/catalog_facts.h"
@@ -58,7 +58,7 @@ bool as_expected(const RoutingRow &row, const std::set<std::pair<int, RouteReaso
     return row.node == "any" ? met.size() > 1 : met == meant;
 }
 
-TEST(the_table_holds) {
+TEST(statements_are_routed_as_the_table_says) {
     CatalogFacts known(1);
     load_facts(known);
     const CatalogFacts unknown(2);
@@ -150,7 +150,7 @@ TEST(reads_are_shared_by_weight) {
     }
 }
 
-// With session level balancing the first choice holds; what is too stale is replaced for the time being only.
+// With session-level balancing the first choice holds. A stale standby is replaced only while it is stale.
 TEST(a_session_keeps_its_node) {
     Topology nodes = three_nodes(0, 1, 1);
     const LoadBalancing how{.by_table = false};
@@ -188,8 +188,7 @@ TEST(a_session_keeps_its_node) {
     assert_int_equal(back.node, first.node);
 }
 
-// What a standby has shown, the next one shows as well: it was fresh afterwards, or nothing has been changed since it
-// was.
+// A session moves to another standby only if that was fresh after the last read, or after the last change.
 TEST(a_session_does_not_read_backwards) {
     const LoadBalancing how{.per_statement = true};
     const Topology nodes = three_nodes(0, 1, 1); // both fresh until the same time
@@ -216,8 +215,8 @@ TEST(a_session_does_not_read_backwards) {
     assert_in_range(others(fresh_us + 1000, unknown, false), 25, 75);
 }
 
-// pgbalancer.ticket, of the session or by a hint: whatever else would speak for a standby.
-TEST(a_ticket_asks_for_a_place_in_the_log) {
+// A ticket, from pgbalancer.ticket or from a hint, excludes every standby that has not replayed it.
+TEST(a_ticket_requires_a_wal_position) {
     std::vector<RoutingNode> all = {{.id = 0, .up = true, .weight = 1},
                                     {.id = 1, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10},
                                     {.id = 2, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10}};
@@ -293,115 +292,72 @@ TEST(a_transaction_keeps_its_node) {
     assert_int_equal(firsts.size(), 3);
 }
 
-TEST(a_refused_statement_is_the_primarys_until_the_catalog_is_read_again) {
-    CatalogFacts facts(1);
-    load_facts(facts);
-    StatementCache cache(8);
-    const RoutingRules rules(Config{}, 1);
-    const StatementRef statement = cache.classify("SELECT looks_up(1)", {});
-    const bool before = rules.need_of(*statement, facts, "", nullptr).standby;
-    rules.refuse_standbys(*statement, facts);
-    const RoutingNeed refused = rules.need_of(*statement, facts, "", nullptr);
-    load_facts(facts);
-    const bool afterwards = rules.need_of(*statement, facts, "", nullptr).standby;
-    assert_true(before);
-    assert_false(refused.standby);
-    assert_false(refused.hintable);
+// The default rules, with the catalog facts of the routing table.
+struct Rules {
+    CatalogFacts facts{1};
+    StatementCache cache{4096};
+    const RoutingRules rules{Config{}, 1};
+
+    Rules() { load_facts(facts); }
+    RoutingNeed need_of(std::string_view sql) { return rules.need_of(*cache.classify(sql, {}), facts, sql, nullptr); }
+};
+
+constexpr std::string_view kCall = "SELECT looks_up(1)";
+
+TEST(a_refused_statement_goes_to_the_primary_until_the_catalog_is_read_again) {
+    Rules r;
+    assert_true(r.need_of(kCall).standby);
+    r.rules.refuse_standbys(*r.cache.classify(kCall, {}), r.facts);
+    const RoutingNeed refused = r.need_of(kCall);
+    assert_true(!refused.standby && !refused.hintable && refused.changes);
     assert_true(refused.why == RouteReason::refused);
-    assert_true(refused.changes);
-    assert_true(afterwards);
+    load_facts(r.facts);
+    assert_true(r.need_of(kCall).standby);
 }
 
-// Rules remember needs in statements that other rules must not take for theirs.
+// A statement caches its need, but only for the rules that computed it.
 TEST(rules_do_not_take_over_each_others_needs) {
-    CatalogFacts facts(1);
-    load_facts(facts);
-    StatementCache cache(8);
-    const StatementRef statement = cache.classify("SELECT looks_up(1)", {});
+    Rules r;
     Config listing;
     listing.write_function_list = {"looks_up"};
-    const RoutingRules plain(Config{}, 1);
-    const RoutingRules strict(listing, 2);
-    const bool first = plain.need_of(*statement, facts, "", nullptr).standby;
-    const bool second = strict.need_of(*statement, facts, "", nullptr).standby;
-    const bool third = plain.need_of(*statement, facts, "", nullptr).standby;
-    assert_true(first);
-    assert_false(second);
-    assert_true(third);
+    assert_true(r.need_of(kCall).standby);
+    assert_false(RoutingRules(listing, 2).need_of(*r.cache.classify(kCall, {}), r.facts, kCall, nullptr).standby);
+    assert_true(r.need_of(kCall).standby);
 }
 
-// Anything not proven a read moves the mark; what is the session's own does not.
-TEST(what_counts_as_a_write) {
-    struct Case {
-        const char *sql;
-        bool changes;
-    };
-    const Case cases[] = {
-        {"SELECT * FROM t", false},
-        {"SELECT pg_backend_pid()", false},
-        {"SELECT now()", false},
-        {"SHOW work_mem", false},
-        {"EXPLAIN DELETE FROM t", false},
-        {"COPY t TO STDOUT", false},
-        {"BEGIN", false},
-        {"COMMIT", false},
-        {"SAVEPOINT a", false},
-        {"SET work_mem = '1MB'", false},
-        {"LISTEN a", false},
-        {"LOCK t", false},
-        {"DECLARE c CURSOR FOR SELECT * FROM t", false},
-        {"FETCH c", false},
-        {"", false},
-        {"DECLARE c CURSOR FOR SELECT writes(1)", true},
-        {"INSERT INTO t VALUES (1)", true},
-        {"SELECT writes(1)", true},
-        {"SELECT random()", true},
-        {"SELECT nextval('numbers')", true},
-        {"SELECT * FROM t FOR UPDATE", true},
-        {"SELECT * FROM calling_view", true},
-        {"CREATE TABLE a (b int)", true},
-        {"CALL proceeds()", true},
-        {"DO 'BEGIN END'", true},
-        {"EXECUTE p", true},
-        {"PREPARE TRANSACTION 'a'", true},
-        {"COMMIT PREPARED 'a'", true},
-        {"SELECT 1; DELETE FROM t", true},
-        {"EXPLAIN ANALYZE DELETE FROM t", true},
-        {"COPY t FROM STDIN", true},
-        {"no SQL", true},
-    };
-    CatalogFacts facts(1);
-    load_facts(facts);
-    StatementCache cache(256);
-    const RoutingRules rules(Config{}, 1);
-    for (const Case &c : cases) {
-        const bool changes = rules.need_of(*cache.classify(c.sql, {}), facts, c.sql, nullptr).changes;
-        if (changes != c.changes) {
-            fail_msg("%s", c.sql);
+// Statements that change only the session's own state do not advance its mark.
+TEST(statements_not_proven_to_be_reads_count_as_writes) {
+    Rules r;
+    const auto expect = [&r](bool changes, std::initializer_list<const char *> statements) {
+        for (const char *sql : statements) {
+            if (r.need_of(sql).changes != changes) {
+                fail_msg("%s", sql);
+            }
         }
-    }
+    };
+    expect(false,
+           {"SELECT * FROM t", "SELECT pg_backend_pid()", "SELECT now()", "SHOW work_mem", "EXPLAIN DELETE FROM t",
+            "COPY t TO STDOUT", "BEGIN", "COMMIT", "SAVEPOINT a", "SET work_mem = '1MB'", "LISTEN a", "LOCK t",
+            "DECLARE c CURSOR FOR SELECT * FROM t", "FETCH c", ""});
+    expect(true, {"DECLARE c CURSOR FOR SELECT writes(1)", "INSERT INTO t VALUES (1)", "SELECT writes(1)",
+                  "SELECT random()", "SELECT nextval('numbers')", "SELECT * FROM t FOR UPDATE",
+                  "SELECT * FROM calling_view", "CREATE TABLE a (b int)", "CALL proceeds()", "DO 'BEGIN END'",
+                  "EXECUTE p", "PREPARE TRANSACTION 'a'", "COMMIT PREPARED 'a'", "SELECT 1; DELETE FROM t",
+                  "EXPLAIN ANALYZE DELETE FROM t", "COPY t FROM STDIN", "no SQL"});
+    assert_true(unreadable_need().changes);
 }
 
-// Where a statement's need is remembered, nothing of it is lost.
-TEST(needs_survive_being_remembered) {
-    CatalogFacts facts(1);
-    load_facts(facts);
-    StatementCache cache(4096);
-    const RoutingRules rules(Config{}, 1);
-    int wrong = 0;
+TEST(a_cached_need_equals_the_computed_one) {
+    Rules r;
     for (const RoutingRow &row : routing_table().rows) {
         for (const std::string &text : row.statements) {
-            const StatementRef statement = cache.classify(text, {});
-            const RoutingNeed once = rules.need_of(*statement, facts, text, nullptr);
-            const RoutingNeed again = rules.need_of(*statement, facts, text, nullptr);
-            wrong += once != again ? 1 : 0;
+            const RoutingNeed computed = r.need_of(text);
+            assert_true(r.need_of(text) == computed);
         }
     }
-    assert_int_equal(wrong, 0);
 }
 
-// PART
-// Where a Query or batch goes, and whether it may still go elsewhere, step by step.
+// -- The node of one request, step by step.
 
 constexpr int kPrimary = 0;
 constexpr int kStandby = 1;
@@ -418,102 +374,68 @@ std::string shown(const Destination &destination, size_t kept) {
     return text;
 }
 
-struct Step {
-    enum class Does { choose, reconsider, begin_read, handle, refuse, retry, end } does;
-    size_t bytes = 0;
-    int node = kPrimary;
-    bool repeatable = false;
-};
-using Does = Step::Does;
-
-struct Case {
-    const char *description;
-    std::vector<Step> steps;
-    const char *then;
-};
-
-const Case kCases[] = {
-    {"a write goes to the primary", {{Does::choose, 50}}, "node 0"},
-    {"a read that goes there, too, is kept", {{Does::choose, 50, kPrimary, true}}, "node 0 50 kept"},
-    {"unless it is large", {{Does::choose, 5000, kPrimary, true}}, "node 0"},
-    {"a read for a standby", {{Does::choose, 50, kStandby, true}}, "node 1 chosen 50 left"},
-    {"more of it has to be seen", {{Does::choose, 50, kStandby, true}, {Does::reconsider}}, "node 1"},
-    {"the standby has a part of it",
-     {{Does::choose, 50, kStandby, true}, {Does::begin_read}, {Does::handle, 30}},
-     "node 1 read 20 left"},
-    {"all of it",
-     {{Does::choose, 50, kStandby, true}, {Does::begin_read}, {Does::handle, 30}, {Does::handle, 25}},
-     "node 1 read under way"},
-    {"and has answered",
-     {{Does::choose, 50, kStandby, true}, {Does::begin_read}, {Does::handle, 50}, {Does::end}},
-     "node 1"},
-    {"it refuses: the primary's turn comes when the lease has ended",
-     {{Does::choose, 50, kStandby, true}, {Does::begin_read}, {Does::handle, 50}, {Does::refuse}},
-     "node 1 read under way refused"},
-    {"then whatever comes next is for the primary, and is not kept again",
-     {{Does::choose, 50, kStandby, true},
-      {Does::begin_read},
-      {Does::refuse},
-      {Does::retry},
-      {Does::reconsider},
-      {Does::choose, 50, kPrimary, true}},
-     "node 0 retried"},
-    {"until that has ended",
-     {{Does::choose, 50, kStandby, true}, {Does::retry}, {Does::end}, {Does::choose, 9, kStandby}},
-     "node 1 chosen 9 left"},
-};
-
 TEST(a_read_may_go_elsewhere_until_it_is_answered) {
-    int wrong = 0;
-    for (const Case &c : kCases) {
-        Destination destination;
-        for (const Step &step : c.steps) {
-            switch (step.does) {
-            case Does::choose: destination.choose({.node = step.node}, kPrimary, step.bytes, step.repeatable); break;
-            case Does::reconsider: destination.reconsider(); break;
-            case Does::begin_read: destination.begin_read(); break;
-            case Does::handle: destination.handled(step.bytes); break;
-            case Does::refuse: destination.refuse(); break;
-            case Does::retry: (void)destination.retry(); break;
-            case Does::end: destination.end(); break;
-            }
-        }
-        const std::string then = shown(destination, destination.take_kept());
-        if (then != c.then) {
-            wrong++;
-            print_message("%s: %s\n", c.description, then.c_str());
-        }
-    }
-    assert_int_equal(wrong, 0);
+    Destination choice;
+    const auto state = [&choice] { return shown(choice, choice.take_kept()); };
+    const auto start = [&choice](int node, size_t bytes, bool repeatable) {
+        choice = {};
+        choice.choose({.node = node}, kPrimary, bytes, repeatable);
+    };
+    start(kPrimary, 50, false); // a write
+    assert_string_equal(state().c_str(), "node 0");
+    start(kPrimary, 50, true); // a read on the primary is kept for a retry, unless it is large
+    assert_string_equal(state().c_str(), "node 0 50 kept");
+    start(kPrimary, 5000, true);
+    assert_string_equal(state().c_str(), "node 0");
+
+    start(kStandby, 50, true);
+    assert_string_equal(state().c_str(), "node 1 chosen 50 left");
+    choice.reconsider();
+    assert_string_equal(state().c_str(), "node 1");
+
+    start(kStandby, 50, true); // the standby gets the read in two parts, and answers
+    choice.begin_read();
+    choice.handled(30);
+    assert_string_equal(state().c_str(), "node 1 read 20 left");
+    choice.handled(25);
+    assert_string_equal(state().c_str(), "node 1 read under way");
+    choice.end();
+    assert_string_equal(state().c_str(), "node 1");
+
+    start(kStandby, 50, true); // the standby refuses; the retry on the primary is not kept again
+    choice.begin_read();
+    choice.handled(50);
+    choice.refuse();
+    assert_string_equal(state().c_str(), "node 1 read under way refused");
+    (void)choice.retry();
+    choice.reconsider();
+    choice.choose({.node = kPrimary}, kPrimary, 50, true);
+    assert_string_equal(state().c_str(), "node 0 retried");
+    choice.end();
+    choice.choose({.node = kStandby}, kPrimary, 9, false);
+    assert_string_equal(state().c_str(), "node 1 chosen 9 left");
 }
 
-TEST(what_was_not_handled_comes_again) {
+TEST(a_retry_returns_the_unhandled_bytes_once) {
     Destination destination;
     destination.choose({.node = kStandby}, kPrimary, 50, true);
     destination.begin_read();
     destination.handled(20);
-    const uint32_t left = destination.retry();
-    const uint32_t none = destination.retry();
-    assert_int_equal(left, 30);
-    assert_int_equal(none, 0);
+    assert_int_equal(destination.retry(), 30);
+    assert_int_equal(destination.retry(), 0);
 }
 
-TEST(each_is_counted_once) {
+TEST(a_request_is_counted_as_sent_once) {
     Destination destination;
-    const bool before = destination.note_sent();
+    assert_false(destination.note_sent());
     destination.go({.node = kPrimary});
-    const bool sent = destination.was_sent();
-    const bool first = destination.note_sent();
-    const bool second = destination.note_sent();
-    assert_false(before);
-    assert_false(sent);
-    assert_true(first);
-    assert_false(second);
+    assert_false(destination.was_sent());
+    assert_true(destination.note_sent());
+    assert_false(destination.note_sent());
     assert_true(destination.was_sent());
 }
 
-// PART
-// Which redirect preference list decides for whom.
+// -- Redirect preference lists.
 
 using EntryKind = RedirectEntry::Kind;
 using Kind = RedirectTarget::Kind;

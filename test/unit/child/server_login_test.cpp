@@ -1,4 +1,4 @@
-// What pgbalancer answers a server that it logs in to, and what it does not believe.
+// How pgbalancer answers a server's login messages, and which messages it rejects.
 #include "child/server/server_login.h"
 
 #include "child/login/auth_key_cache.h"
@@ -81,7 +81,7 @@ TEST(each_request_is_answered_as_the_secret_allows) {
     }
 }
 
-TEST(a_server_without_a_proof_is_not_believed) {
+TEST(a_server_without_a_scram_proof_is_rejected) {
     assert_string_equal(shown("plain", {kSasl, kOk}).c_str(),
                         "AuthenticationOk received before the server proved its identity");
     assert_string_equal(shown("plain", {kSasl, kReady}).c_str(),
@@ -89,7 +89,7 @@ TEST(a_server_without_a_proof_is_not_believed) {
     assert_string_equal(shown("plain", {request(12, "v=")}).c_str(), "SASL message out of order");
 }
 
-TEST(what_makes_no_sense_ends_the_login) {
+TEST(a_malformed_message_ends_the_login) {
     assert_string_equal(shown("plain", {message('R', "ab")}).c_str(), "malformed authentication request");
     assert_string_equal(shown("plain", {request(5, "ab")}).c_str(), "malformed authentication request");
     assert_string_equal(shown("plain", {message('S', "no end")}).c_str(), "malformed ParameterStatus");
@@ -97,7 +97,7 @@ TEST(what_makes_no_sense_ends_the_login) {
     assert_string_equal(shown("plain", {message('D', "")}).c_str(), "unexpected message during login");
 }
 
-TEST(what_the_server_says_of_itself_is_kept) {
+TEST(server_parameters_and_cancel_key_are_kept) {
     KeyCache keys(Key{});
     LoginToServer login("nobody", nullptr, keys);
     std::string answer;

@@ -1,33 +1,34 @@
+// When a connection gives its slot to another subpool.
 #include "child/pool/pool.h"
 
 #include "unit/test.h"
 
 using namespace pgbalancer;
 
-TEST(who_has_nothing_is_given_way_to) {
-    assert_true(gives_way(1, 0, 0));
-    assert_true(gives_way(5, 0, 0));
+TEST(a_subpool_without_connections_gets_a_slot) {
+    assert_true(yields_slot(1, 0, 0));
+    assert_true(yields_slot(5, 0, 0));
 }
 
 // 3 and 2 is as equal as it gets: another step would only turn it round.
-TEST(shares_become_equal_and_stay_so) {
+TEST(subpools_converge_to_equal_shares) {
     int has = 5;
     int needer = 1;
-    while (gives_way(has, needer, 0)) {
+    while (yields_slot(has, needer, 0)) {
         has--;
         needer++;
     }
-    const bool back = gives_way(needer, has, 0);
+    const bool back = yields_slot(needer, has, 0);
     assert_int_equal(has, 3);
     assert_int_equal(needer, 3);
     assert_false(back);
-    assert_false(gives_way(3, 2, 0));
-    assert_false(gives_way(1, 4, kIdleGivesWayMs - 1));
+    assert_false(yields_slot(3, 2, 0));
+    assert_false(yields_slot(1, 4, kYieldWhenIdleMs - 1));
 }
 
-TEST(what_is_not_used_goes) { assert_true(gives_way(1, 4, kIdleGivesWayMs)); }
+TEST(a_long_idle_connection_yields_its_slot) { assert_true(yields_slot(1, 4, kYieldWhenIdleMs)); }
 
-TEST(a_released_connection_goes_to_the_lane_with_few) {
+TEST(a_released_connection_goes_to_the_subpool_with_few) {
     const struct {
         SlotClaim owner;
         SlotClaim needy;

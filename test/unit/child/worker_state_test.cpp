@@ -1,4 +1,4 @@
-// When it is warned of a certificate's end.
+// When a worker warns that its certificate expires.
 #include "child/base/worker_state.h"
 
 #include "unit/test.h"
@@ -10,7 +10,7 @@ using namespace pgbalancer;
 constexpr int64_t kHour = 3600;
 constexpr int64_t kDay = 24 * kHour;
 
-// The hours before the end at which it is warned of.
+// Returns the hours before the expiry at which a warning is due.
 std::string warnings(int64_t life, int64_t from, int64_t to) {
     CertificateWatch watch;
     std::string text;
@@ -23,14 +23,14 @@ std::string warnings(int64_t life, int64_t from, int64_t to) {
     return text;
 }
 
-TEST(it_is_warned_every_day_before_and_after_the_end) {
+TEST(the_warning_repeats_daily_before_and_after_expiry) {
     const std::string year = warnings(365 * kDay, 400, 280);
     const std::string week = warnings(5 * kDay, 100, -49);
     assert_string_equal(year.c_str(), "336 312 288 ");
     assert_string_equal(week.c_str(), "24 0 -24 -48 ");
 }
 
-TEST(the_next_certificate_counts_by_itself) {
+TEST(a_new_certificate_gets_its_own_warning) {
     CertificateWatch watch;
     const bool first = watch.must_warn(0, 100 * kDay, 99 * kDay);
     const bool good = watch.must_warn(0, 200 * kDay, 99 * kDay + 1);
