@@ -2,8 +2,11 @@
 
 #include "common/unique_fd.h"
 
+#include <array>
+#include <csignal>
 #include <cstdio>
 #include <fcntl.h>
+#include <fmt/core.h>
 #include <termios.h>
 #include <unistd.h>
 
@@ -12,36 +15,52 @@ namespace pgbalancer {
 namespace {
 
 constexpr size_t kMaxTypedBytes = 4096;
-constexpr char kControlC = 3;
+constexpr char kControlC = 3; // arrives as a byte if the terminal does not turn it into a signal
+
+// These signals cancel a hidden prompt. By default they would end or suspend the program, and leave the echo off.
+constexpr std::array kPromptSignals{SIGINT, SIGQUIT, SIGTSTP, SIGTERM, SIGHUP, SIGALRM, SIGPIPE};
+volatile sig_atomic_t prompt_cancelled = 0;
+
+void on_prompt_signal(int) { prompt_cancelled = 1; }
 
 // Reads a line byte by byte, so that later input stays available for the next prompt.
 std::optional<SecretText> read_typed_line() {
     SecretText line;
     char c = 0;
     ssize_t n = 0;
-    while ((n = read(STDIN_FILENO, &c, 1)) == 1 && c != '\n' && c != kControlC && line.view().size() < kMaxTypedBytes) {
+    while (prompt_cancelled == 0 && (n = read(STDIN_FILENO, &c, 1)) == 1 && c != '\n' && c != kControlC &&
+           line.view().size() < kMaxTypedBytes) {
         line.append({&c, 1});
     }
-    return n < 0 || (n == 0 && line.empty()) || c == kControlC ? std::nullopt : std::optional(std::move(line));
+    const bool cancelled = prompt_cancelled != 0 || c == kControlC;
+    return cancelled || n < 0 || (n == 0 && line.empty()) ? std::nullopt : std::optional(std::move(line));
 }
 
-// Turns the terminal's echo off for its lifetime. That precedes the prompt, because the user may type as soon as the
-// prompt appears.
+// Turns the terminal's echo off and catches kPromptSignals, for its lifetime. That precedes the prompt, because the
+// user may type as soon as the prompt appears.
 class HiddenPrompt {
   public:
     // `when` is TCSAFLUSH to discard what the user has typed ahead, or TCSANOW to keep it.
     HiddenPrompt(int output, int when) : output_(output), when_(when) {
+        struct sigaction cancel {}; // without SA_RESTART, so that the signal interrupts read()
+        cancel.sa_handler = on_prompt_signal;
+        for (size_t i = 0; i < kPromptSignals.size(); i++) {
+            sigaction(kPromptSignals[i], &cancel, &old_actions_[i]);
+        }
         changed_ = tcgetattr(STDIN_FILENO, &before_) == 0;
         termios hidden = before_;
-        // Make Control-C end the line. As a signal, it would end the program and leave the echo off.
-        hidden.c_lflag &= ~static_cast<tcflag_t>(ECHO | ISIG);
-        hidden.c_cc[VEOL] = kControlC;
+        hidden.c_lflag &= ~static_cast<tcflag_t>(ECHO);
         changed_ = changed_ && tcsetattr(STDIN_FILENO, when_, &hidden) == 0;
     }
     ~HiddenPrompt() {
         if (changed_) {
-            (void)tcsetattr(STDIN_FILENO, when_, &before_);
+            // Discard a half-typed password, which the shell would read and show.
+            (void)tcsetattr(STDIN_FILENO, prompt_cancelled != 0 ? TCSAFLUSH : when_, &before_);
         }
+        for (size_t i = 0; i < kPromptSignals.size(); i++) {
+            sigaction(kPromptSignals[i], &old_actions_[i], nullptr);
+        }
+        prompt_cancelled = 0;
     }
     HiddenPrompt(const HiddenPrompt &) = delete;
     HiddenPrompt &operator=(const HiddenPrompt &) = delete;
@@ -58,6 +77,7 @@ class HiddenPrompt {
     int output_;
     int when_;
     termios before_{};
+    std::array<struct sigaction, kPromptSignals.size()> old_actions_{};
     bool changed_ = false;
 };
 

@@ -1,4 +1,7 @@
 // password_prompt.h: reads a password from standard input, without echo on a terminal. Blocks; for commands only.
+//
+// Control-C, Control-Z, Control-\ and signals such as SIGTERM cancel a prompt without echo: the terminal is restored,
+// and the caller gets no password.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -13,7 +16,7 @@ namespace pgbalancer {
 enum class Echo : uint8_t { on, off };
 
 // Reads a line of standard input, for bctl. On a terminal, writes the prompt to standard error first. Returns nullopt
-// at the end of the input, or after Control-C.
+// at the end of the input, or if the prompt is cancelled.
 std::optional<SecretText> prompt_line(const std::string &prompt, Echo echo);
 
 // These prompt on the terminal itself, because the output of `pgbalancer` may be redirected; prompt_new_password() asks
