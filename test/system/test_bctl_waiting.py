@@ -9,7 +9,7 @@ from support.fake_api import FakeApi, json_answer
 
 pytestmark = pytest.mark.pooler_only
 
-DONE, FAILED, NO_ANSWER, NOT_FOUND, CONFLICT, NOT_UNDERSTOOD = 0, 1, 3, 5, 6, 7
+DONE, FAILED, USAGE, NO_ANSWER, NOT_FOUND, CONFLICT, NOT_UNDERSTOOD = 0, 1, 2, 3, 5, 6, 7
 
 PHASES = [(10, "holding new transactions"), (10, "holding new transactions"), (60, "promoting")]
 
@@ -116,3 +116,16 @@ def test_values_reach_the_api_as_they_were_written(bctl):
             assert (request.command, request.path) == (method, path)
             assert (json.loads(request.body) if request.body else None) == body
             assert request.headers["Content-Type"] == ("application/json" if body else None)
+
+
+@pytest.mark.parametrize(
+    "command, option",
+    [("promote", "at"), ("restart", "at"), ("restart", "if-role"), ("restart", "if-older-than")],
+)
+def test_a_condition_that_is_not_utf8_is_not_left_out(bctl, command, option):
+    """The API must see the value to refuse it. Without the condition, the operation would run at once."""
+    with FakeApi(json_answer('{"error": "invalid value"}', "400 Bad Request")) as api:
+        done = bctl("-p", api.port, "nodes", command, 1, f"--{option}=1\udcff")  # the byte 0xff
+    (request,) = api.requests
+    assert json.loads(request.body or "{}").get(option.replace("-", "_")) == "1\ufffd"
+    assert done.code == USAGE
