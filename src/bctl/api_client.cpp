@@ -212,7 +212,8 @@ void EventStream::end_line(std::vector<std::string> &events) {
 CommandResult<Json> parse_response(std::string_view text) {
     const auto document = Json::parse(text, DuplicateKeys::last_wins);
     return document ? CommandResult<Json>(*document)
-                    : Failure{ExitCode::not_understood, "the response is not JSON: " + document.error().message};
+                    : Failure{ExitCode::not_understood,
+                              fmt::format("the response is not JSON: {}", document.error().message)};
 }
 
 CommandResult<Json> check_response(const HttpResponse &response, long accepted_status) {

@@ -184,9 +184,11 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const CommandRe
         return session.fail(response.error());
     }
     const auto status = response->member("status").string();
-    const std::string text = fmt::format("node {} is {}", node, terminal_safe(status.value_or("in an unknown state")));
-    return status == "detached" ? session.print(text + "\n")
-                                : session.fail({ExitCode::conflict, text + ": the drain was interrupted"});
+    if (status == "detached") {
+        return session.print(fmt::format("node {} is detached\n", node));
+    }
+    const std::string state = terminal_safe(status.value_or("in an unknown state"));
+    return session.fail({ExitCode::conflict, fmt::format("node {} is {}: the drain was interrupted", node, state)});
 }
 
 } // namespace pgbalancer::bctl

@@ -6,6 +6,7 @@
 #include "config/config_text.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -69,7 +70,7 @@ std::string setting_line(const std::string &name, const std::string &value) {
     return is_word ? name + " = " + value + "\n" : *line;
 }
 
-// Wraps text into "# ..." comment lines of about kWidth characters.
+// Wraps text into "# ..." comment lines of about kCommentWidth characters.
 std::string comment_lines(std::string_view text) {
     std::string lines;
     while (!text.empty()) {

@@ -9,6 +9,7 @@
 #include "common/result.h"
 #include "config/foreign_parameters.h"
 
+#include <cstdint>
 #include <functional>
 #include <optional>
 #include <span>
