@@ -29,9 +29,9 @@ class Worker;
 
 // Asks the servers for the passwords of users without an entry in pool_passwd.
 //
-// It has at most one connection, which belongs to auth_user. Nothing from a client reaches it except the
-// user name, and the database name if auth_database is empty. Queries run one at a time, and logins of the same user
-// share a query that is not sent yet. Any node that is up can answer; the primary is tried first.
+// It has at most one connection, which belongs to auth_user. Nothing from a client reaches it except the user name, and
+// the database name if auth_database is empty. Queries run one at a time, and logins of the same user share a query
+// that is not sent yet. Any node that is up can answer; the primary is tried first.
 class AuthQuery {
   public:
     explicit AuthQuery(Worker &worker);
@@ -111,9 +111,8 @@ class AuthQuery {
     TimerEvent limit_; // the time limit for the connection's current stage
 };
 
-// Logins that wait for information which a pool_hba rule needs: the client's host name, or the
-// members of roles.
-// The health process reads the role members from the primary, usually before clients connect.
+// Logins that wait for information which a pool_hba rule needs: the client's host name, or the members of roles. The
+// health process reads the role members from the primary, usually before clients connect.
 class ClientLookups final : HostNames::Asker {
   public:
     explicit ClientLookups(Worker &worker);
@@ -141,10 +140,9 @@ class ClientLookups final : HostNames::Asker {
     TimerEvent period_;
 };
 
-// Logins that wait for an external service (LDAP or PAM) to check their password.
-// The authenticator (src/authenticator) runs each check in a separate process. Only a limited number
-// of checks run at once for the same servers, and the rest wait here. So servers that hang delay only the logins that
-// need them.
+// Logins that wait for an external service (LDAP or PAM) to check their password. The authenticator (src/authenticator)
+// runs each check in a separate process. Only a limited number of checks run at once for the same servers, and the rest
+// wait here. So servers that hang delay only the logins that need them.
 class ExternalChecks {
   public:
     static constexpr size_t kMaxRunning = 16;  // running checks of one Check::kind()

@@ -120,6 +120,10 @@ PoolerRows node_rows(const Asker &context, std::string_view) {
     return rows;
 }
 
+PoolerRow node_columns(const NodeSnapshot &node) {
+    return {node.id, node.hostname.view(), node.port, name_of(node.status), name_of(node.role)};
+}
+
 constexpr std::string_view kHealthCheckColumns =
     "node_id hostname port status role last_status_change total_count success_count fail_count skip_count retry_count "
     "average_retry_count max_retry_count max_duration min_duration average_duration last_health_check "
@@ -129,22 +133,16 @@ constexpr std::string_view kHealthCheckColumns =
 PoolerRows health_check_rows(const Asker &context, std::string_view) {
     PoolerRows rows;
     for (const NodeReport &report : read_node_reports(context.worker.shared())) {
-        const NodeSnapshot &node = report.snapshot;
         const NodeObservation &seen = report.seen;
         const double average_us =
             seen.successes == 0 ? 0 : static_cast<double>(seen.total_duration_us) / static_cast<double>(seen.successes);
-        const PoolerRow about{node.id,
-                              node.hostname.view(),
-                              node.port,
-                              name_of(node.status),
-                              name_of(node.role),
-                              time_text(node.last_status_change_us)};
-        rows.push_back(joined(about, {seen.checks, seen.successes, seen.failures, "0", seen.retries,
-                                      ratio_text(static_cast<double>(seen.retries), static_cast<double>(seen.checks)),
-                                      seen.max_retries, milliseconds_text(seen.max_duration_us),
-                                      milliseconds_text(seen.min_duration_us), milliseconds_text(average_us),
-                                      time_text(seen.last_check_us), time_text(seen.last_success_us), "",
-                                      time_text(seen.last_failure_us)}));
+        rows.push_back(
+            joined(node_columns(report.snapshot),
+                   {time_text(report.snapshot.last_status_change_us), seen.checks, seen.successes, seen.failures, "0",
+                    seen.retries, ratio_text(static_cast<double>(seen.retries), static_cast<double>(seen.checks)),
+                    seen.max_retries, milliseconds_text(seen.max_duration_us), milliseconds_text(seen.min_duration_us),
+                    milliseconds_text(average_us), time_text(seen.last_check_us), time_text(seen.last_success_us), "",
+                    time_text(seen.last_failure_us)}));
     }
     return rows;
 }
@@ -283,16 +281,15 @@ PoolerRows backend_stats_rows(const Asker &context, std::string_view) {
     const SharedState &shared = context.worker.shared();
     PoolerRows rows;
     for (const NodeReport &report : read_node_reports(shared)) {
-        const NodeSnapshot &node = report.snapshot;
         const NodeTotals &totals = report.totals;
         // NodeTotals has only the sum of the three severities.
         const auto count = [&](CounterShm NodeCountersShm::*counter) {
             return sum(shared, report.index, std::mem_fn(counter));
         };
-        rows.push_back({node.id, node.hostname.view(), node.port, name_of(node.status), name_of(node.role),
-                        totals.selects, totals.inserts, totals.updates, totals.deletes, totals.ddl, totals.others,
-                        count(&NodeCountersShm::panics), count(&NodeCountersShm::fatals),
-                        count(&NodeCountersShm::errors)});
+        rows.push_back(
+            joined(node_columns(report.snapshot), {totals.selects, totals.inserts, totals.updates, totals.deletes,
+                                                   totals.ddl, totals.others, count(&NodeCountersShm::panics),
+                                                   count(&NodeCountersShm::fatals), count(&NodeCountersShm::errors)}));
     }
     return rows;
 }

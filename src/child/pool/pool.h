@@ -227,7 +227,7 @@ class Pool {
     // Notes the digest of the secret with which a client has logged in. Returns true if it differs from the last one.
     bool note_secret(size_t digest) { return std::exchange(secret_digest_, digest) != digest; }
 
-    // Whether this pool's user can restore sequence values on another server connection (restored_numbers.h).
+    // Whether this pool's user can restore sequence values on another server connection (restored_sequences.cpp).
     enum class Restores : uint8_t { unknown, yes, no };
     Restores restores_numbers() const { return restores_numbers_; }
 

@@ -312,9 +312,9 @@ void Pools::fail_waiters(Subpool &subpool, std::string_view report_body, const P
     }
 }
 
-// -- Replacing server connections that predate a change of a role's or database's settings, are too old,
-// or that an operator wants renewed. An idle connection is closed at once, a leased one when its lease ends. No client
-// is disconnected: a session that needs a connection gets a new one.
+// -- Replacing server connections that predate a change of a role's or database's settings, are too old, or that an
+// operator wants renewed. An idle connection is closed at once, a leased one when its lease ends. No client is
+// disconnected: a session that needs a connection gets a new one.
 
 void Pools::expire(ServerConnection &server) {
     if (worker_.topology()[server.node()].refuses_logins) {

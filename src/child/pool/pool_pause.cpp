@@ -1,7 +1,7 @@
 // pool_pause.cpp: what Pools does when a node cannot be used: holds, changes of the nodes, and silent nodes.
 //
-// During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or
-// failover, a restart of the primary, a missing primary, or that this instance may not use the primary (write_lease.h).
+// During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or failover, a restart of the
+// primary, a missing primary, or that this instance may not use the primary (write_lease.h).
 //
 // A session that needs the node waits in its subpool for at most failover_hold_timeout, and no more is read from its
 // client. Open transactions run to their end, except on the primary: a failover gives them up, and they are frozen or

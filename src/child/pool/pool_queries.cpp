@@ -131,8 +131,8 @@ void Pools::want_outdated_facts() {
     worker_.to_servers().flush();
 }
 
-// -- Inspections. An inspection is a function check
-// (function_watch.h), or the probe that finds what a login trigger has left on a new connection.
+// -- Inspections. An inspection is a function check (FunctionWatch), or the probe that finds what a login trigger has
+// left on a new connection.
 
 // Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
@@ -305,9 +305,9 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
     }
 }
 
-// -- Saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and
-// lastval() on the server connection that drew them. Before another session gets that connection, Pools reads the
-// values, and the session that owns them keeps them (session_sequences.cpp).
+// -- Saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and lastval() on the
+// server connection that drew them. Before another session gets that connection, Pools reads the values, and the
+// session that owns them keeps them (sequence_values.cpp).
 
 // Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
 Session *Pools::owner_of(const ServerConnection &server) const {
@@ -326,8 +326,8 @@ bool Pools::save_sequences_for_owner(ServerConnection &server, const Session *ne
     return true;
 }
 
-// Sends the query for the values in front of the next session's statement. It cannot be repeated then,
-// so this is only for one sequence: an error loses no other value. Not used if `next` asks for values itself.
+// Sends the query for the values in front of the next session's statement. It cannot be repeated then, so this is only
+// for one sequence: an error loses no other value. Not used if `next` asks for values itself.
 bool Pools::save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner) {
     const DrawnNumbers &drawn = *owner.sequences.values();
     const auto *known = drawn.hidden ? nullptr : server.pool().known().sequence_sources.find(drawn.from);

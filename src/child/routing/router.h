@@ -164,7 +164,7 @@ inline void note_write(RouteSession &session, int64_t now_us, bool in_explicit_t
 //
 // The node is chosen before a server connection is leased. On the primary, later requests stay there until the lease
 // ends. A standby gets only reads, one request at a time. If the standby refuses a request or is lost, the primary runs
-// the request instead (read_guard.h). Owned by the session. Single-threaded, no I/O.
+// the request instead (ReadGuard). Owned by the session. Single-threaded, no I/O.
 class Destination {
   public:
     // The session's state that decide_route() uses and note_route() updates.

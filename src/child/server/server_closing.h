@@ -22,8 +22,7 @@ class Pools;
 class ServerConnection;
 class Worker;
 
-// CancelRequests sends cancel requests to servers (manual: Message Flow, Cancelling Requests in
-// Progress).
+// CancelRequests sends cancel requests to servers (manual: Message Flow, Cancelling Requests in Progress).
 //
 // Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
 // connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies

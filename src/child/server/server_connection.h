@@ -71,7 +71,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Closes the connection now. Its session receives `why`, a whole ErrorResponse or an empty string.
     void close(std::string_view why = {});
     // Closes the connection because its server is down or is treated as down. The session decides what that means for
-    // its client (session_loss.cpp).
+    // its client (server_loss.cpp).
     void lose();
     // Like lose(), but pgbalancer itself drops the connection. So there is no reason to suspect that the running
     // statement has crashed the server.
@@ -150,7 +150,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // True if the client has received only part of a message, so it would misread any other message sent now.
     bool mid_reply() const { return pass_through_ || (rest_bytes_ > 0 && forward_rest_); }
 
-    // -- Reads that can still be retried on another node (read_guard.h).
+    // -- Reads that can still be retried on another node (ReadGuard).
     // Starts a read on a standby. `batch` is the client's whole request; none of it may have been forwarded yet.
     ReadGuard &begin_read(std::string_view batch);
     // Keeps a copy of a read on the primary, for a retry as long as the server has not answered.
@@ -399,8 +399,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint64_t leases_ = 0;
 };
 
-// HeldReplies lists server connections whose replies are held until the other pgbalancers know that this
-// one is writing (Announcement in write_lease.h). One per worker; nothing blocks.
+// HeldReplies lists server connections whose replies are held until the other pgbalancers know that this one is writing
+// (Announcement in write_lease.h). One per worker; nothing blocks.
 class HeldReplies {
   public:
     // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.

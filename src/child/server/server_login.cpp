@@ -333,14 +333,14 @@ bool ServerConnection::try_another_password(std::string_view sqlstate, std::stri
 }
 
 void ServerConnection::resolve_host() {
-    pools_.resolver().resolve(node_host_, node_port_, opening_->resolving,
-                              [this](const Result<ResolvedAddress> &address) {
-                                  if (state_ == State::resolving && address) {
-                                      start_connect(*address);
-                                  } else if (state_ == State::resolving) {
-                                      fail_login(address.error().message, "08001");
-                                  }
-                              });
+    const auto on_resolved = [this](const Result<ResolvedAddress> &address) {
+        if (state_ == State::resolving && address) {
+            start_connect(*address);
+        } else if (state_ == State::resolving) {
+            fail_login(address.error().message, "08001");
+        }
+    };
+    pools_.resolver().resolve(node_host_, node_port_, opening_->resolving, on_resolved);
 }
 
 void ServerConnection::start_connect(const ResolvedAddress &address) {

@@ -609,7 +609,7 @@ void ServerConnection::on_sequence_values(bool failed) {
     }
 }
 
-// -- Reads on a standby. The replies are held back while the read can still be retried on the primary (read_guard.h),
+// -- Reads on a standby. The replies are held back while the read can still be retried on the primary (ReadGuard),
 // and the client does not learn that the server is a standby.
 
 ReadGuard &ServerConnection::begin_read(std::string_view batch) {

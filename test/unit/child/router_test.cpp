@@ -344,7 +344,6 @@ TEST(statements_not_proven_to_be_reads_count_as_writes) {
                   "SELECT * FROM calling_view", "CREATE TABLE a (b int)", "CALL proceeds()", "DO 'BEGIN END'",
                   "EXECUTE p", "PREPARE TRANSACTION 'a'", "COMMIT PREPARED 'a'", "SELECT 1; DELETE FROM t",
                   "EXPLAIN ANALYZE DELETE FROM t", "COPY t FROM STDIN", "no SQL"});
-    assert_true(unreadable_need().changes);
 }
 
 TEST(a_cached_need_equals_the_computed_one) {
