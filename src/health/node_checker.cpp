@@ -8,6 +8,7 @@
 #include "pgclient/server_text.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <string_view>
 #include <utility>
 
@@ -61,6 +62,10 @@ void read_history(const PGresult &answer, NodeProbeResult &result) {
 }
 
 NodeProbeResult failure_of(std::string error) { return {.outcome = ProbeOutcome::failed, .error = std::move(error)}; }
+
+std::string no_new_connections_text(std::string_view reason) {
+    return fmt::format("the server accepts no new connections: {}", reason);
+}
 
 // Converts a failed login into a probe result.
 NodeProbeResult refused(const NodeConnection::Failure &failure) {
@@ -389,8 +394,7 @@ void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
     const bool before = observation_.refuses_logins;
     observation_.refuses_logins = refuses_logins({.failures = failed_logins_}, settings_.max_retries);
     if (!refusal.empty()) {
-        observation_.last_error.set(
-            shortened("the server accepts no new connections: " + refusal, observation_.last_error.kMost));
+        observation_.last_error.set(shortened(no_new_connections_text(refusal), observation_.last_error.kMost));
     }
     if (before != observation_.refuses_logins || was_full != is_full) {
         publish();
@@ -418,7 +422,7 @@ NodeProbeResult NodeChecker::apply_login_state(NodeProbeResult result) {
         observation_.is_full = result.is_full || (refused_ && refused_->is_full);
     }
     if (observation_.refuses_logins && !result.error.empty()) {
-        result.error = "the server accepts no new connections: " + result.error;
+        result.error = no_new_connections_text(result.error);
     }
     return result;
 }

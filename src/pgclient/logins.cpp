@@ -10,6 +10,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <fmt/core.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <utility>
@@ -34,7 +35,7 @@ ServerLogin with_password_source(const Config &config, ServerLogin login) {
 }
 
 Error command_error(std::string_view why) {
-    return {.message = "password_command " + std::string(why), .sqlstate = "28000"};
+    return {.message = fmt::format("password_command {}", why), .sqlstate = "28000"};
 }
 
 } // namespace
@@ -215,7 +216,7 @@ void AskedPassword::send() {
     attempts_++;
     auto connected = connect_privately(socket_);
     if (!connected) {
-        problem_ = "could not be run: " + connected.error().message;
+        problem_ = fmt::format("could not be run: {}", connected.error().message);
         fd_.reset();
         return;
     }

@@ -35,7 +35,7 @@ class NodeConnection {
         // Returns true if a running server has refused this user or this query, or has too many connections.
         bool is_refusal() const;
     };
-    // The callbacks may call any method of the connection.
+    // The callbacks may call any method of the connection, but must not destroy it.
     using OnOpen = std::function<void()>;
     // Receives the statement's first result. The connection is idle again, or closed if it is no longer usable.
     using OnResult = std::function<void(const PGresult &)>;
