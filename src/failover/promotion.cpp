@@ -13,7 +13,8 @@ using namespace std::chrono_literals;
 
 std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int> nodes) {
     const bool failover = op.operation.kind == OperationKind::failover;
-    const auto timeout = failover ? 2000ms : kStatementTime;
+    constexpr auto kConditionsTimeInFailover = 2000ms;
+    const auto timeout = failover ? kConditionsTimeInFailover : kStatementTime;
     const auto statement = [&](int node, bool superuser) {
         return conditions_question(op.backend(node), {.superuser = superuser, .costly = !failover});
     };

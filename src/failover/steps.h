@@ -223,6 +223,7 @@ void drop_unused_slot(RunningOperation &op, int source, const std::string &name)
 void clean_up_slots(RunningOperation &op, int primary);
 
 // Failover slots are logical slots that standbys keep copies of (failover = true). Servers before 17 have none.
+//
 // Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
 // slot is ignored if the successor has no copy and sync_replication_slots is off there.
 Status await_failover_slots(RunningOperation &op, int primary, int successor, std::chrono::milliseconds timeout);

@@ -37,7 +37,7 @@ struct HbaRequest {
     std::string_view client_cert_cn = {}; // common name
     std::string_view client_cert_dn = {}; // distinguished name, in RFC 2253 format
     // These two are looked up only if a rule needs them, and are null until then.
-    const std::string *host_name = nullptr; // host name of `address` (common/host_names.h); empty if it has none
+    const std::string *host_name = nullptr; // host name of `address` (common/dns.h); empty if it has none
     const RoleMembers *members = nullptr;
 };
 

@@ -30,8 +30,7 @@ struct FileProblems {
 };
 
 // Reads pool_passwd or pool_hba. Returns nullopt and adds one error if the file is unreadable, is not a regular file or
-// exceeds 64 MiB.
-// `mode` receives the file's permission bits, without group read permission if root owns the file.
+// exceeds 64 MiB. `mode` receives the file's permission bits, without group read permission if root owns the file.
 std::optional<SecretText> read_auth_file(const std::string &path, unsigned &mode, FileProblems &problems);
 
 struct HbaToken {

@@ -218,7 +218,6 @@ class OptionReader {
         }
         return name == "clientcert"   ? set_client_cert(value)
                : name == "clientname" ? set_client_name(value)
-
                : method_.bit == kLdap ? ldap_.set(name, value)
                : method_.bit == kPam  ? set_pam(name, value)
                                       : std::string();

@@ -51,8 +51,8 @@ struct SecretKinds {
     void count(const Secret &secret) { (std::holds_alternative<ScramVerifier>(secret) ? verifiers : others)++; }
 };
 
-// Each line is `user:secret` (see auth_secret.h), and the user name ends at the first colon. Empty lines and lines that
-// begin with '#' are skipped. pgbouncer's userlist.txt format is accepted too (see userlist.h). A PasswordFile is
+// Each line is `user:secret` (see common/passwords.h), and the user name ends at the first colon. Empty lines and lines
+// that begin with '#' are skipped. pgbouncer's userlist.txt format is accepted too. A PasswordFile is
 // immutable. A reload creates a new one, but keeps the old one if there are errors, so that a typo locks no user out.
 class PasswordFile {
   public:
