@@ -3,14 +3,91 @@
 #include "common/host_port.h"
 #include "common/log.h"
 #include "common/random.h"
-#include "watchdog/engine/engine_transport.h"
-#include "watchdog/transport/greeting_policy.h"
-#include "watchdog/transport/message_link.h"
+#include "watchdog/engine_transport.h"
+#include "watchdog/peer_connection.h"
+#include "watchdog/peer_protocol.h"
 
 #include <algorithm>
 #include <map>
 
 namespace pgbalancer {
+
+// ---- The connection for messages ----
+
+class MessageLink final : private TlsLink::Owner {
+  public:
+    class Owner {
+      public:
+        virtual void on_frame(const MessageLink &link, std::string_view message) = 0;
+        virtual void on_broken(const MessageLink &link, const std::string &why) = 0; // no further call follows
+
+      protected:
+        ~Owner() = default;
+    };
+
+    // `process` identifies the peer's process; 0 if the peer did not send it.
+    MessageLink(int peer, uint64_t process, TlsLinkPtr link, size_t most_bytes, Owner &owner);
+
+    // `early` is the data that arrived before this object existed. The owner may be called at once.
+    void start(std::string_view early) { on_bytes(early); }
+    // Returns false if the link is closed, the message is too long, or the peer has too much unread data.
+    bool send(std::string_view message);
+
+    int peer() const { return peer_; }
+    uint64_t process() const { return process_; }
+    const TlsLink &link() const { return *link_; }
+    uv_loop_t *loop() const { return loop_; }
+    void retire() { link_.reset(); }
+
+  private:
+    void on_open() override {}
+    void on_bytes(std::string_view text) override;
+    void on_end(const Error &why) override { owner_.on_broken(*this, why.message); }
+
+    uv_loop_t *loop_;
+    int peer_;
+    uint64_t process_;
+    TlsLinkPtr link_; // null once the link is closed
+    size_t most_bytes_;
+    Owner &owner_;
+    FrameReader frames_;
+};
+using MessageLinkPtr = RetiredPtr<MessageLink>;
+
+MessageLink::MessageLink(int peer, uint64_t process, TlsLinkPtr link, size_t most_bytes, Owner &owner)
+    : loop_(link->loop()), peer_(peer), process_(process), link_(std::move(link)), most_bytes_(most_bytes),
+      owner_(owner) {
+    link_->set_owner(*this);
+}
+
+bool MessageLink::send(std::string_view message) {
+    if (!link_ || message.size() > most_bytes_ || link_->waiting_bytes() > most_bytes_) {
+        return false;
+    }
+    std::string frame;
+    frame.reserve(message.size() + 4);
+    append_frame(frame, message);
+    link_->write(frame);
+    return true;
+}
+
+void MessageLink::on_bytes(std::string_view text) {
+    frames_.add(text);
+    std::string_view frame;
+    while (link_) { // the owner may close the link at any message
+        const FrameReader::Found found = frames_.next(most_bytes_, frame);
+        if (found == FrameReader::Found::too_long) {
+            link_.reset();
+            owner_.on_broken(*this, "the peer sent a message that is too long");
+        }
+        if (found != FrameReader::Found::frame) {
+            return;
+        }
+        owner_.on_frame(*this, frame);
+    }
+}
+
+// ---- The network ----
 
 namespace {
 
@@ -344,6 +421,62 @@ Result<std::unique_ptr<PeerNetwork>> PeerNetwork::create(uv_loop_t *loop, const 
         return credentials.error();
     }
     return std::unique_ptr<PeerNetwork>(new TlsPeerNetwork(loop, config, std::move(*credentials), listeners, observer));
+}
+
+// ---- Refused connections ----
+
+std::string RefusalLog::note(uint64_t now_ms, const std::string &whom, const std::string &why) {
+    std::string text = whom + ": " + why;
+    auto found = kinds_.find(text);
+    if (found == kinds_.end() && kinds_.size() >= kMostKinds) {
+        text = "further watchdog connections were refused for other reasons";
+        found = kinds_.find(text);
+    }
+    if (found != kinds_.end()) {
+        found->second.since++;
+        return {};
+    }
+    kinds_.emplace(text, Kind{.said_ms = now_ms});
+    return text;
+}
+
+std::string RefusalLog::due(uint64_t now_ms) {
+    for (auto at = kinds_.begin(); at != kinds_.end();) {
+        auto &[text, kind] = *at;
+        if (now_ms - kind.said_ms < kIntervalMs) {
+            ++at;
+        } else if (kind.since == 0) {
+            at = kinds_.erase(at);
+        } else {
+            std::string again = text + " (" + std::to_string(kind.since) + " more times)";
+            kind = Kind{.said_ms = now_ms};
+            return again;
+        }
+    }
+    return {};
+}
+
+void RefusalLog::forget(const std::string &whom) {
+    std::erase_if(kinds_, [&whom](const auto &kind) { return kind.first.starts_with(whom + ": "); });
+}
+
+void KeptOut::note(std::string_view refusal, int64_t now_us) {
+    std::erase_if(refusals_, [now_us](const auto &known) { return now_us - known.second.last_us >= kOverUs; });
+    if (const auto found = refusals_.find(refusal); found != refusals_.end()) {
+        found->second.last_us = now_us;
+    } else if (refusals_.size() < kMost) {
+        refusals_.emplace(refusal, Period{.since_us = now_us, .last_us = now_us});
+    }
+}
+
+std::string KeptOut::text(int64_t now_us) const {
+    std::string all;
+    for (const auto &[refusal, period] : refusals_) {
+        if (now_us - period.last_us < kOverUs && period.last_us - period.since_us >= kPassingUs) {
+            all += (all.empty() ? "" : "; ") + refusal;
+        }
+    }
+    return all;
 }
 
 } // namespace pgbalancer

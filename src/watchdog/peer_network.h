@@ -14,7 +14,9 @@
 #include "common/result.h"
 #include "config/config.h"
 
+#include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -62,6 +64,56 @@ class PeerNetwork {
     virtual raft_uv_transport *engine_transport() = 0;
     // The observer gets no further calls. `done` may destroy the network.
     virtual void close(std::function<void()> done) = 0;
+};
+
+// ---- Refused connections ----
+//
+// RefusalLog logs a repeated refusal once, and later logs how often it has occurred since.
+//
+// Memory is bounded: beyond kMostKinds different refusals, the rest are counted together.
+
+class RefusalLog {
+  public:
+    static constexpr uint64_t kIntervalMs = 600000;
+    static constexpr size_t kMostKinds = 64;
+
+    // Records a refusal. Returns the text to log now, or an empty string if the refusal is only counted.
+    std::string note(uint64_t now_ms, const std::string &whom, const std::string &why);
+    // Call periodically. Returns a line with a count that is due for logging, or an empty string.
+    std::string due(uint64_t now_ms);
+    // Call after a successful connection to `whom`, so that its next refusal is logged again.
+    void forget(const std::string &whom);
+
+  private:
+    struct Kind {
+        uint64_t said_ms = 0;
+        uint64_t since = 0; // occurrences since said_ms
+    };
+    std::map<std::string, Kind, std::less<>> kinds_; // by "WHOM: WHY"
+};
+
+// RecentRefusals tracks repeatedly refused connections between this pgbalancer and its peers, with the reasons. Pure.
+//
+// A refusal is reported only after it has recurred for kPassingUs. Brief refusals are normal: a peer may have restarted
+// before the others noticed that it had stopped.
+
+class KeptOut {
+  public:
+    static constexpr int64_t kPassingUs = 2'000'000;
+    // A refusal is forgotten if it does not recur within this time. A refused peer retries sooner.
+    static constexpr int64_t kOverUs = 5'000'000;
+    static constexpr size_t kMost = 4; // different refusals tracked at a time
+
+    void note(std::string_view refusal, int64_t now_us);
+    // Returns all persistent refusals, or an empty string if there are none.
+    std::string text(int64_t now_us) const;
+
+  private:
+    struct Period {
+        int64_t since_us;
+        int64_t last_us;
+    };
+    std::map<std::string, Period, std::less<>> refusals_;
 };
 
 } // namespace pgbalancer

@@ -9,8 +9,8 @@
 #include "config/config_loader.h"
 #include "config/config_text.h"
 #include "ipc/control_loop.h"
-#include "watchdog/engine/raft_engine.h"
-#include "watchdog/participant.h"
+#include "watchdog/raft_engine.h"
+#include "watchdog/watchdog_core.h"
 
 #include <csignal>
 #include <filesystem>

@@ -2,9 +2,8 @@
 // read means the same when it is written down again.
 //
 // The first byte says who speaks: a caller (A), who is called (C), or a peer that has proved himself (P).
-#include "watchdog/transport/greeting_policy.h"
-#include "watchdog/transport/peer_credentials.h"
-#include "watchdog/transport/peer_frames.h"
+#include "watchdog/peer_protocol.h"
+#include "watchdog/peer_tls.h"
 
 #include <algorithm>
 #include <cstdlib>

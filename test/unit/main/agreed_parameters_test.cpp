@@ -1,5 +1,5 @@
 // Parameters that were changed by request at another pgbalancer, and what this one cannot take over of them.
-#include "main/agreement/agreed_parameters.h"
+#include "main/watchdog_client.h"
 
 #include "common/log.h"
 #include "config/overrides.h"

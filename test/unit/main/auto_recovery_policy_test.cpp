@@ -1,5 +1,5 @@
 // Which server is recovered without a request, and when.
-#include "main/operations/auto_recovery_policy.h"
+#include "main/operation_policy.h"
 
 #include <vector>
 

@@ -1,5 +1,5 @@
 // Requests between pgbalancers, with a watchdog process that is only the other end of its channel.
-#include "main/requests/leader_requests.h"
+#include "main/watchdog_client.h"
 
 #include <cstring>
 

@@ -1,5 +1,5 @@
 // When a change of who leads the pgbalancers is an event.
-#include "main/agreement/leadership_news.h"
+#include "main/watchdog_client.h"
 
 #include "unit/test.h"
 

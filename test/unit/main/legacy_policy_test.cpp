@@ -1,5 +1,5 @@
 // What becomes of an operation when another pgbalancer leads.
-#include "main/operations/legacy_policy.h"
+#include "main/operation_policy.h"
 
 #include "unit/test.h"
 

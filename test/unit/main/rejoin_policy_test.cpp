@@ -1,5 +1,5 @@
 // Which standby is told again whom to follow.
-#include "main/operations/rejoin_policy.h"
+#include "main/operation_policy.h"
 
 #include <vector>
 

@@ -1,5 +1,5 @@
 // What operators are told who wait for something while others undo it.
-#include "main/requests/request_handler.h"
+#include "main/request_handler.h"
 
 #include "common/clock.h"
 #include "common/log.h"

@@ -1,5 +1,5 @@
 // When something that was asked for a certain time is begun, and when it is dropped.
-#include "main/operations/schedule_policy.h"
+#include "main/operation_policy.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // What survives a restart, and files that somebody has edited or that were cut off.
-#include "main/nodes/state_file.h"
+#include "main/nodes/stored_state.h"
 
 #include <cstdio>
 #include <cstdlib>

@@ -1,5 +1,5 @@
 // What commands make of the agreed state.
-#include "watchdog/agreed/agreed_state.h"
+#include "watchdog/agreed_state.h"
 
 #include <string>
 #include <vector>

@@ -1,7 +1,7 @@
 // What goes to the other pgbalancers and comes back, and what is worth telling them.
-#include "main/agreement/agreed_text.h"
+#include "main/nodes/stored_state.h"
 
-#include "watchdog/agreed/agreed_state.h"
+#include "watchdog/agreed_state.h"
 
 #include <cstring>
 

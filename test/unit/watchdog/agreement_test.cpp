@@ -1,8 +1,8 @@
 // Several pgbalancers and a watchdog that agrees at once: who follows takes over, who leads proposes, and answers are
 // honest.
-#include "main/agreement/agreement.h"
+#include "main/watchdog_client.h"
 
-#include "watchdog/agreed/agreed_state.h"
+#include "watchdog/agreed_state.h"
 
 #include <cstring>
 #include <deque>

@@ -1,12 +1,12 @@
 // An instance among others, with everything that has a say in it but for the watchdog process, whose part the tests
 // play: what is agreed comes into force here, what has changed here is proposed, and who decides is known by the lease.
-#include "main/cluster_seat.h"
+#include "main/watchdog_client.h"
 
 #include "common/clock.h"
 #include "common/log.h"
 #include "config/overrides.h"
 #include "main/process/process_title.h"
-#include "watchdog/agreed/agreed_state.h"
+#include "watchdog/agreed_state.h"
 
 #include <cstring>
 #include <limits>

@@ -1,5 +1,5 @@
 // What operators are told of those who are refused.
-#include "watchdog/transport/kept_out.h"
+#include "watchdog/peer_network.h"
 
 #include <string>
 

@@ -1,5 +1,5 @@
 // Until when one may lead, write and have the address. That the rules are safe together is shown by participant_test.
-#include "watchdog/leases/lease_policy.h"
+#include "watchdog/leader_lease.h"
 
 #include "unit/test.h"
 

@@ -1,7 +1,7 @@
 // Who founds a cluster, and which member comes or goes next.
-#include "watchdog/members/member_policy.h"
+#include "watchdog/membership.h"
 
-#include "watchdog/leases/peer_table.h"
+#include "watchdog/peer_heartbeat.h"
 
 #include <vector>
 

@@ -3,8 +3,8 @@
 // that Raft allows.
 #pragma once
 
-#include "watchdog/engine/consensus.h"
-#include "watchdog/leases/peer_table.h"
+#include "watchdog/consensus.h"
+#include "watchdog/peer_heartbeat.h"
 
 #include <algorithm>
 #include <functional>

@@ -1,6 +1,6 @@
 // Calling a host: by any of its addresses, and by those it had when its name cannot be looked up.
 #include "unit/watchdog/peers.h"
-#include "watchdog/transport/peer_dial.h"
+#include "watchdog/peer_connection.h"
 
 #include <cstring>
 

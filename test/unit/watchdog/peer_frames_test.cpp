@@ -1,8 +1,7 @@
 // What peers say first, and what is made of it: frames in any pieces, hellos, keys, refusals.
-#include "watchdog/transport/greeting_policy.h"
-#include "watchdog/transport/peer_frames.h"
-#include "watchdog/transport/peer_keys.h"
-#include "watchdog/transport/refusal_log.h"
+#include "watchdog/peer_network.h"
+#include "watchdog/peer_protocol.h"
+#include "watchdog/peer_tls.h"
 
 #include <cstring>
 #include <vector>

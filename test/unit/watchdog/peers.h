@@ -3,8 +3,8 @@
 
 #include "common/clock.h"
 #include "common/unique_fd.h"
+#include "watchdog/peer_connection.h"
 #include "watchdog/peer_network.h"
-#include "watchdog/transport/uv_handles.h"
 
 #include <arpa/inet.h>
 #include <functional>

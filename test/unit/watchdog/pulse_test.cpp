@@ -1,9 +1,9 @@
 // What the watchdog processes write to each other and to their disks, and what they make of what others write.
-#include "main/agreement/agreed_text.h"
-#include "watchdog/agreed/request_text.h"
-#include "watchdog/leases/agreed_memory.h"
-#include "watchdog/leases/pulse.h"
-#include "watchdog/members/member_record.h"
+#include "main/nodes/stored_state.h"
+#include "watchdog/agreed_state.h"
+#include "watchdog/membership.h"
+#include "watchdog/peer_heartbeat.h"
+#include "watchdog/peer_requests.h"
 
 #include <string>
 

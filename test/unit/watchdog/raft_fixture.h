@@ -1,7 +1,7 @@
 // raft_fixture.h: C-Raft's simulated clusters, for C++ (see watchdog/engine/raft_headers.h).
 #pragma once
 
-#include "watchdog/engine/raft_headers.h"
+#include "watchdog/raft_engine.h"
 
 #define static_assert(...)
 extern "C" {

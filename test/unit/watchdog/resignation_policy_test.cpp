@@ -1,5 +1,5 @@
 // When who leads hands that over, and to whom.
-#include "watchdog/leases/resignation_policy.h"
+#include "watchdog/leader_lease.h"
 
 #include "unit/test.h"
 

@@ -2,7 +2,7 @@
 // that stand still or begin anew.
 #include "common/number_text.h"
 #include "unit/watchdog/simulation.h"
-#include "watchdog/leases/silence.h"
+#include "watchdog/commit_notice.h"
 
 #include <algorithm>
 #include <cstdio>

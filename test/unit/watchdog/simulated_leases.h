@@ -3,7 +3,7 @@
 #pragma once
 
 #include "unit/watchdog/simulated_peer.h"
-#include "watchdog/leases/lease_policy.h"
+#include "watchdog/leader_lease.h"
 
 #include <queue>
 

@@ -3,9 +3,9 @@
 #pragma once
 
 #include "unit/watchdog/raft_fixture.h"
-#include "watchdog/agreed/agreed_state.h"
-#include "watchdog/engine/raft_io_guard.h"
-#include "watchdog/leases/lease_policy.h"
+#include "watchdog/agreed_state.h"
+#include "watchdog/leader_lease.h"
+#include "watchdog/raft_engine.h"
 
 #include <algorithm>
 #include <limits>

@@ -8,7 +8,7 @@
 #pragma once
 
 #include "unit/watchdog/model_engine.h"
-#include "watchdog/participant.h"
+#include "watchdog/watchdog_core.h"
 
 #include <cstdio>
 #include <cstring>

@@ -1,7 +1,6 @@
 // Who is no peer does not get in, whatever he says, and costs little.
 #include "unit/watchdog/strangers.h"
-#include "watchdog/transport/peer_call.h"
-#include "watchdog/transport/peer_door.h"
+#include "watchdog/peer_connection.h"
 
 #include <algorithm>
 #include <csignal>

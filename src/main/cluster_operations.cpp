@@ -1,0 +1,788 @@
+#include "main/cluster_operations.h"
+
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/words.h"
+#include "config/discovery_source.h"
+#include "failover/cluster_facts.h"
+#include "failover/operation.h"
+#include "failover/server_commands.h"
+#include "main/nodes/cluster_report.h"
+#include "main/operation_policy.h"
+#include "main/process/child_process.h"
+#include "main/process/command_process.h"
+#include "main/process/lock_file.h"
+#include "main/process/outside_command.h"
+#include "main/process/service_start.h"
+#include "main/watchdog_client.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <sys/wait.h>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+EventType event_of(OperationKind kind) {
+    switch (kind) {
+    case OperationKind::failover: return EventType::failover;
+    case OperationKind::switchover: return EventType::switchover;
+    case OperationKind::recovery: return EventType::recovery;
+    case OperationKind::restart: return EventType::restart;
+    }
+    return EventType::failover;
+}
+
+HoldReason hold_reason(OperationKind kind) {
+    return kind == OperationKind::switchover ? kHoldSwitchover
+           : kind == OperationKind::restart  ? kHoldRestart
+                                             : kHoldFailover;
+}
+
+// Runs the operation in its own process, and holds the lock on work_dir meanwhile.
+int run_locked(OperationContext context) {
+    const auto lock = lock_directory(context.config.work_dir);
+    // An operation of an earlier release, which may outlast an upgrade, locks this file instead.
+    const auto earlier = find_owner(context.config.work_dir + "/pgbalancer.operation");
+    if (!lock || (earlier && *earlier)) {
+        context.obstacle = "an earlier operation is still running: " +
+                           (lock ? "process " + std::to_string(**earlier) : lock.error().message);
+    }
+    return run_operation(std::move(context));
+}
+
+std::string_view text_of_report(const OperationReportBody &report) {
+    return {report.text, strnlen(report.text, sizeof report.text)};
+}
+
+int64_t microseconds(std::chrono::nanoseconds time) {
+    return std::chrono::duration_cast<std::chrono::microseconds>(time).count();
+}
+
+std::string way_to_set(const std::string &command, std::string_view action) {
+    return ". Run \"pgbalancer init\", or set " + command + "_command = '" +
+           server_command(server_program_path(), action) + "' and each backend_data_directoryN, and reload";
+}
+
+} // namespace
+
+ClusterOperations::ClusterOperations(Parts parts) : parts_(parts), shared_(parts.shared) {
+    operation_.id = shared_.last_operation();
+    operation_.state = OperationState::succeeded;
+}
+
+std::vector<NodeSnapshot> ClusterOperations::snapshots() const {
+    std::vector<NodeSnapshot> nodes(static_cast<size_t>(shared_.node_count()));
+    for (size_t i = 0; i < nodes.size(); i++) {
+        (void)shared_.read_node(static_cast<int>(i), nodes[i]); // cannot fail: this process is the only writer
+    }
+    return nodes;
+}
+
+bool ClusterOperations::is_taken_out(int node) const {
+    return pgbalancer::is_taken_out(snapshots()[static_cast<size_t>(node)].status);
+}
+
+std::string ClusterOperations::forecast() const { return report_forecast(shared_, parts_.config); }
+
+// ---- Starting an operation ----
+
+std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
+    if (stopped_) {
+        return std::nullopt;
+    }
+    if (!parts_.config.backend_discovery.empty()) {
+        former_primary_ = shared_.primary_node() >= 0 ? shared_.primary_node() : former_primary_;
+        return std::nullopt;
+    }
+    if (!decides()) {
+        return look_as_follower();
+    }
+    if (leads_since_ == 0ns) {
+        leads_since_ = monotonic_now();
+    }
+    if (keep_promise()) {
+        return running() ? std::nullopt : std::optional(promise_due_);
+    }
+    const bool maintenance = shared_.in_maintenance();
+    if (std::exchange(in_maintenance_, maintenance) && !maintenance) {
+        watch_ = {}; // maintenance has ended, and the primary may just have been started: restart the failover timer
+    }
+    auto due = failover_due();
+    if (due && council_ != nullptr) {
+        // A new leader may have been cut off until now, so give the primary time to answer before a failover.
+        due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
+    }
+    if (running() && restarts_primary()) {
+        return std::nullopt; // look() runs again when the restart ends
+    }
+    const bool now = due && monotonic_now() >= *due;
+    if (maintenance) {
+        if (!std::exchange(withheld_, now) && now) {
+            log_at(LogLevel::error, "no failover: the primary is lost, but maintenance mode is on");
+        }
+        tell_of_withheld_recovery();
+        return now ? std::nullopt : due;
+    }
+    withheld_ = false;
+    recovery_withheld_ = false;
+    if (running()) {
+        // look() runs again when the operation ends. A due failover cancels a recovery, which may take hours and has
+        // lost its source, and the restart of a standby, which may be needed now. It waits for a restart that was
+        // requested after the loss, because that may make the failover possible.
+        if (moves_primary() || (operation_.kind == OperationKind::restart && began_without_primary_)) {
+            return std::nullopt;
+        }
+        if (now) {
+            let_go();
+        }
+    } else if (now) {
+        begin_unasked(OperationKind::failover, -1, former_primary_);
+    } else if (!due && shared_.primary_node() >= 0) {
+        const auto returned = look_for_returned();
+        const auto straggler = parts_.config.auto_failback && !running() ? look_for_stragglers() : std::nullopt;
+        return returned && straggler ? std::min(returned, straggler) : returned ? returned : straggler;
+    }
+    return now ? std::nullopt : due;
+}
+
+std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_stragglers() {
+    const int primary = shared_.primary_node();
+    const std::vector<NodeSnapshot> nodes = snapshots();
+    std::vector<StandbyView> standbys(nodes.size());
+    NodeObservation primary_seen;
+    const uint32_t timeline = shared_.read_observation(primary, primary_seen) ? primary_seen.timeline : 0;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        NodeObservation seen;
+        const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
+                          parts_.config.backends[i].allow_to_failover && static_cast<int>(i) != primary;
+        if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
+            standbys[i] = {.standby = seen.outcome == ProbeOutcome::answered && seen.in_recovery &&
+                                      !has_no_source(last_answers(shared_, static_cast<int>(i))),
+                           // WAL from an old timeline does not count: it comes from a replaced primary.
+                           .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
+        }
+    }
+    const RejoinDecision decision = rejoin_.look(standbys, nodes[static_cast<size_t>(primary)].epoch, monotonic_now());
+    if (decision.node >= 0) {
+        begin_unasked(OperationKind::recovery, decision.node, primary);
+    }
+    return decision.look_at;
+}
+
+// Returns the nodes as auto_recovery_policy needs them. Empty unless auto_recovery is on and there is a primary.
+std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
+    const int primary = shared_.primary_node();
+    if (!parts_.config.auto_recovery || primary < 0) {
+        return {};
+    }
+    const Lineage &lineage = parts_.nodes.lineage();
+    const std::vector<BackendConfig> &backends = parts_.config.backends;
+    std::vector<ReturnedNode> nodes;
+    for (const NodeSnapshot &shown : snapshots()) {
+        const size_t index = nodes.size();
+        ReturnedNode &node = nodes.emplace_back(ReturnedNode{.status = shown.status});
+        NodeObservation seen;
+        if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == ProbeOutcome::answered) {
+            node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
+            node.of_this_cluster = seen.system_identifier != 0 && seen.system_identifier == lineage.system_identifier;
+            node.may_be_changed =
+                backends[index].allow_to_failover && backends[static_cast<size_t>(primary)].allow_to_failover;
+            node.newer_timeline = seen.timeline > lineage.timeline;
+            node.has_diverged = shown.fault == NodeFault::diverged;
+        }
+    }
+    return nodes;
+}
+
+std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_returned() {
+    const std::vector<ReturnedNode> nodes = returned_nodes();
+    const AutoRecoveryDecision decision = auto_recovery_.look(nodes, monotonic_now());
+    if (decision.node < 0) {
+        return decision.look_at;
+    }
+    log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
+           parts_.nodes.id(decision.node), decision.attempt,
+           reason_to_recover(nodes[static_cast<size_t>(decision.node)]));
+    const Begun begun = recover(decision.node, false);
+    if (begun.code == AnswerCode::begun) {
+        return std::nullopt; // look() runs again when the recovery ends
+    }
+    log_at(LogLevel::error, "auto_recovery: {}", begun.message);
+    return monotonic_now(); // look again at once, which starts the pause before the next attempt
+}
+
+void ClusterOperations::tell_of_withheld_recovery() {
+    const std::vector<ReturnedNode> nodes = returned_nodes();
+    const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
+    if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
+        log_at(LogLevel::warning, "auto_recovery does not recover node {}, because maintenance mode is on",
+               parts_.nodes.id(static_cast<int>(due - nodes.begin())));
+    }
+}
+
+void ClusterOperations::begin_unasked(OperationKind kind, int node, int old_primary) {
+    const Begun begun = begin(kind, node, old_primary, {});
+    if (begun.code != AnswerCode::begun) {
+        log_at(LogLevel::error, "{}: {}", name_of(kind), begun.message);
+    }
+}
+
+std::optional<std::chrono::nanoseconds> ClusterOperations::failover_due() {
+    if (shared_.primary_node() >= 0) {
+        former_primary_ = shared_.primary_node();
+    }
+    if (std::exchange(watched_, former_primary_) != former_primary_) {
+        watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh
+        withheld_ = false;
+    }
+    const bool left_half_way =
+        operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
+    const PrimaryView view =
+        view_primary(snapshots(), parts_.config.backends,
+                     {.primary = shared_.primary_node(), .former = former_primary_, .left_half_way = left_half_way});
+    const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
+    if (!std::exchange(alone_, alone) && alone && decides()) {
+        log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
+    }
+    return watch_.look(
+        view, monotonic_now(),
+        {.confirm_time = parts_.config.failover_confirm_time, .startup_grace = parts_.config.startup_grace});
+}
+
+std::string ClusterOperations::missing_means(OperationKind kind, bool force) const {
+    const Config &config = parts_.config;
+    if (!config.backend_discovery.empty() && kind != OperationKind::restart) {
+        return std::string(kOthersDecide);
+    }
+    switch (kind) {
+    case OperationKind::failover: return {};
+    case OperationKind::switchover:
+        return config.demote_command.empty() && !config.switchover_via_sql && !force
+                   ? "pgbalancer cannot stop the primary: set demote_command or switchover_via_sql" +
+                         way_to_set("demote", "%a")
+                   : "";
+    case OperationKind::recovery:
+        return config.recovery_command.empty() ? "recovery_command is not set" + way_to_set("recovery", "recover") : "";
+    case OperationKind::restart:
+        return config.restart_command.empty() ? "restart_command is not set" + way_to_set("restart", "restart") : "";
+    }
+    return {};
+}
+
+Operations::Begun ClusterOperations::promote(int node, bool force) {
+    const int primary = shared_.primary_node();
+    const auto refuse = [](std::string why) { return Begun{.code = AnswerCode::conflict, .message = std::move(why)}; };
+    if (std::string missing = missing_means(OperationKind::failover, force); !missing.empty()) {
+        return refuse(std::move(missing));
+    }
+    if (node >= 0) {
+        if (node == primary) {
+            return refuse("the node is already the primary");
+        }
+        const NodeSnapshot wanted = snapshots()[static_cast<size_t>(node)];
+        const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[static_cast<size_t>(node)]);
+        const std::string bar = why_not_promotable(facts, {.orderly = primary >= 0, .wanted = node, .force = force});
+        if (!bar.empty()) {
+            const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
+            return refuse("the node cannot be promoted: " + bar + (cause.empty() ? "" : ": " + cause));
+        }
+    }
+    if (primary < 0) {
+        if (former_primary_ >= 0 && is_taken_out(former_primary_) && !force) {
+            return refuse(
+                "the primary was detached, but may still be running: attach it first, then request the switchover");
+        }
+        return begin(OperationKind::failover, node, former_primary_, {.force = force});
+    }
+    if (std::string missing = missing_means(OperationKind::switchover, force); !missing.empty()) {
+        return refuse(std::move(missing));
+    }
+    return begin(OperationKind::switchover, node, primary, {.force = force});
+}
+
+Operations::Begun ClusterOperations::recover(int node, bool force) {
+    const int primary = shared_.primary_node();
+    if (std::string missing = missing_means(OperationKind::recovery, force); !missing.empty()) {
+        return {.code = AnswerCode::conflict, .message = std::move(missing)};
+    }
+    if (primary < 0 || node == primary) {
+        return {.code = AnswerCode::conflict,
+                .message =
+                    primary < 0 ? "there is no primary to recover from" : "cannot recover the node: it is the primary"};
+    }
+    NodeObservation seen;
+    const bool in_use = snapshots()[static_cast<size_t>(node)].status == NodeStatus::up;
+    if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
+        return {.code = AnswerCode::conflict,
+                .message = "the node is in use and is receiving WAL: detach it first, or use --force"};
+    }
+    return begin(OperationKind::recovery, node, primary, {.force = true});
+}
+
+Operations::Begun ClusterOperations::restart(const Restart &asked) {
+    if (std::string missing = missing_means(OperationKind::restart, asked.force); !missing.empty()) {
+        return {.code = AnswerCode::conflict, .message = std::move(missing)};
+    }
+    int primary = shared_.primary_node();
+    if (primary < 0) {
+        // A lost primary is restarted as the primary, with a hold. So is a first primary that is not agreed yet.
+        const int expected = former_primary_ >= 0 ? former_primary_ : parts_.nodes.nominee();
+        primary = expected >= 0 && !is_taken_out(expected) ? expected : -1;
+    }
+    const auto patience = asked.patience > 0s ? asked.patience : parts_.config.startup_grace;
+    return begin(OperationKind::restart, asked.node, primary,
+                 {.force = asked.force, .restart = {.conditions = asked.conditions, .patience = patience}});
+}
+
+Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old_primary, const Terms &terms) {
+    if (stopped_) {
+        return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
+    }
+    if (running()) {
+        return {.code = AnswerCode::conflict,
+                .message = std::string("a ").append(name_of(operation_.kind)) + " is in progress"};
+    }
+    Operation operation;
+    operation.id = std::max(operation_.id, shared_.last_operation()) + 1;
+    operation.kind = kind;
+    operation.node = node;
+    operation.old_primary = old_primary;
+    operation.started_us = wall_now_us();
+    operation.phase.set("beginning");
+    const Operation before = std::exchange(operation_, operation);
+    began_without_primary_ = shared_.primary_node() < 0;
+    if (council_ != nullptr) {
+        awaited_ = terms;
+        record_ = {.shown = operation, .peer = council_->self(), .promised = record_.promised, .asked = terms.force};
+    } else if (Status started = start(terms); !started) {
+        operation_ = before;
+        return {.code = AnswerCode::unavailable, .message = started.error().message};
+    }
+    shared_.publish_operation(operation_);
+    if (kind == OperationKind::failover) {
+        hold(true);
+    }
+    return {.code = AnswerCode::begun, .id = operation_.id, .message = std::string(name_of(kind)) + " has started"};
+}
+
+Status ClusterOperations::start(const Terms &terms) {
+    const Result<pid_t> forked = fork_operation(operation_, terms);
+    if (!forked) {
+        return forked.error();
+    }
+    pid_ = *forked;
+    log_at(LogLevel::notice, "{} begins, operation {}, PID {}", name_of(operation_.kind), operation_.id, pid_);
+    return Ok{};
+}
+
+Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, const Terms &terms) {
+    auto ends = ControlChannel::make_pair();
+    if (!ends) {
+        return ends.error();
+    }
+    ChildSpec spec;
+    spec.role = "operation";
+    spec.watch = parts_.watch;
+    spec.keep.push_back(ends->child_end.get());
+    spec.body = [&] {
+        CommandRunner commands = [socket = command_service_socket()](const CommandSpec &command) {
+            return run_shell_command(command, socket);
+        };
+        return run_locked({.config = parts_.config,
+                           .shared = &shared_,
+                           .control = std::move(ends->child_end),
+                           .operation = operation,
+                           .force = terms.force,
+                           .commands = commands,
+                           .system_identifier = parts_.nodes.lineage().system_identifier,
+                           .timeline = parts_.nodes.lineage().timeline,
+                           .restart = terms.restart,
+                           .asks_leave = council_ != nullptr,
+                           .resumes = terms.resumes});
+    };
+    Result<pid_t> pid = fork_child(parts_.title, spec);
+    if (pid) {
+        link_ = std::make_unique<ChildLink>(parts_.loop, std::move(ends->supervisor_end),
+                                            static_cast<ChildLink::Owner &>(*this));
+    }
+    return pid;
+}
+
+// ---- While an operation runs ----
+
+void ClusterOperations::on_message(ControlMessage message) {
+    const auto report = message.body_as<OperationReportBody>();
+    if (message.type != ControlType::operation_report || !report || report->id != operation_.id ||
+        report->node >= shared_.node_count()) {
+        log_at(LogLevel::error, "the operation's process sent an invalid message, which is ignored");
+        return;
+    }
+    on_report(*report);
+}
+
+// Nothing to do: the process either continues to a defined state, or has exited and is handled by reap().
+void ClusterOperations::on_link_lost(const Error &) {}
+
+void ClusterOperations::on_report(const OperationReportBody &report) {
+    switch (report.step) {
+    case OperationStep::hold: hold(true); [[fallthrough]];
+    case OperationStep::progress:
+        operation_.percent = std::min<uint8_t>(report.percent, 100);
+        if (const std::string_view text = text_of_report(report); !text.empty()) {
+            operation_.phase.set(shortened(text, operation_.phase.kMost));
+        }
+        shared_.publish_operation(operation_);
+        inform(report.step == OperationStep::hold);
+        break;
+    case OperationStep::promoting:
+        promotion_ = report.node;
+        look_at_promotion();
+        break;
+    case OperationStep::promoted:
+        // Do not return a restarted primary to service if an operator has detached it meanwhile.
+        if (report.node >= 0 && !(operation_.kind == OperationKind::restart && is_taken_out(report.node))) {
+            operation_.node = report.node;
+            former_primary_ = report.node;
+            if (council_ != nullptr) {
+                parts_.nodes.nominate(report.node);
+                record_.promised = -1;
+                record_.promoted = true;
+            }
+            // A restarted primary needs no agreement. It must count as up at once: the last health check may have found
+            // it down, which would start a failover as soon as the restart ends.
+            if (council_ == nullptr ||
+                (operation_.kind == OperationKind::restart && report.node == parts_.nodes.agreed_primary())) {
+                parts_.nodes.promote(report.node, operation_.old_primary);
+            }
+        }
+        hold(false);
+        break;
+    case OperationStep::release:
+        record_.promised = -1; // the chosen node is lost, or was the old primary
+        hold(false);
+        break;
+    case OperationStep::succeeded:
+    case OperationStep::failed:
+        // Publish the outcome only when the process has exited, so that a waiting caller can start the next operation.
+        hold(false);
+        outcome_ = report;
+        break;
+    }
+}
+
+void ClusterOperations::apply_hold(bool on) {
+    if (operation_.kind == OperationKind::restart && !restarts_primary()) {
+        if (on) {
+            parts_.nodes.begin_restart(operation_.node); // reads go to other nodes instead of waiting
+        }
+        return;
+    }
+    if (on == (held_since_ > 0ns)) {
+        return;
+    }
+    shared_.set_hold(hold_reason(operation_.kind), on);
+    if (on) {
+        held_since_ = monotonic_now();
+        return;
+    }
+    operation_.hold_us = microseconds(monotonic_now() - held_since_);
+    held_since_ = 0ns;
+    shared_.publish_operation(operation_);
+}
+
+// ---- The end of an operation ----
+
+void ClusterOperations::finish(OperationState state, std::string_view message) {
+    hold(false);
+    operation_.state = state;
+    operation_.ended_us = wall_now_us();
+    operation_.message.set(shortened(message, operation_.message.kMost));
+    if (state == OperationState::succeeded) {
+        operation_.percent = 100;
+    }
+    shared_.publish_operation(operation_);
+    if (state == OperationState::succeeded && operation_.kind == OperationKind::recovery) {
+        parts_.nodes.recovered(operation_.node);
+    } else if (operation_.kind == OperationKind::restart) {
+        parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
+    }
+    const int64_t duration_us = operation_.ended_us - operation_.started_us;
+    const LogLevel failure_level = stopped_ ? LogLevel::warning : LogLevel::error; // a shutdown cancels operations
+    log_at(state == OperationState::succeeded ? LogLevel::notice : failure_level,
+           "{} {} after {} ms, sessions held for {} ms: {}", name_of(operation_.kind),
+           state == OperationState::succeeded ? "succeeded" : "failed", duration_us / 1000, operation_.hold_us / 1000,
+           message);
+    Event event;
+    event.type = event_of(operation_.kind);
+    event.node = operation_.node;
+    event.old_primary = operation_.old_primary;
+    event.epoch = operation_.node < 0 ? 0 : snapshots()[static_cast<size_t>(operation_.node)].epoch;
+    event.time_us = operation_.ended_us;
+    event.duration_us = duration_us;
+    event.text.set(shortened((state == OperationState::succeeded ? "succeeded: " : "failed: ") + std::string(message),
+                             event.text.kMost));
+    shared_.append_event(event);
+    inform(true);
+}
+
+bool ClusterOperations::reap(pid_t pid, int wait_status) {
+    if (pid != pid_ || pid == 0) {
+        return false;
+    }
+    const bool let_go = !link_;
+    if (link_) {
+        link_->drain();
+        link_.reset();
+    }
+    pid_ = 0;
+    if (std::exchange(given_up_, false)) {
+        outcome_.reset();
+        settle_legacy();
+        return true;
+    }
+    if (const auto outcome = std::exchange(outcome_, std::nullopt)) {
+        finish(outcome->step == OperationStep::succeeded ? OperationState::succeeded : OperationState::failed,
+               text_of_report(*outcome));
+    } else {
+        finish(OperationState::failed,
+               WIFSIGNALED(wait_status)
+                   ? "the operation's process was terminated by signal " + std::to_string(WTERMSIG(wait_status))
+               : let_go ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
+                        : std::string("the operation's process exited without reporting a result"));
+    }
+    if (operation_.kind == OperationKind::failover && operation_.state == OperationState::failed) {
+        watch_.failed(monotonic_now());
+    }
+    return true;
+}
+
+void ClusterOperations::stop() { stopped_ = true; }
+
+void ClusterOperations::let_go() { link_.reset(); }
+
+// ---- With other pgbalancers ----
+//
+// This part runs operations with several pgbalancers. The leader starts them, every pgbalancer applies their holds, and
+// an agreed promotion is completed by the current leader.
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr auto kPromotionWait = 2ms; // short, because held sessions are waiting
+constexpr std::chrono::nanoseconds kProgressInterval = 2s;
+constexpr std::chrono::nanoseconds kPromiseRetry = 1s;
+constexpr HoldReason kOperationHolds[] = {kHoldSwitchover, kHoldFailover, kHoldRestart};
+
+bool is_of_standby(const AgreedOperation &operation) {
+    return operation.shown.kind == OperationKind::restart && operation.shown.node != operation.shown.old_primary;
+}
+
+bool is_over(const AgreedOperation &operation, OperationKind kind) {
+    return operation.shown.kind == kind && operation.shown.state != OperationState::running;
+}
+
+} // namespace
+
+// ---- Proposing the operation's state ----
+
+// Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.
+void ClusterOperations::inform(bool at_once) {
+    const auto now = monotonic_now();
+    if (council_ != nullptr && (at_once || now - informed_at_ >= kProgressInterval)) {
+        informed_at_ = now;
+        record_.shown = operation_;
+    }
+}
+
+void ClusterOperations::hold(bool on) {
+    if (council_ == nullptr) {
+        apply_hold(on);
+        return;
+    }
+    // A hold begins here at once, but ends only after agreement (on_verdict), when all pgbalancers know the primary.
+    if (on) {
+        council_->begin_hold();
+        apply_hold(true);
+    }
+    // Keep the hold while an agreed promotion is unfinished, because there may be two primaries.
+    if (on || record_.promised < 0) {
+        record_.hold = on ? uint64_t{hold_reason(operation_.kind)} : 0;
+    }
+    inform(true);
+}
+
+// ---- On a follower ----
+
+// A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
+std::optional<std::chrono::nanoseconds> ClusterOperations::look_as_follower() {
+    leads_since_ = 0ns;
+    (void)failover_due();
+    return std::nullopt;
+}
+
+void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
+    const bool ours = operation_.id == agreed.shown.id && (link_ != nullptr || operation_.ended_us != 0);
+    const LegacyDecision legacy = decide_legacy(agreed, {.leads = leads,
+                                                         .self = council_->self(),
+                                                         .primary = shared_.primary_node(),
+                                                         .at_work = ours && !awaited_ && !stopped_});
+    const AgreedOperation before = std::exchange(record_, agreed);
+    if (legacy.step == LegacyStep::keep) {
+        record_.shown = operation_;
+    } else {
+        cease();
+    }
+    agreed_promise_ = agreed.promised;
+    comply(before);
+    unfinished_ = legacy.step == LegacyStep::anew || legacy.step == LegacyStep::conclude;
+    settle_legacy();
+}
+
+void ClusterOperations::settle_legacy() {
+    if (!unfinished_) {
+        return;
+    }
+    const LegacyDecision legacy =
+        decide_legacy(record_, {.leads = true, .self = council_->self(), .primary = shared_.primary_node()});
+    const bool anew = legacy.step == LegacyStep::anew;
+    if (anew && (pid_ != 0 || stopped_)) {
+        return; // retried when the old operation's process ends; during a shutdown, left to the next leader
+    }
+    unfinished_ = false;
+    operation_ = record_.shown;
+    if (!anew) {
+        finish(OperationState::failed, legacy.why);
+        return;
+    }
+    log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, legacy.why);
+    operation_.old_primary = shared_.primary_node();
+    operation_.percent = 0;
+    operation_.phase.set(shortened(legacy.why, operation_.phase.kMost));
+    shared_.publish_operation(operation_);
+    record_.shown = operation_;
+    record_.peer = council_->self();
+    record_.attempt++;
+    awaited_ = Terms{.force = true};
+}
+
+// Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
+void ClusterOperations::cease() {
+    if (std::exchange(awaited_, std::nullopt)) {
+        log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
+    }
+    if (link_) {
+        log_at(LogLevel::warning, "the running {} is abandoned: this pgbalancer is no longer the leader",
+               name_of(operation_.kind));
+        let_go();
+    }
+    given_up_ = pid_ != 0;
+    held_since_ = 0ns;
+    promotion_ = -1;
+    promotion_timer_.disarm();
+}
+
+void ClusterOperations::comply(const AgreedOperation &before) {
+    const Operation &shown = record_.shown;
+    Operation known;
+    if (shown.id != 0 && (!shared_.read_operation(shown.id, known) || !(known == shown))) {
+        shared_.publish_operation(shown);
+    }
+    const bool same = before.shown.id == shown.id;
+    if (record_.promoted && !(same && before.promoted) && shown.kind == OperationKind::restart && same) {
+        parts_.nodes.promote(shown.node, shown.old_primary); // the restarted primary accepts connections again
+    }
+    if (is_over(record_, OperationKind::recovery) && same && !is_over(before, OperationKind::recovery) &&
+        shown.state == OperationState::succeeded) {
+        parts_.nodes.recovered(shown.node);
+    }
+    const bool restarts = is_of_standby(record_) && record_.hold != 0;
+    if (is_of_standby(before) && before.hold != 0 && !(same && restarts)) {
+        parts_.nodes.end_restart(before.shown.node, same && shown.state == OperationState::succeeded);
+    }
+    if (restarts) {
+        parts_.nodes.begin_restart(shown.node);
+    }
+    for (const HoldReason reason : kOperationHolds) {
+        const bool on = (record_.hold & reason) != 0 && !restarts;
+        if (((shared_.hold() & reason) != 0) != on) {
+            shared_.set_hold(reason, on);
+        }
+    }
+}
+
+// ---- On the leader ----
+
+void ClusterOperations::on_verdict(const AgreedOperation &agreed) {
+    const bool ours = agreed.peer == council_->self() && agreed.attempt == record_.attempt;
+    if (awaited_ && agreed.shown.id == operation_.id && ours) {
+        const Terms terms = *std::exchange(awaited_, std::nullopt);
+        if (Status started = start(terms); !started) {
+            finish(OperationState::failed, started.error().message);
+        }
+    }
+    agreed_promise_ = agreed.promised;
+    look_at_promotion();
+    if (agreed.hold != 0 || record_.hold != 0) {
+        return;
+    }
+    apply_hold(false);
+    for (const HoldReason reason : kOperationHolds) { // also release holds that an earlier leader began
+        if ((shared_.hold() & reason) != 0) {
+            shared_.set_hold(reason, false);
+        }
+    }
+}
+
+// Permits the operation's process to promote a node, once all pgbalancers have stopped writing to the old primary and
+// have agreed on that node. Polls until then.
+void ClusterOperations::look_at_promotion() {
+    if (promotion_ < 0 || !link_) {
+        return;
+    }
+    const bool may_begin = shared_.all_comply();
+    if (may_begin) {
+        record_.promised = promotion_;
+    }
+    if (may_begin && agreed_promise_ == promotion_ && council_->leads()) {
+        if (!link_->send(ControlType::proceed)) {
+            log_at(LogLevel::error, "could not send a message to the operation's process");
+        }
+        promotion_ = -1;
+        return;
+    }
+    promotion_timer_.arm<&ClusterOperations::look_at_promotion>(parts_.loop, kPromotionWait, this);
+}
+
+// Resumes an agreed promotion that is unfinished. Returns true while that keeps other operations from starting.
+bool ClusterOperations::keep_promise() {
+    const int node = record_.promised;
+    if (council_ == nullptr || node < 0 || running()) {
+        return false;
+    }
+    if (shared_.primary_node() == node) {
+        record_.promised = -1;
+        hold(false);
+        return false;
+    }
+    if (snapshots()[static_cast<size_t>(node)].status == NodeStatus::down && council_->finds_lost(node)) {
+        log_at(LogLevel::warning,
+               "the node chosen for promotion is also lost; another standby may be promoted instead");
+        record_.promised = -1;
+        hold(false);
+        return false;
+    }
+    if (monotonic_now() >= promise_due_) {
+        promise_due_ = monotonic_now() + kPromiseRetry;
+        const int old_primary = node == former_primary_ ? -1 : former_primary_;
+        const Begun begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
+        log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: {}", begun.message);
+    }
+    return true;
+}
+
+} // namespace pgbalancer

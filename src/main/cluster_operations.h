@@ -1,0 +1,202 @@
+// cluster_operations.h: the supervisor's side of failover, switchover, recovery and restart.
+//
+// Changing servers takes long and may block, so each operation runs in its own process (src/failover), one at a time.
+// This class starts and reaps that process. It publishes the reports (Operation in shm/layout.h) and turns them into
+// node state, holds and history. failover_policy decides whether a failover is due. Supervisor only.
+//
+// While an operation runs, its process holds a lock on work_dir. If the process outlives its supervisor, it brings the
+// cluster to a defined state by itself, and the next supervisor can run no operation until then.
+#pragma once
+
+#include "common/event_loop.h"
+#include "config/config.h"
+#include "failover/failover_policy.h"
+#include "failover/operation.h"
+#include "ipc/control_message.h"
+#include "main/nodes/node_table.h"
+#include "main/nodes/stored_state.h"
+#include "main/operation_policy.h"
+#include "main/process/child_link.h"
+#include "shm/layout.h"
+#include "shm/shared_state.h"
+
+#include <chrono>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <sys/types.h>
+#include <vector>
+
+namespace pgbalancer {
+
+class ChildWatch;
+class ProcessTitle;
+class Council;
+
+// Operations is the interface through which requests start a failover, switchover, recovery or restart.
+
+class Operations {
+  public:
+    // The result of a start: the operation's number, to follow it in shared memory, or why it was refused.
+    struct Begun {
+        AnswerCode code = AnswerCode::begun;
+        uint64_t id = 0;
+        std::string message; // shown to the operator
+    };
+
+    // Makes a standby the primary: a switchover, or a failover where there is no primary. `node` is an index in the
+    // node table, -1 = the most advanced standby. `force`: writes may be lost.
+    virtual Begun promote(int node, bool force) = 0;
+    // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
+    virtual Begun recover(int node, bool force) = 0;
+    // Restarts a server if the conditions hold. The server must accept connections again within `patience` (0 =
+    // startup_grace). `force` restarts it even if its transactions do not end.
+    struct Restart {
+        int node;
+        bool force;
+        RestartConditions conditions;
+        std::chrono::seconds patience;
+    };
+    virtual Begun restart(const Restart &asked) = 0;
+    // Returns true while a failover or switchover is running, so the primary is about to change.
+    virtual bool moves_primary() const = 0;
+
+    // Returns true while any operation is running. No other can start then.
+    virtual bool running() const = 0;
+    // Returns a message naming the settings that are missing for this kind of operation, or "" if none are.
+    virtual std::string missing_means(OperationKind kind, bool force) const = 0;
+
+    // Returns a report of what would happen if the primary were lost now.
+    virtual std::string forecast() const = 0;
+
+  protected:
+    ~Operations() = default;
+};
+
+// With other pgbalancers, only the leader starts an operation, and only after they have agreed on it. A promotion is
+// also agreed first, so that the next leader can complete it (cluster_operations_agreed.cpp).
+class ClusterOperations final : public Operations, private ChildLink::Owner {
+  public:
+    // All parts must outlive the ClusterOperations.
+    struct Parts {
+        EventLoop &loop;
+        SharedState &shared;
+        NodeTable &nodes;
+        ProcessTitle &title;
+        const Config &config;        // the current configuration, also after a reload
+        ChildWatch *watch = nullptr; // see ChildSpec
+    };
+
+    // Operation numbers continue from the last one in shared memory, which may be from an earlier supervisor.
+    explicit ClusterOperations(Parts parts);
+
+    Begun promote(int node, bool force) override;
+    Begun recover(int node, bool force) override;
+    Begun restart(const Restart &asked) override;
+
+    // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
+    // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
+    // promotion. Returns when to call again if nothing changes.
+    std::optional<std::chrono::nanoseconds> look();
+    // Returns true if `pid` was an operation's process. The caller must then call look().
+    bool reap(pid_t pid, int wait_status);
+    // Called when a shutdown begins. No new operation starts afterwards.
+    void stop();
+    // Closes the channel to the running operation, which then brings the cluster to a defined state by itself.
+    void let_go();
+
+    // -- With other pgbalancers. `council` must outlive this object. Nodes are named by index here, not by number.
+    void join(Council &council) { council_ = &council; }
+    // Returns the operation as it should be proposed to the other pgbalancers.
+    const AgreedOperation &record() const { return record_; }
+    // Apply the agreed operation: take_over() on a follower or a new leader, on_verdict() on the established leader.
+    void take_over(const AgreedOperation &agreed, bool leads);
+    void on_verdict(const AgreedOperation &agreed);
+
+    std::string forecast() const override;
+    bool running() const override { return pid_ != 0 || awaited_; }
+    // Returns the index of the current primary, or of the last one if there is none now; -1 = none.
+    int former_primary() const { return former_primary_; }
+    std::string missing_means(OperationKind kind, bool force) const override;
+    bool moves_primary() const override {
+        return running() &&
+               (operation_.kind == OperationKind::failover || operation_.kind == OperationKind::switchover);
+    }
+
+  private:
+    void on_message(ControlMessage message) override;
+    void on_link_lost(const Error &why) override;
+
+    std::optional<std::chrono::nanoseconds> look_for_stragglers();
+    std::vector<ReturnedNode> returned_nodes() const;
+    std::optional<std::chrono::nanoseconds> look_for_returned();
+    void tell_of_withheld_recovery();
+    void begin_unasked(OperationKind kind, int node, int old_primary);
+    // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
+    std::optional<std::chrono::nanoseconds> failover_due();
+    // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
+    bool restarts_primary() const {
+        return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;
+    }
+    // The options of an operation.
+    struct Terms {
+        bool force = false;
+        RestartTerms restart = {};
+        bool resumes = false; // see OperationContext
+    };
+    Begun begin(OperationKind kind, int node, int old_primary, const Terms &terms);
+    Status start(const Terms &terms);
+    Result<pid_t> fork_operation(const Operation &operation, const Terms &terms);
+    void on_report(const OperationReportBody &report);
+    void finish(OperationState state, std::string_view message);
+    void hold(bool on);
+    void apply_hold(bool on);
+
+    // With other pgbalancers
+    bool decides() const { return council_ == nullptr || council_->leads(); }
+    std::optional<std::chrono::nanoseconds> look_as_follower();
+    bool keep_promise();
+    void inform(bool at_once);
+    void cease();
+    void settle_legacy();
+    void comply(const AgreedOperation &before);
+    void look_at_promotion();
+    std::vector<NodeSnapshot> snapshots() const;
+    bool is_taken_out(int node) const; // the node is draining or detached
+
+    Parts parts_;
+    SharedState &shared_;
+    Operation operation_; // the running operation, or the last one
+    pid_t pid_ = 0;
+    std::unique_ptr<ChildLink> link_;
+    std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
+    bool stopped_ = false;
+
+    Council *council_ = nullptr;
+    AgreedOperation record_;
+    std::optional<Terms> awaited_;            // set while the operation waits to be agreed before it starts
+    int promotion_ = -1;                      // the node that the process has asked permission to promote; -1 = none
+    int agreed_promise_ = -1;                 // see AgreedOperation::promised
+    std::chrono::nanoseconds promise_due_{0}; // earliest time of the next attempt to complete an agreed promotion
+    bool given_up_ = false;                   // the running process was abandoned, and its outcome is ignored
+    bool unfinished_ = false; // an operation inherited from an earlier leader must still be failed or restarted
+    std::chrono::nanoseconds informed_at_{0}; // when the progress was last copied to record_
+    TimerEvent promotion_timer_;
+
+    PrimaryWatch watch_;
+    int watched_ = -1; // the primary that watch_ is tracking
+    RejoinWatch rejoin_;
+    AutoRecoveryWatch auto_recovery_;
+    bool recovery_withheld_ = false;          // auto_recovery would start, but maintenance mode is on
+    int former_primary_ = -1;                 // the current primary, or the last one if there is none now
+    bool alone_ = false;                      // the primary is lost, and no standby can be promoted
+    bool in_maintenance_ = false;             // maintenance mode at the last look()
+    bool began_without_primary_ = false;      // there was no primary when the last operation began
+    bool withheld_ = false;                   // a failover is due, but maintenance mode is on
+    std::chrono::nanoseconds leads_since_{0}; // when this instance became the leader; 0 = it is not the leader
+    std::chrono::nanoseconds held_since_{0};  // when the operation began to hold sessions; 0 = no hold
+};
+
+} // namespace pgbalancer

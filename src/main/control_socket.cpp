@@ -1,0 +1,116 @@
+#include "main/control_socket.h"
+
+#include "common/log.h"
+#include "common/private_socket.h"
+#include "main/nodes/node_table.h"
+#include "main/process/child_link.h"
+#include "main/request_handler.h"
+
+#include <algorithm>
+#include <unistd.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr size_t kMaxClients = 64;
+constexpr int kMaxWaitingClients = 16;
+
+} // namespace
+
+// ---- The socket ----
+
+ControlSocket::ControlSocket(std::string path, UniqueFd fd)
+    : path_(std::move(path)), fd_(std::move(fd)), owner_(getpid()) {}
+
+ControlSocket::ControlSocket(ControlSocket &&other) noexcept
+    : path_(std::move(other.path_)), fd_(std::move(other.fd_)), owner_(std::exchange(other.owner_, 0)) {}
+
+ControlSocket::~ControlSocket() {
+    if (owner_ == getpid()) {
+        unlink(path_.c_str());
+    }
+}
+
+Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
+    const std::string path = path_in(work_dir);
+    if (connect_control_socket(work_dir)) {
+        return Error{"work_dir \"" + work_dir + "\" is in use by another running pgbalancer"};
+    }
+    auto fd = listen_privately(path, kMaxWaitingClients);
+    if (!fd) {
+        return fd.error();
+    }
+    return ControlSocket(path, std::move(*fd));
+}
+
+Result<UniqueFd> connect_control_socket(const std::string &work_dir) {
+    return connect_privately(ControlSocket::path_in(work_dir));
+}
+
+// ---- Clients of the control socket ----
+
+class ControlServer::Client final : private ChildLink::Owner, public Requester {
+  public:
+    Client(ControlServer &server, UniqueFd fd)
+        : server_(server), link_(server.loop_, std::move(fd), static_cast<ChildLink::Owner &>(*this)) {}
+    ~Client() { server_.requests_.forget(*this); }
+
+    bool gone() const { return gone_; }
+    bool take_answer(const AnswerBody &answer, int text) override {
+        return link_.send(ControlType::answer, std::as_bytes(std::span(&answer, 1)), text);
+    }
+
+  private:
+    void on_message(ControlMessage message) override {
+        if (gone_) {
+            return;
+        }
+        auto request = RequestHandler::read(message);
+        if (!request) {
+            log_at(LogLevel::warning, "disconnecting a client of the control socket: invalid request");
+            leave();
+            return;
+        }
+        RequestHandler::find_nodes(*request, server_.nodes_);
+        server_.requests_.handle(*request, message.fd, *this);
+    }
+    void on_link_lost(const Error &) override { leave(); }
+    void leave() {
+        gone_ = true;
+        server_.requests_.forget(*this);
+        server_.reaping_.arm<&ControlServer::reap>(server_.loop_, std::chrono::microseconds(0), &server_);
+    }
+
+    ControlServer &server_;
+    ChildLink link_;
+    bool gone_ = false;
+};
+
+ControlServer::ControlServer(EventLoop &loop, const ControlSocket &socket, RequestHandler &requests, NodeTable &nodes)
+    : loop_(loop), socket_(socket), requests_(requests), nodes_(nodes) {
+    accepting_.arm<&ControlServer::on_connection>(loop_, socket_.fd(), EV_READ, this);
+}
+
+ControlServer::~ControlServer() = default;
+
+void ControlServer::on_connection(short) {
+    bool stranger = false;
+    UniqueFd fd = accept_privately(socket_.fd(), stranger);
+    if (!fd && !stranger) {
+        return;
+    }
+    if (clients_.size() >= kMaxClients || stranger) {
+        log_at(LogLevel::warning,
+               "refused a connection to the control socket: too many clients, or the account is not allowed");
+        return;
+    }
+    clients_.push_back(std::make_unique<Client>(*this, std::move(fd)));
+}
+
+void ControlServer::reap() {
+    std::erase_if(clients_, [](const auto &client) { return client->gone(); });
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,463 @@
+// node_changes.cpp: the changes of the node table that operations, operators and the other pgbalancers ask for, and how
+// every change is published: in shared memory, the log, the history and the status file.
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/words.h"
+#include "main/nodes/cluster_report.h"
+#include "main/nodes/node_table.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <cmath>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr double kMostWeight = 1000000; // the same limit as for backend_weightN
+
+} // namespace
+
+// ---- Operations ----
+
+// Sets a node's status and role, and discards the health checks that began before now.
+void NodeTable::give(int index, NodeView view) {
+    Node &node = at(index);
+    node.server = view;
+    node.seen.outcome = ProbeOutcome::none;
+    node.role_given_us = wall_now_us();
+    node.starting_since = node.steady_at = 0ns;
+}
+
+void NodeTable::promote(int index, int former) {
+    give(index, {.status = NodeStatus::up, .role = NodeRole::primary});
+    at(index).wish = NodeWish::in_service;
+    at(index).diverged = false;
+    if (former >= 0 && former != index) {
+        at(former).was_used = false; // its return as a standby does not count as a failback
+        // The old primary is stopped by now, or must not be used until a health check has shown its role.
+        if (at(former).server == NodeView{.status = NodeStatus::up, .role = NodeRole::primary}) {
+            give(former, {.status = NodeStatus::down, .role = NodeRole::standby});
+        }
+    }
+    first_look_over_ = true;
+    primary_ = index;
+    decide_again();
+}
+
+void NodeTable::recovered(int index) {
+    at(index).steady_at = 0ns;
+    at(index).losses = 0;
+    decide_again();
+}
+
+// Takes the node out of use only if it is in service, so that the end of the restart never undoes an operator's detach.
+void NodeTable::begin_restart(int index) {
+    Node &node = at(index);
+    if (node.wish == NodeWish::in_service) {
+        node.wish = NodeWish::restarting;
+        node.wish_reason = "a restart of the server is in progress";
+        decide_again();
+    }
+}
+
+void NodeTable::end_restart(int index, bool restarted) {
+    Node &node = at(index);
+    if (node.wish != NodeWish::restarting) {
+        return;
+    }
+    node.wish = NodeWish::in_service;
+    if (restarted) {
+        give(index, {.status = NodeStatus::up, .role = NodeRole::standby});
+        node.losses = 0;
+    }
+    decide_again();
+}
+
+// ---- Operators ----
+
+NodeAnswer NodeTable::attach(int index, bool force) {
+    Node &node = at(index);
+    const std::string name = "node " + std::to_string(node.shown.id);
+    if (node.wish == NodeWish::in_service && node.shown.status == NodeStatus::up) {
+        return {.code = AnswerCode::done, .message = name + " is in service"};
+    }
+    if (node.wish == NodeWish::restarting) {
+        return {.code = AnswerCode::conflict,
+                .message = name + " is being restarted, and returns to service afterwards"};
+    }
+    const NodeWish before = node.wish;
+    node.wish = NodeWish::in_service;
+    const auto refuse = [&](const std::string &why) {
+        node.wish = before;
+        return NodeAnswer{.code = AnswerCode::conflict, .message = name + ": " + why};
+    };
+    const bool answers = node.server.status == NodeStatus::up;
+    if (!answers && !force) {
+        const std::string_view why = node.seen.last_error.view();
+        return refuse("the server does not answer" + (why.empty() ? "" : ": " + std::string(why)));
+    }
+    // With force, the operator asserts that the standby was rebuilt. If it still diverges, health finds that again.
+    if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
+        node.diverged = false;
+    }
+    const std::vector<Member> now = members();
+    // Choose the primary again first, because the attached node may be the returning primary.
+    const NodeFault fault = fault_of(index, now, decide_primary(now, lineage_, primary_, named_primary()));
+    if (fault != NodeFault::none && fault != NodeFault::unsteady && fault != NodeFault::refuses_logins) {
+        // With force, an operator may declare this primary's data to be the cluster's, but only if there is no primary.
+        if (!force || primary_ >= 0 || node.server.role != NodeRole::primary) {
+            return refuse(explain(index, fault));
+        }
+        node.diverged = false;
+        lineage_ = {
+            .system_identifier = node.seen.system_identifier, .timeline = node.seen.timeline, .last_primary = index};
+    }
+    node.steady_at = 0ns;
+    node.losses = 0;
+    decide_again();
+    return {.code = AnswerCode::done,
+            .message = name + (!answers                             ? " will be used when it answers"
+                               : fault == NodeFault::refuses_logins ? " will be used when it takes new connections"
+                                                                    : " is in service")};
+}
+
+// Puts the node back in service without any check. If the node has a fault, its status shows that.
+NodeAnswer NodeTable::enable(int index) {
+    at(index).wish = NodeWish::in_service;
+    decide_again();
+    const NodeSnapshot &shown = at(index).shown;
+    return {.code = AnswerCode::done,
+            .message = "node " + std::to_string(shown.id) + " is " + std::string(name_of(shown.status))};
+}
+
+NodeAnswer NodeTable::detach(int index, std::chrono::seconds patience, bool force) {
+    Node &node = at(index);
+    const std::string name = "node " + std::to_string(node.shown.id);
+    if (index == primary_ && !force) {
+        return {.code = AnswerCode::conflict,
+                .message =
+                    name + " is the primary: promote another node first, or use --force, which stops all writes"};
+    }
+    if (node.wish == NodeWish::in_service || node.wish == NodeWish::restarting ||
+        (node.wish == NodeWish::draining && (force || patience > 0s))) {
+        const auto now = clock_();
+        node.wish = force ? NodeWish::detached : NodeWish::draining;
+        node.wish_reason = "detached by request";
+        node.patience = patience;
+        node.at_once = force;
+        node.draining_since = now;
+        node.drained_at = patience > 0s ? now + patience : 0ns;
+        decide_again();
+    }
+    return {.code = AnswerCode::done, .message = name + " is " + std::string(name_of(node.shown.status))};
+}
+
+void NodeTable::forget_weight(int id) {
+    if (const int index = find_id(id); index >= 0) {
+        at(index).weight.reset();
+    }
+}
+
+NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
+    Node &node = at(index);
+    former = node.shown.weight;
+    if (!std::isfinite(weight) || weight < 0 || weight > kMostWeight) {
+        return {.code = AnswerCode::invalid,
+                .message = "the weight must be a number from 0 to " + weight_text(kMostWeight)};
+    }
+    const std::string change = weight_text(former) + " -> " + weight_text(weight);
+    if (weight != former) {
+        node.weight = weight;
+        node.shown.weight = weight;
+        epoch_++;
+        log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
+        record(EventType::node_weight, index, change);
+        publish();
+    }
+    return {.code = AnswerCode::done, .message = "node " + std::to_string(node.shown.id) + ": weight " + change};
+}
+
+// ---- The other pgbalancers ----
+
+using namespace std::chrono_literals;
+
+namespace {
+
+std::string service_text(bool detached) { return detached ? "detached" : "in service"; }
+
+} // namespace
+
+void NodeTable::take_part(Say say) {
+    if (say_ == say) {
+        return;
+    }
+    // The last primary stays the primary until the pgbalancers agree on another.
+    if (say_ == Say::alone) {
+        agreed_primary_ = lineage_.last_primary;
+    }
+    say_ = say;
+    promoted_ = -1;
+    decide_again();
+}
+
+// Matches by address, because a node's number, configured or assigned by discovery, may differ between pgbalancers.
+int NodeTable::find(const RememberedNode &node) const {
+    const auto is_there = [&](int index) {
+        return index >= 0 && !at(index).removed && at(index).shown.port == node.port &&
+               at(index).shown.hostname.view() == node.hostname;
+    };
+    if (const int index = find_id(node.id); is_there(index)) {
+        return index;
+    }
+    for (int index = 0; index < size(); index++) {
+        if (is_there(index)) {
+            return index;
+        }
+    }
+    return -1;
+}
+
+NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
+    Adoption adoption;
+    epoch_ = std::max(epoch_, agreed.epoch);
+    int primary = -1;
+    for (const RememberedNode &node : agreed.nodes) {
+        const int index = find(node);
+        if (index < 0) {
+            adoption.strangers.push_back("node " + std::to_string(node.id) + " (" + node.hostname + ":" +
+                                         std::to_string(node.port) + ")");
+            continue;
+        }
+        if (const int here = at(index).shown.id; here != node.id && adoption.misnumbered.empty()) {
+            adoption.misnumbered = address_of(at(index).shown) + " is node " + std::to_string(here) +
+                                   " in this configuration, but node " + std::to_string(node.id) +
+                                   " in the leader's configuration";
+        }
+        primary = node.id == agreed.primary ? index : primary;
+        adopt(index, node, adoption.changes);
+    }
+    const bool same = agreed.system_identifier == 0 || agreed.system_identifier == lineage_.system_identifier;
+    lineage_.timeline = same ? std::max(lineage_.timeline, agreed.timeline) : agreed.timeline;
+    lineage_.system_identifier = same ? lineage_.system_identifier : agreed.system_identifier;
+    // Use the agreed num_sync only without a primary. Otherwise the local health process has a fresher value.
+    if (primary_ < 0) {
+        shared_.note_num_sync(agreed.num_sync);
+    }
+    if (primary >= 0 && lineage_.last_primary >= 0 && primary != lineage_.last_primary) {
+        adoption.changes.push_back("the primary is node " + std::to_string(at(primary).shown.id) + ", not node " +
+                                   std::to_string(at(lineage_.last_primary).shown.id));
+    }
+    agree(primary);
+    decide_again();
+    publish();
+    return adoption;
+}
+
+void NodeTable::adopt(int index, const RememberedNode &agreed, std::vector<std::string> &changes) {
+    Node &node = at(index);
+    const std::string name = "node " + std::to_string(node.shown.id) + " (" + address_of(node.shown) + ")";
+    const bool detached = node.wish == NodeWish::draining || node.wish == NodeWish::detached;
+    if (detached != agreed.detached) {
+        changes.push_back(name + " is " + service_text(agreed.detached) + ", not " + service_text(detached));
+        node.wish = !agreed.detached ? NodeWish::in_service : agreed.at_once ? NodeWish::detached : NodeWish::draining;
+        node.wish_reason = "detached by request";
+        node.patience = agreed.patience;
+        node.at_once = agreed.at_once;
+        node.draining_since = clock_();
+        node.drained_at = agreed.patience > 0s ? node.draining_since + agreed.patience : 0ns;
+        node.steady_at = 0ns;
+    } else if (detached && agreed.at_once) {
+        node.wish = NodeWish::detached;
+    }
+    node.diverged = agreed.diverged;
+    if (primary_ < 0) {
+        shared_.note_synchronous(index, agreed.synchronous);
+    }
+    node.weight = agreed.weight;
+    const double weight = agreed.weight.value_or(node.configured_weight);
+    if (node.shown.weight != weight) {
+        const std::string change = weight_text(node.shown.weight) + " -> " + weight_text(weight);
+        changes.push_back(name + " has the weight " + weight_text(weight) + ", not " + weight_text(node.shown.weight));
+        log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
+        node.shown.weight = weight;
+        epoch_++;
+    }
+}
+
+void NodeTable::agree(int primary) {
+    promoted_ = promoted_ == primary ? -1 : promoted_;
+    if (primary < 0 || primary == agreed_primary_) {
+        return;
+    }
+    const int former = std::exchange(agreed_primary_, primary);
+    lineage_.last_primary = primary;
+    if (former >= 0) {
+        promote(primary, former);
+    } else {
+        decide_again();
+    }
+}
+
+bool NodeTable::is_draining() const {
+    return std::ranges::any_of(nodes_,
+                               [](const Node &node) { return !node.removed && node.wish == NodeWish::draining; });
+}
+
+void NodeTable::nominate(int index) {
+    promoted_ = index;
+    decide_again();
+}
+
+// ---- Publishing ----
+
+namespace {
+
+std::string cause_of(StandbyHindrance hindrance) {
+    switch (hindrance) {
+    case StandbyHindrance::no_source: return "its primary_conninfo is empty";
+    case StandbyHindrance::other_source: return "its primary_conninfo does not point to the primary";
+    case StandbyHindrance::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
+    case StandbyHindrance::replay_waits: return "its replay is paused or delayed on an earlier timeline";
+    case StandbyHindrance::wal_gone:
+    case StandbyHindrance::unknown: break;
+    }
+    return "the cause is unknown; see that server's log";
+}
+
+} // namespace
+
+std::string NodeTable::address_of(const NodeSnapshot &node) {
+    return std::string(node.hostname.view()) + ":" + std::to_string(node.port);
+}
+
+std::string NodeTable::explain(int index, NodeFault fault) const {
+    const Node &node = at(index);
+    switch (fault) {
+    case NodeFault::none: return {};
+    case NodeFault::other_cluster:
+        return "the server belongs to another cluster: its system identifier is " +
+               std::to_string(node.seen.system_identifier) + ", not " + std::to_string(lineage_.system_identifier);
+    case NodeFault::older_timeline:
+        return "the server is on timeline " + std::to_string(node.seen.timeline) + ", but the cluster is on timeline " +
+               std::to_string(lineage_.timeline) + "; the node needs recovery";
+    case NodeFault::starved:
+        return "the standby has stopped receiving WAL, and its data is getting stale: " +
+               cause_of(history_of(node).hindrance);
+    case NodeFault::not_following:
+        return "the standby does not follow the primary: " + cause_of(history_of(node).hindrance);
+    case NodeFault::diverged: return "the standby has diverged from the primary's history; the node needs recovery";
+    case NodeFault::once_diverged:
+        return "the server has diverged from the primary's history, and has not followed the primary since; the node "
+               "needs recovery";
+    case NodeFault::wal_gone: return "the primary has removed WAL that this standby lacks; the node needs recovery";
+    case NodeFault::second_primary:
+        if (leader_ >= 0 && leader_ != primary_) {
+            return "the server runs as a primary, but Patroni's leader is node " + std::to_string(at(leader_).shown.id);
+        }
+        return primary_ < 0 ? "the server runs as a primary, but is not the primary that was lost; recover the node, "
+                              "or attach it with --force"
+                            : "the server runs as a second primary, but writes go to node " +
+                                  std::to_string(at(primary_).shown.id) + "; this node needs recovery";
+    case NodeFault::unsteady:
+        return "the node was lost " + std::to_string(node.losses) +
+               " times recently, and returns to service after it has stayed up for " +
+               std::to_string(
+                   std::chrono::duration_cast<std::chrono::seconds>(probation(node.losses, longest_probation_))
+                       .count()) +
+               " s";
+    case NodeFault::refuses_logins: return std::string(node.seen.last_error.view());
+    }
+    return {};
+}
+
+// Updates the node's snapshot, and logs and records the change. Returns true if the snapshot must be published again.
+// `reason` says why a server that may be healthy is not used.
+bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bool refuses_logins) {
+    Node &node = at(index);
+    NodeSnapshot &shown = node.shown;
+    const NodeSnapshot before = shown;
+    shown.status = status;
+    shown.role = decide_role(node.server, primary_ >= 0 && primary_ != index);
+    node.was_used = node.was_used || status == NodeStatus::up;
+    if (!reason.empty()) {
+        const bool recoverable = reason.ends_with("needs recovery") && primary_ >= 0 && leader_ < 0;
+        const std::string hint = recoverable ? " (pgbalancer ctl recover " + std::to_string(shown.id) + ")" : "";
+        shown.last_error.set(shortened(reason + hint, shown.last_error.kMost));
+    } else if (node.seen.outcome != ProbeOutcome::none) {
+        shown.last_error = node.seen.last_error;
+    }
+    shown.address = node.seen.address;
+    shown.refuses_logins = refuses_logins;
+    const bool new_text = !(shown.last_error == before.last_error);
+    if (status == before.status && shown.role == before.role && !new_text &&
+        shown.refuses_logins == before.refuses_logins) {
+        return !(shown.address == before.address);
+    }
+    const bool good = shown.is_used() && !shown.refuses_logins;
+    const bool changed = status != before.status || shown.role != before.role;
+    const bool recovers = before.refuses_logins && !shown.refuses_logins;
+    const bool split_brain = status == NodeStatus::quarantined && shown.role == NodeRole::primary;
+    if (changed || recovers || !good) {
+        log_at(split_brain ? LogLevel::error
+               : good      ? LogLevel::notice
+                           : LogLevel::warning,
+               "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", shown.id, address_of(shown),
+               name_of(status).data(), shown.role == NodeRole::unknown ? "role unknown" : name_of(shown.role).data(),
+               good ? "" : ": ", good ? "" : shown.last_error.bytes);
+    }
+    if (!changed) {
+        return true;
+    }
+    shown.epoch = ++epoch_;
+    if (status != before.status) {
+        shown.last_status_change_us = wall_now_us();
+        std::string text = std::string(name_of(before.status)) + " -> " + std::string(name_of(status));
+        record(EventType::node_status, index, good ? text : text + ": " + shown.last_error.bytes);
+    }
+    if (shown.role != before.role) {
+        record(EventType::node_role, index,
+               std::string(name_of(before.role)) + " -> " + std::string(name_of(shown.role)));
+    }
+    return true;
+}
+
+void NodeTable::publish() {
+    std::vector<NodeSnapshot> snapshots;
+    for (const Node &node : nodes_) {
+        snapshots.push_back(node.shown);
+    }
+    shared_.publish_nodes(snapshots, primary_);
+}
+
+void NodeTable::record(EventType type, int index, const std::string &text, int old_primary) {
+    Event event;
+    event.type = type;
+    event.node = index;
+    event.old_primary = old_primary;
+    event.epoch = epoch_;
+    event.time_us = wall_now_us();
+    event.text.set(shortened(text, event.text.kMost));
+    shared_.append_event(event);
+}
+
+std::string NodeTable::description() const {
+    std::string text;
+    for (const Node &node : nodes_) {
+        if (node.removed) {
+            continue;
+        }
+        text += "node " + std::to_string(node.shown.id) + ": " + address_of(node.shown) + " " +
+                std::string(name_of(node.shown.status)) + ", " +
+                (node.shown.role == NodeRole::unknown ? "role unknown" : std::string(name_of(node.shown.role)));
+        if ((!node.shown.is_used() || node.shown.refuses_logins) && !node.shown.last_error.view().empty()) {
+            text += ": " + std::string(node.shown.last_error.view());
+        }
+        text += "\n";
+    }
+    return text;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,488 @@
+#include "main/nodes/stored_state.h"
+
+#include "common/clock.h"
+#include "common/file_text.h"
+#include "common/json.h"
+#include "common/log.h"
+#include "main/nodes/node_table.h"
+#include "shm/layout.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <cstdlib>
+#include <optional>
+#include <string>
+#include <sys/statvfs.h>
+#include <type_traits>
+#include <unistd.h>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+// ---- The fields of the records ----
+
+// Copies the fields of a record to a JSON object, or from one. Each record has one list of fields, map_fields(), which
+// serves both directions, so that neither can miss a field. The lists are a stored format: releases exchange it.
+class JsonFields {
+  public:
+    JsonFields() : object_(Json::object()), writing_(true) {}
+    explicit JsonFields(Json object) : object_(std::move(object)), writing_(false) {} // reads `object`
+
+    bool writing() const { return writing_; }
+    const Json &object() const { return object_; }
+
+    template <WholeNumber T> void number(const char *name, T &value, std::type_identity_t<T> if_missing = 0) {
+        if (writing_) {
+            object_.set(name, value);
+        } else {
+            const auto found = object_.member(name).integer();
+            value = found && std::in_range<T>(*found) ? static_cast<T>(*found) : if_missing;
+        }
+    }
+    template <class Enum> void choice(const char *name, Enum &value, Enum last) {
+        auto code = static_cast<uint8_t>(value);
+        number(name, code);
+        value = std::min(static_cast<Enum>(code), last);
+    }
+    template <size_t N> void text(const char *name, FixedText<N> &value) {
+        std::string copy(value.view());
+        text(name, copy);
+        value.set(copy);
+    }
+    void text(const char *name, std::string &value);
+    void flag(const char *name, bool &value);
+    void weight(const char *name, std::optional<double> &value); // a negative weight is read as 0
+
+    template <class Record> void list(const char *name, std::vector<Record> &records);
+
+  private:
+    Json object_;
+    bool writing_;
+};
+
+void map_fields(JsonFields &fields, RememberedNodes &cluster); // every field except the list of nodes
+void map_fields(JsonFields &fields, RememberedNode &node);
+void map_fields(JsonFields &fields, Event &event);
+void map_fields(JsonFields &fields, Operation &operation);
+void map_fields(JsonFields &fields, Schedule &schedule);
+
+template <class Record> Json record_to_json(Record record) {
+    JsonFields fields;
+    map_fields(fields, record);
+    return fields.object();
+}
+
+template <class Record> Record record_from_json(const Json &object) {
+    Record record;
+    JsonFields fields(object);
+    map_fields(fields, record);
+    return record;
+}
+
+template <class Record> void JsonFields::list(const char *name, std::vector<Record> &records) {
+    if (writing_) {
+        Json array = Json::array();
+        for (const Record &record : records) {
+            array.add(record_to_json(record));
+        }
+        object_.set(name, array);
+    } else {
+        for (const Json &element : object_.member(name).elements()) {
+            records.push_back(record_from_json<Record>(element));
+        }
+    }
+}
+
+// Parses the state file or the agreed state, which must be a JSON object.
+Result<Json> parse_state_object(std::string_view text);
+
+void JsonFields::text(const char *name, std::string &value) {
+    if (!writing_) {
+        value = object_.member(name).string().value_or("");
+        return;
+    }
+    // Texts come from servers and may be cut inside a character. In invalid UTF-8, non-ASCII bytes become '?'.
+    std::string plain = value;
+    if (!is_valid_utf8(plain)) {
+        std::ranges::replace_if(
+            plain, [](char c) { return (c & 0x80) != 0; }, '?');
+    }
+    object_.set(name, plain);
+}
+
+void JsonFields::flag(const char *name, bool &value) {
+    if (writing_) {
+        object_.set(name, value);
+    } else {
+        value = object_.member(name).boolean() == true;
+    }
+}
+
+void JsonFields::weight(const char *name, std::optional<double> &value) {
+    if (writing_) {
+        object_.set(name, value);
+    } else {
+        const auto found = object_.member(name).number();
+        value = found && *found < 0 ? 0 : found;
+    }
+}
+
+void map_fields(JsonFields &fields, RememberedNodes &cluster) {
+    fields.number("epoch", cluster.epoch);
+    std::string identifier = std::to_string(cluster.system_identifier); // text, because JSON integers are signed
+    fields.text("system_identifier", identifier);
+    cluster.system_identifier = strtoull(identifier.c_str(), nullptr, 10);
+    fields.number("timeline", cluster.timeline);
+    fields.number("primary", cluster.primary, -1);
+    fields.number("num_sync", cluster.num_sync);
+}
+
+void map_fields(JsonFields &fields, RememberedNode &node) {
+    fields.number("node", node.id, -1);
+    fields.text("hostname", node.hostname);
+    fields.number("port", node.port);
+    fields.flag("detached", node.detached);
+    fields.flag("diverged", node.diverged);
+    fields.flag("synchronous", node.synchronous);
+    fields.weight("weight", node.weight);
+    std::optional configured = node.configured_weight;
+    fields.weight("configured_weight", configured);
+    node.configured_weight = configured.value_or(0);
+}
+
+void map_fields(JsonFields &fields, Event &event) {
+    fields.number("number", event.number);
+    fields.choice("type", event.type, kLastEventType);
+    fields.number("node", event.node, -1);
+    fields.number("old_primary", event.old_primary, -1);
+    fields.number("epoch", event.epoch);
+    fields.number("time_us", event.time_us);
+    fields.number("duration_us", event.duration_us);
+    if (!fields.writing() || event.peer >= 0) {
+        fields.number("peer", event.peer, -1);
+    }
+    fields.text("text", event.text);
+}
+
+void map_fields(JsonFields &fields, Operation &operation) {
+    fields.number("number", operation.id);
+    fields.choice("kind", operation.kind, OperationKind::restart);
+    fields.choice("state", operation.state, OperationState::failed);
+    fields.number("percent", operation.percent);
+    fields.number("node", operation.node, -1);
+    fields.number("old_primary", operation.old_primary, -1);
+    fields.number("started_us", operation.started_us);
+    fields.number("ended_us", operation.ended_us);
+    fields.number("hold_us", operation.hold_us);
+    fields.text("phase", operation.phase);
+    fields.text("message", operation.message);
+}
+
+void map_fields(JsonFields &fields, Schedule &schedule) {
+    fields.number("number", schedule.id);
+    fields.choice("kind", schedule.kind, OperationKind::restart);
+    fields.flag("force", schedule.force);
+    fields.number("node", schedule.node, -1);
+    fields.number("candidate", schedule.candidate, -1);
+    fields.number("if_pending", schedule.conditions.pending);
+    fields.choice("if_role", schedule.conditions.role, NodeRole::standby);
+    fields.number("if_older_than", schedule.conditions.older_than);
+    fields.number("seconds", schedule.seconds);
+    fields.number("at_us", schedule.at_us);
+}
+
+Result<Json> parse_state_object(std::string_view text) {
+    const auto root = Json::parse(text, DuplicateKeys::last_wins);
+    if (!root || !root->is_object()) {
+        return Error{root ? "not a JSON object" : root.error().message};
+    }
+    return *root;
+}
+
+// ---- The state file ----
+
+namespace {
+
+constexpr int kVersion = 1;
+
+// ---- Node numbers and indexes ----
+
+int place_of(const Config &config, int number) {
+    const auto found = std::ranges::find(config.backends, number, &BackendConfig::id); // no removed nodes at startup
+    return found == config.backends.end() ? -1 : static_cast<int>(found - config.backends.begin());
+}
+
+// Restores a saved schedule if it is valid and its nodes are still configured. Otherwise logs that it is skipped.
+void restore_schedule(SharedState &shared, const Config &config, Schedule schedule) {
+    const int number = schedule.node;
+    const int candidate = std::exchange(schedule.candidate, place_of(config, schedule.candidate));
+    schedule.node = place_of(config, number);
+    const bool known = schedule.kind == OperationKind::switchover || schedule.kind == OperationKind::restart;
+    if (schedule.id != 0 && known && schedule.node >= 0 && (candidate < 0 || schedule.candidate >= 0)) {
+        shared.publish_schedule(schedule);
+        return;
+    }
+    Event event;
+    event.type = EventType::schedule;
+    event.time_us = wall_now_us();
+    event.text.set("skipped: schedule " + std::to_string(schedule.id) + ": one of its nodes is no longer configured");
+    log_at(LogLevel::warning, "{}", event.text.bytes);
+    shared.append_event(event);
+}
+
+int number_at(const SharedState &shared, int place) {
+    NodeSnapshot node;
+    return place >= 0 && place < shared.node_count() && shared.read_node(place, node) ? node.id : -1;
+}
+
+void map_state(JsonFields &fields, SavedState &state) {
+    int version = kVersion;
+    fields.number("version", version);
+    map_fields(fields, state.nodes);
+    fields.number("maintenance_since_us", state.maintenance_since_us);
+    fields.list("nodes", state.nodes.nodes);
+    fields.list("operations", state.operations);
+    fields.list("events", state.events);
+    fields.list("schedules", state.schedules);
+}
+
+} // namespace
+
+std::string write_state(const SavedState &state) {
+    SavedState copy = state;
+    JsonFields fields;
+    map_state(fields, copy);
+    return fields.object().dump(JsonStyle::state_file) + "\n";
+}
+
+Result<SavedState> read_state(const std::string &text) {
+    const auto root = parse_state_object(text);
+    if (!root) {
+        return root.error();
+    }
+    if (root->member("version").integer() != kVersion) {
+        return Error{"the file was written by another version of pgbalancer"};
+    }
+    SavedState state;
+    JsonFields fields(*root);
+    map_state(fields, state);
+    return state;
+}
+
+RememberedNodes StateFile::restore(SharedState &shared, const Config &config) const {
+    const auto found = read_file_text(path_);
+    auto state = found && *found ? read_state(**found) : Result(SavedState{});
+    if (!found || !state) {
+        log_at(LogLevel::warning, "could not read the saved state \"{}\"; starting without it: {}", path_,
+               found ? state.error().message.c_str() : found.error().message.c_str());
+        return {};
+    }
+    shared.note_maintenance(state->maintenance_since_us);
+    for (Event &event : state->events) {
+        event.node = place_of(config, event.node);
+        event.old_primary = place_of(config, event.old_primary);
+        shared.restore_event(event);
+    }
+    for (Operation &operation : state->operations) {
+        operation.node = place_of(config, operation.node);
+        operation.old_primary = place_of(config, operation.old_primary);
+        if (operation.state == OperationState::running) {
+            operation.state = OperationState::failed;
+            operation.message.set("pgbalancer stopped before the operation finished");
+        }
+        if (operation.id != 0) {
+            shared.publish_operation(operation);
+        }
+    }
+    for (const Schedule &schedule : state->schedules) {
+        restore_schedule(shared, config, schedule);
+    }
+    return std::move(state->nodes);
+}
+
+void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
+    SavedState state{.nodes = nodes.remember(),
+                     .events = {},
+                     .operations = {},
+                     .maintenance_since_us = shared.maintenance_since_us(),
+                     .schedules = shared.schedules()};
+    for (Schedule &schedule : state.schedules) {
+        schedule.node = number_at(shared, schedule.node);
+        schedule.candidate = number_at(shared, schedule.candidate);
+    }
+    shared.for_each_event([&](Event event) {
+        event.node = number_at(shared, event.node);
+        event.old_primary = number_at(shared, event.old_primary);
+        state.events.push_back(event);
+    });
+    shared.for_each_operation([&](Operation operation) {
+        operation.node = number_at(shared, operation.node);
+        operation.old_primary = number_at(shared, operation.old_primary);
+        state.operations.push_back(operation);
+    });
+    std::string text = write_state(state);
+    if (text == written_) {
+        return;
+    }
+    const Status stored = replace_file(path_, text, 0600);
+    written_ = stored ? std::move(text) : std::string();
+    note(stored, shared);
+}
+
+void StateFile::note(const Status &stored, const SharedState &shared) {
+    FixedText<64> error;
+    if (!stored) {
+        const std::string &message = stored.error().message;
+        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // no path: any REST client sees it
+    }
+    shared.supervision().storage_error.write(error);
+    const bool was_failing = std::exchange(failing_, !stored);
+    if (failing_ && !was_failing) {
+        log_at(LogLevel::error, "could not save the state, so changes would be lost if pgbalancer restarts: {}",
+               stored.error().message);
+    } else if (was_failing && !failing_) {
+        log_at(LogLevel::notice, "the state is being saved in \"{}\" again", path_);
+    }
+}
+
+void StateFile::check(const NodeTable &nodes, const SharedState &shared) {
+    if (failing_ || !looks_writable()) {
+        written_.clear();
+        save(nodes, shared);
+    }
+}
+
+bool StateFile::looks_writable() const {
+    const std::string directory = path_.substr(0, path_.rfind('/') + 1);
+    struct statvfs disk {};
+    if (access(directory.c_str(), W_OK | X_OK) != 0 || statvfs(directory.c_str(), &disk) != 0) {
+        return false;
+    }
+    // A file system without a limit on blocks or on files reports 0 for their number.
+    const bool has_room = disk.f_blocks == 0 || uint64_t{disk.f_bavail} * disk.f_frsize > written_.size();
+    return has_room && (disk.f_files == 0 || disk.f_favail > 0);
+}
+
+// ---- The agreed state ----
+
+namespace {
+
+// The agreed state has two more fields for each node than the state file.
+void map_agreed_node(JsonFields &fields, RememberedNode &node) {
+    map_fields(fields, node);
+    fields.flag("at_once", node.at_once);
+    int64_t seconds = node.patience.count();
+    fields.number("patience", seconds);
+    node.patience = std::chrono::seconds(std::in_range<uint32_t>(seconds) ? seconds : 0);
+}
+
+void map_agreed_operation(JsonFields &fields, AgreedOperation &operation) {
+    map_fields(fields, operation.shown);
+    fields.number("peer", operation.peer, -1);
+    fields.number("hold", operation.hold);
+    operation.hold &= kHoldReasons;
+    fields.number("promised", operation.promised, -1);
+    fields.flag("promoted", operation.promoted);
+    fields.flag("asked", operation.asked);
+    fields.number("attempt", operation.attempt, 1);
+}
+
+// The parts that are JSON objects. The only other part is "nodes", an array.
+constexpr const char *kObjectParts[] = {"cluster", "operation", "schedules", "maintenance", "paused", "parameters"};
+
+void map_part(JsonFields &fields, std::string_view name, ClusterState &state) {
+    if (name == "cluster") {
+        map_fields(fields, state.nodes);
+    } else if (name == "operation") {
+        map_agreed_operation(fields, state.operation);
+    } else if (name == "schedules") {
+        fields.number("last", state.last_schedule);
+        fields.list("list", state.schedules);
+    } else if (name == "maintenance") {
+        fields.number("since_us", state.maintenance_since_us);
+    } else if (name == "paused") {
+        fields.number("since_us", state.paused_since_us);
+    } else if (name == "parameters") {
+        fields.text("lines", state.parameters);
+    }
+}
+
+NamedTexts parts_of(ClusterState state) {
+    Json nodes = Json::array();
+    for (RememberedNode &node : state.nodes.nodes) {
+        JsonFields fields;
+        map_agreed_node(fields, node);
+        nodes.add(fields.object());
+    }
+    NamedTexts parts{{"nodes", nodes.dump(JsonStyle::canonical)}};
+    for (const char *name : kObjectParts) {
+        JsonFields fields;
+        map_part(fields, name, state);
+        parts[name] = fields.object().dump(JsonStyle::canonical);
+    }
+    return parts;
+}
+
+uint64_t revision_in(const Json &object) {
+    uint64_t revision = 0;
+    JsonFields(object).number("revision", revision);
+    return revision;
+}
+
+} // namespace
+
+Result<AgreedText> read_agreed(std::string_view text) {
+    const auto root = parse_state_object(text);
+    if (!root) {
+        return root.error();
+    }
+    AgreedText agreed;
+    agreed.revision = revision_in(*root);
+    const Json values = root->member("values");
+    for (const char *name : values.names()) {
+        agreed.revisions[name] = revision_in(values.member(name));
+        JsonFields fields(values.member(name).member("value"));
+        map_part(fields, name, agreed.state);
+    }
+    for (const Json &node : values.at("nodes.value").elements()) {
+        JsonFields fields(node);
+        map_agreed_node(fields, agreed.state.nodes.nodes.emplace_back());
+    }
+    for (const Json &entry : root->member("events").elements()) {
+        agreed.events.push_back(
+            {.revision = revision_in(entry), .event = record_from_json<Event>(entry.member("value"))});
+    }
+    return agreed;
+}
+
+NamedTexts differences(const ClusterState &present, const AgreedText &agreed) {
+    NamedTexts parts = parts_of(present);
+    NamedTexts before = parts_of(agreed.state);
+    RememberedNodes cluster = agreed.state.nodes;
+    cluster.epoch = std::max(cluster.epoch, present.nodes.epoch);
+    before["cluster"] = record_to_json(cluster).dump(JsonStyle::canonical);
+    std::erase_if(parts, [&](const auto &part) { return agreed.has(part.first) && before[part.first] == part.second; });
+    return parts;
+}
+
+std::string write_command(const NamedTexts &parts, const Revisions &expected, std::span<const Event> events, int self) {
+    Json expect = Json::object();
+    for (const auto &[name, revision] : expected) {
+        expect.set(name.c_str(), revision);
+    }
+    Json set = Json::object();
+    for (const auto &[name, text] : parts) {
+        if (const auto value = Json::parse(text, DuplicateKeys::last_wins)) {
+            set.set(name.c_str(), *value);
+        }
+    }
+    Json list = Json::array();
+    for (Event event : events) {
+        event.peer = self;
+        list.add(record_to_json(event));
+    }
+    return Json::object({{"expect", expect}, {"set", set}, {"events", list}}).dump(JsonStyle::canonical);
+}
+
+} // namespace pgbalancer

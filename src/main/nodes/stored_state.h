@@ -1,0 +1,126 @@
+// stored_state.h: the supervisor's state as JSON: in the state file, and in the state that several pgbalancers agree
+// on. Both are stored formats, which different releases read and write. Supervisor only.
+//
+// The JSON may have been edited by hand or written by another version, so a value of the wrong type or out of range is
+// treated as missing. Only an unknown enum value up to 255 differs: it is read as the last known value.
+#pragma once
+
+#include "common/result.h"
+#include "main/nodes/node_table.h"
+#include "shm/layout.h"
+#include "shm/shared_state.h"
+
+#include <cstdint>
+#include <map>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// ---- The state file ----
+//
+// StateFile saves what must survive a restart: operators' decisions about nodes, the cluster's identity, the history,
+// and schedules.
+//
+// The file is JSON in work_dir, and is replaced whole. It names nodes by number, because their indexes in the node
+// table may differ at the next start. An invalid file causes only a warning, and the service starts without it.
+// Supervisor only.
+
+struct SavedState {
+    RememberedNodes nodes;
+    std::vector<Event> events;         // oldest first; `node` and `old_primary` are node numbers, not indexes
+    std::vector<Operation> operations; // also with node numbers
+    int64_t maintenance_since_us = 0;  // 0 = off
+    std::vector<Schedule> schedules;   // `node` and `candidate` are node numbers
+};
+
+std::string write_state(const SavedState &state);
+Result<SavedState> read_state(const std::string &text);
+
+class StateFile {
+  public:
+    static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.state"; }
+
+    explicit StateFile(std::string path) : path_(std::move(path)) {}
+
+    // Returns the saved nodes, and copies history, operations and schedules to shared memory. Call it before anything
+    // else writes there. `config` maps node numbers to their current indexes.
+    RememberedNodes restore(SharedState &shared, const Config &config) const;
+    // Writes the file if the state has changed. Publishes a failure in SharedState::storage_error.
+    void save(const NodeTable &nodes, const SharedState &shared);
+    // Writes the file again if the last write failed, or if the directory looks unwritable. Otherwise writes nothing.
+    void check(const NodeTable &nodes, const SharedState &shared);
+
+  private:
+    bool looks_writable() const;
+    void note(const Status &stored, const SharedState &shared);
+
+    std::string path_;
+    std::string written_;
+    bool failing_ = false;
+};
+
+// ---- The agreed state ----
+//
+// This is the state that the pgbalancers agree on, as the supervisor's structs and as the JSON that the watchdog stores
+// (watchdog/agreed/agreed_state.h). Pure.
+//
+// Nodes are named by number here, not by index. Each part of the state has its own name and revision, so that a
+// proposal can say which revisions it is based on.
+//
+// During an upgrade, older and newer versions may lead in turn. The leader rewrites a changed part whole, which drops
+// fields that its version does not know. Put data that must survive this in a new part: unknown parts are left alone.
+
+// The latest operation on the servers, with what another pgbalancer needs to continue it.
+struct AgreedOperation {
+    Operation shown;
+    int peer = -1;     // number of the pgbalancer that runs the operation
+    uint64_t hold = 0; // the HoldReason that every pgbalancer must apply
+    // The node chosen for promotion, or -1. Until this node takes writes, no other may be promoted, unless this one is
+    // lost. The promise remains even if the operation fails.
+    int promised = -1;
+    bool promoted = false; // `shown.node` takes writes
+    bool asked = false;    // a recovery by request or auto_recovery, which a new leader starts again
+    int attempt = 1;       // counts how often such a recovery has been started
+};
+
+struct ClusterState {
+    RememberedNodes nodes; // stored in the parts `cluster` and `nodes`
+    AgreedOperation operation;
+    std::vector<Schedule> schedules;
+    uint64_t last_schedule = 0;       // the highest schedule number ever assigned
+    int64_t maintenance_since_us = 0; // 0 = off, here and in the next field
+    int64_t paused_since_us = 0;
+    std::string parameters; // the parameters changed by request, see config/overrides.h
+};
+
+using NamedTexts = std::map<std::string, std::string, std::less<>>;
+using Revisions = std::map<std::string, uint64_t, std::less<>>;
+
+struct AgreedEvent {
+    uint64_t revision = 0;
+    Event event; // `peer` is the pgbalancer that reported the event
+};
+
+struct AgreedText {
+    uint64_t revision = 0; // 0 = nothing is agreed yet
+    Revisions revisions;   // the revision of each part, by its name
+    ClusterState state;    // a part without an entry in `revisions` is meaningless
+    std::vector<AgreedEvent> events;
+
+    bool has(std::string_view name) const { return revisions.find(name) != revisions.end(); }
+};
+
+// Parses the agreed state. Ignores parts and fields that a later version has added.
+Result<AgreedText> read_agreed(std::string_view text);
+
+// Returns the parts of `present` that differ from the agreed state. A higher epoch alone is not a difference.
+NamedTexts differences(const ClusterState &present, const AgreedText &agreed);
+
+// Builds a command that sets `parts` and appends `events`, provided that the parts in `expected` still have those
+// revisions. `self` is the number of the pgbalancer that reports the events.
+std::string write_command(const NamedTexts &parts, const Revisions &expected, std::span<const Event> events, int self);
+
+} // namespace pgbalancer

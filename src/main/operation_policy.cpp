@@ -1,0 +1,169 @@
+#include "main/operation_policy.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+// ---- Automatic recovery ----
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// The first pause lets the checks of all servers catch up with a change of roles.
+std::chrono::nanoseconds pause_after(int attempts) {
+    constexpr int kMostDoublings = 10;
+    return attempts == 0 ? 2s : std::min<std::chrono::seconds>(10s * (1 << std::min(attempts - 1, kMostDoublings)), 1h);
+}
+
+} // namespace
+
+std::string_view reason_to_recover(const ReturnedNode &node) {
+    if (node.status != NodeStatus::quarantined || !node.of_this_cluster || !node.may_be_changed ||
+        node.newer_timeline) {
+        return {};
+    }
+    if (node.role == NodeRole::primary) {
+        return "the server runs as a primary, but another node has replaced it";
+    }
+    return node.role == NodeRole::standby && node.has_diverged
+               ? "the standby has diverged, and cannot follow the primary"
+               : "";
+}
+
+AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now) {
+    nodes_.resize(nodes.size());
+    AutoRecoveryDecision decision;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        Node &node = nodes_[i];
+        if (reason_to_recover(nodes[i]).empty()) {
+            node.due.reset();
+            node.attempts = nodes[i].status == NodeStatus::up ? 0 : node.attempts;
+            continue;
+        }
+        const auto due = node.due.value_or(now + pause_after(node.attempts));
+        node.due = due;
+        if (due > now) {
+            decision.look_at = std::min(decision.look_at.value_or(due), due);
+        } else if (decision.node < 0) {
+            decision.node = static_cast<int>(i);
+            decision.attempt = ++node.attempts;
+            node.due.reset();
+        }
+    }
+    return decision;
+}
+
+// ---- Standbys that follow an old primary ----
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// A standby retries every wal_retrieve_retry_interval (5 s by default), so one that needs no help connects by then.
+constexpr std::chrono::nanoseconds kPatience = 7s;
+constexpr std::chrono::nanoseconds kAgain = 5min;
+
+} // namespace
+
+RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now) {
+    nodes_.resize(nodes.size());
+    RejoinDecision decision;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        Node &node = nodes_[i];
+        if (!nodes[i].standby || nodes[i].receiving) {
+            node.idle_since.reset();
+            if (nodes[i].receiving) {
+                node.told_of.reset();
+            }
+            continue;
+        }
+        node.idle_since = node.idle_since.value_or(now);
+        const auto patient_until = *node.idle_since + kPatience;
+        const auto due = node.told_of == primary ? std::max(patient_until, node.told_at + kAgain) : patient_until;
+        if (due > now) {
+            decision.look_at = std::min(decision.look_at.value_or(due), due);
+        } else if (decision.node < 0) {
+            decision.node = static_cast<int>(i);
+            node.told_of = primary;
+            node.told_at = now;
+        }
+    }
+    return decision;
+}
+
+// ---- Schedules ----
+
+namespace {
+
+// How late a schedule may start. Leaves time for others with the same start time, such as restarts of all nodes.
+constexpr int64_t kLatestUs = 300 * int64_t{1000000};
+
+ScheduleDecision drop(std::string_view why) { return {.step = ScheduleStep::drop, .why = why}; }
+
+} // namespace
+
+ScheduleDecision decide_schedule(const Schedule &schedule, const ScheduleSituation &now) {
+    if (!now.node_there) {
+        return drop("one of its nodes is no longer configured");
+    }
+    if (now.now_us < schedule.at_us) {
+        return {};
+    }
+    if (now.now_us - schedule.at_us > kLatestUs) {
+        return drop(now.busy ? "another operation was still running"
+                             : "the scheduled time passed while the machine was suspended, or the clock was changed");
+    }
+    if (now.busy || !now.settled) {
+        return {};
+    }
+    if (schedule.kind == OperationKind::switchover && schedule.node != now.primary) {
+        return drop("the node to switch over from is no longer the primary");
+    }
+    return {.step = ScheduleStep::begin};
+}
+
+bool was_missed(const Schedule &schedule, int64_t now_us) { return schedule.at_us <= now_us; }
+
+// ---- A change of leader ----
+
+namespace {
+
+// Limits the restarts, because the recovery itself may be what makes each pgbalancer lose the leadership.
+constexpr int kMostAttempts = 5;
+
+std::string story_of(const AgreedOperation &left, int self) {
+    return left.peer == self
+               ? std::string("this pgbalancer briefly lost the leadership")
+               : "pgbalancer " + std::to_string(left.peer) + ", which ran the operation, is no longer the leader";
+}
+
+} // namespace
+
+LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation &now) {
+    if (left.shown.id == 0 || left.shown.state != OperationState::running) {
+        return {};
+    }
+    const bool asked = left.shown.kind == OperationKind::recovery && left.asked;
+    if (asked && left.peer == now.self && now.at_work) {
+        return {.step = LegacyStep::keep};
+    }
+    if (!now.leads) {
+        return {};
+    }
+    const std::string story = story_of(left, now.self);
+    if (!asked) {
+        return {.step = LegacyStep::conclude, .why = story};
+    }
+    if (left.shown.node < 0 || now.primary < 0 || now.primary == left.shown.node || left.promised >= 0) {
+        return {.step = LegacyStep::conclude, .why = story + ", and there is no primary to recover from"};
+    }
+    if (left.attempt >= kMostAttempts) {
+        return {.step = LegacyStep::conclude,
+                .why = story + ", and the recovery was already started " + std::to_string(left.attempt) +
+                       " times; pgbalancer gives up, so request the recovery again"};
+    }
+    return {.step = LegacyStep::anew, .why = story + ": starting the recovery again"};
+}
+
+} // namespace pgbalancer

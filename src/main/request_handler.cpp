@@ -1,0 +1,662 @@
+#include "main/request_handler.h"
+
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/words.h"
+#include "main/nodes/cluster_report.h"
+#include "main/watchdog_client.h"
+#include "shm/names.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <string>
+
+namespace pgbalancer {
+
+struct FormerConnections {
+    int idle = 0;   // closed as soon as their worker sees the request
+    int active = 0; // closed when their transactions end
+    int pinned = 0; // closed when their pinned sessions release them
+
+    int total() const { return idle + active + pinned; }
+};
+
+// Counts the server connections to `node` (-1 = any node) that were opened before the wall-clock time `before_us`.
+FormerConnections former_connections(const SharedState &shared, int node, int64_t before_us);
+
+// Builds the answer for the operator. `before` is the number of server connections at the time of the request.
+std::string reconnection_text(int before, const FormerConnections &left);
+
+FormerConnections former_connections(const SharedState &shared, int node, int64_t before_us) {
+    FormerConnections former;
+    for (int worker = 0; worker < shared.worker_count(); worker++) {
+        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+            ConnectionInfo info;
+            ConnectionLease lease;
+            if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) ||
+                info.create_time_us >= before_us || (node >= 0 && info.node != node)) {
+                continue;
+            }
+            switch (lease.state) {
+            case ConnectionState::active: former.active++; break;
+            case ConnectionState::pinned: former.pinned++; break;
+            default: former.idle++; break;
+            }
+        }
+    }
+    return former;
+}
+
+std::string reconnection_text(int before, const FormerConnections &left) {
+    if (before == 0) {
+        return "there were no server connections to close";
+    }
+    std::string text = "server connections closed: " + std::to_string(before - left.total());
+    const auto add = [&text](int number, const char *when) {
+        text += number == 0 ? "" : "; still to be closed: " + std::to_string(number) + when;
+    };
+    add(left.idle, " shortly");
+    add(left.active, " when their transactions end");
+    add(left.pinned, " when their pinned sessions end or release them");
+    return text;
+}
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr auto kLookInterval = 10ms;
+// The longest that a detach waits before answering, unless it is `patient`. Most transactions are shorter, so the
+// answer is usually "detached".
+constexpr auto kDetachPatience = 500ms;
+// Shortest time limit of a pause: workers need a moment to report that no transaction is running.
+constexpr std::chrono::nanoseconds kPausePatience = 100ms;
+// How long a reconnect waits for idle connections to close. A worker notices the request within 0.1 s.
+constexpr auto kReconnectPatience = 1000ms;
+
+bool is_about_node(RequestKind kind) {
+    switch (kind) {
+    case RequestKind::attach:
+    case RequestKind::detach:
+    case RequestKind::set_weight:
+    case RequestKind::promote:
+    case RequestKind::recover:
+    case RequestKind::enable:
+    case RequestKind::restart: return true;
+    default: return false;
+    }
+}
+
+// Checks the body's size and its bool fields. Copying a byte other than 0 or 1 into a bool is undefined behaviour.
+template <class Body> bool has_request_at(const ControlMessage &message, size_t place) {
+    const auto is_bool = [&](size_t field) { return std::to_integer<unsigned>(message.body[place + field]) <= 1; };
+    return message.body.size() == sizeof(Body) && is_bool(offsetof(RequestBody, force)) &&
+           is_bool(offsetof(RequestBody, patient));
+}
+
+bool is_to_show(RequestKind kind) {
+    return kind == RequestKind::show_nodes || kind == RequestKind::show_history ||
+           kind == RequestKind::show_operations || kind == RequestKind::show_forecast ||
+           kind == RequestKind::show_schedules;
+}
+
+} // namespace
+
+RequestHandler::Outcome RequestHandler::shutting_down() {
+    return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
+}
+
+void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome, int text) {
+    AnswerBody body{};
+    body.tag = tag;
+    body.code = outcome.code;
+    body.operation = outcome.operation;
+    body.former_weight = outcome.former_weight;
+    body.schedule = outcome.schedule;
+    body.not_stored = outcome.not_stored;
+    shortened(outcome.message, sizeof body.message - 1).copy(body.message, sizeof body.message - 1);
+    if (!who.take_answer(body, text)) {
+        log_at(LogLevel::info, "could not deliver the answer to a request: {}", body.message);
+    }
+}
+
+std::optional<RequestBody> RequestHandler::read(const ControlMessage &message) {
+    const bool good = message.type == ControlType::request && has_request_at<RequestBody>(message, 0);
+    return good ? message.body_as<RequestBody>() : std::nullopt;
+}
+
+std::optional<PeerRequestBody> RequestHandler::read_distant(const ControlMessage &message) {
+    const bool good = message.type == ControlType::ask_leader &&
+                      has_request_at<PeerRequestBody>(message, offsetof(PeerRequestBody, request));
+    return good ? message.body_as<PeerRequestBody>() : std::nullopt;
+}
+
+void RequestHandler::find_nodes(RequestBody &request, const NodeTable &nodes) {
+    for (int32_t *node : {&request.node, &request.leader}) {
+        // An unknown node number must become an invalid index, not -1, which means "any node".
+        if (*node != -1 && !is_about_peers(request.kind)) {
+            const int index = nodes.find_id(*node);
+            *node = index < 0 ? nodes.size() : index;
+        }
+    }
+}
+
+void RequestHandler::handle(const RequestBody &request, const UniqueFd &text, Requester &from) {
+    if (is_to_show(request.kind)) {
+        show(request, from);
+        return;
+    }
+    if (is_for_leader(request.kind)) {
+        council_->ask_leader(request, text, from);
+        return;
+    }
+    if (const auto outcome = act(request, text, from)) {
+        conclude(from, request.tag, *outcome);
+    }
+}
+
+void RequestHandler::forget(const Requester &gone) {
+    std::erase_if(waiting_, [&gone](const Waiting &waiting) { return waiting.who == &gone; });
+    std::erase_if(agreeing_, [&gone](const Agreeing &agreeing) { return agreeing.who == &gone; });
+    if (council_ != nullptr) {
+        council_->forget(gone);
+    }
+}
+
+std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &request, const UniqueFd &text,
+                                                           Requester &from) {
+    // resume is allowed during a shutdown, so that paused sessions can still finish.
+    if (service_.stopping() && request.kind != RequestKind::stop && request.kind != RequestKind::resume) {
+        return shutting_down();
+    }
+    if (is_about_node(request.kind)) {
+        return about_node(request, from);
+    }
+    switch (request.kind) {
+    case RequestKind::pause: return pause(request, from);
+    case RequestKind::resume: return resume();
+    case RequestKind::reconnect: return reconnect(request, from);
+    case RequestKind::begin_maintenance: return turn_maintenance(true);
+    case RequestKind::end_maintenance: return turn_maintenance(false);
+    case RequestKind::show_maintenance: return Outcome{.message = maintenance_text(shared_)};
+    case RequestKind::unschedule: return keep(scheduler_.remove(request.schedule));
+    case RequestKind::reload:
+    case RequestKind::configure: return reload(request, text, from);
+    case RequestKind::reopen_logs: {
+        const Status done = service_.reopen_logs();
+        return done ? Outcome{.message = "log files were reopened"}
+                    : Outcome{.code = AnswerCode::unavailable, .message = done.error().message};
+    }
+    case RequestKind::stop:
+        if (request.mode > ShutDownMode::immediate) {
+            return Outcome{.code = AnswerCode::invalid, .message = "unknown stop mode"};
+        }
+        // Answer first, because the shutdown may end the requester's connection.
+        answer(from, request.tag, {.message = "pgbalancer is shutting down"});
+        service_.stop(request.mode);
+        return std::nullopt;
+    case RequestKind::transfer_lead:
+    case RequestKind::remove_peer: // with use_watchdog, the watchdog answers these
+        return Outcome{.code = AnswerCode::conflict,
+                       .message = "this request needs the watchdog, but use_watchdog is off"};
+    default: return Outcome{.code = AnswerCode::invalid, .message = "unknown request"};
+    }
+}
+
+// ---- Nodes ----
+
+std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestBody &request, Requester &from) {
+    const bool any = request.kind == RequestKind::promote && request.node == -1;
+    if (!any && (request.node < 0 || request.node >= nodes_.size())) {
+        return Outcome{.code = AnswerCode::invalid, .message = "no such node"};
+    }
+    Outcome outcome;
+    NodeAnswer said;
+    switch (request.kind) {
+    case RequestKind::attach:
+    case RequestKind::enable:
+        // Do not attach an old primary while it is being replaced: writes sent to it would be lost.
+        if (NodeSnapshot node; operations_.moves_primary() && shared_.read_node(request.node, node) &&
+                               node.role == NodeRole::primary && node.status != NodeStatus::up) {
+            return Outcome{.code = AnswerCode::conflict,
+                           .message = "a failover or switchover is in progress: attach the node afterwards"};
+        }
+        said = request.kind == RequestKind::enable ? nodes_.enable(request.node)
+                                                   : nodes_.attach(request.node, request.force);
+        break;
+    case RequestKind::detach:
+        if (operations_.moves_primary()) {
+            return Outcome{.code = AnswerCode::conflict,
+                           .message = "a failover or switchover is in progress: detach the node afterwards"};
+        }
+        if (council_ != nullptr) {
+            council_->begin_hold();
+        }
+        said = nodes_.detach(request.node, std::chrono::seconds(request.seconds), request.force);
+        break;
+    case RequestKind::set_weight: said = nodes_.set_weight(request.node, request.weight, outcome.former_weight); break;
+    default: return begin(request);
+    }
+    service_.on_nodes_changed();
+    outcome.code = said.code;
+    outcome.message = std::move(said.message);
+    const Waiting drained{.who = &from,
+                          .tag = request.tag,
+                          .kind = request.kind,
+                          .node = request.node,
+                          .deadline = request.patient ? 0ns : monotonic_now() + kDetachPatience};
+    if (request.kind == RequestKind::detach && outcome.code == AnswerCode::done && !outcome_of(drained)) {
+        wait(drained);
+        return std::nullopt;
+    }
+    return with_storage(std::move(outcome));
+}
+
+// Adds a warning to the answer if the change could not be saved. With other pgbalancers, the watchdog's log keeps it.
+RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
+    const std::string error = shared_.storage_error();
+    if (outcome.code == AnswerCode::done && council_ == nullptr && !error.empty()) {
+        outcome.message += "; the change is in effect, but could not be saved in work_dir (" + error +
+                           "), and is lost if pgbalancer restarts before it is saved";
+        outcome.not_stored = true;
+    }
+    return outcome;
+}
+
+// Starts a promotion, recovery or restart, or schedules it if the request has a start time.
+RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
+    if (request.kind == RequestKind::promote && request.leader != -1 && request.leader != nodes_.primary()) {
+        return {.code = AnswerCode::conflict, .message = "the node to switch over from is not the primary"};
+    }
+    if (request.conditions.role > NodeRole::standby) {
+        return {.code = AnswerCode::invalid, .message = "the role must be primary or standby"};
+    }
+    if (request.at_us != 0 && request.kind != RequestKind::recover) {
+        return keep(scheduler_.add(request));
+    }
+    const Operations::Begun begun = request.kind == RequestKind::promote
+                                        ? operations_.promote(request.node, request.force)
+                                    : request.kind == RequestKind::recover
+                                        ? operations_.recover(request.node, request.force)
+                                        : operations_.restart({.node = request.node,
+                                                               .force = request.force,
+                                                               .conditions = request.conditions,
+                                                               .patience = std::chrono::seconds(request.seconds)});
+    return {.code = begun.code, .message = begun.message, .operation = begun.id};
+}
+
+// Saves the changed schedules, and then converts the scheduler's answer.
+RequestHandler::Outcome RequestHandler::keep(const Scheduler::Answer &said) const {
+    service_.on_nodes_changed();
+    return with_storage({.code = said.code, .message = said.message, .schedule = said.schedule});
+}
+
+// ---- Pausing ----
+
+std::optional<RequestHandler::Outcome> RequestHandler::pause(const RequestBody &request, Requester &from) {
+    if ((shared_.hold() & kHoldPause) == 0) {
+        if (council_ != nullptr) {
+            council_->begin_hold();
+        }
+        shared_.set_hold(kHoldPause, true);
+        paused_at_ = monotonic_now();
+        paused_since_us_ = wall_now_us();
+        log_at(LogLevel::notice, "paused: new transactions wait");
+        record(EventType::paused, 0us);
+    }
+    const Waiting held{.who = &from,
+                       .tag = request.tag,
+                       .kind = request.kind,
+                       .node = -1,
+                       .deadline = monotonic_now() + std::max<std::chrono::nanoseconds>(
+                                                         std::chrono::seconds(request.seconds), kPausePatience),
+                       .asked_to_wait = request.seconds > 0};
+    if (auto outcome = outcome_of(held)) {
+        return outcome;
+    }
+    wait(held);
+    return std::nullopt;
+}
+
+RequestHandler::Outcome RequestHandler::resume() {
+    if ((shared_.hold() & kHoldPause) == 0) {
+        return {.message = "not paused"};
+    }
+    shared_.set_hold(kHoldPause, false);
+    log_at(LogLevel::notice, "resumed");
+    paused_since_us_ = 0;
+    record(EventType::resumed, std::chrono::duration_cast<std::chrono::microseconds>(monotonic_now() - paused_at_));
+    return {.message = "resumed"};
+}
+
+RequestHandler::Outcome RequestHandler::turn_maintenance(bool on) {
+    if (maintenance_.turn(on)) {
+        service_.on_nodes_changed(); // starts any operation that maintenance mode held back
+    }
+    const bool goes_on = on && operations_.moves_primary();
+    return with_storage({.message = maintenance_text(shared_) +
+                                    (goes_on ? "; the failover or switchover in progress will still finish" : "")});
+}
+
+void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
+    Event event;
+    event.type = type;
+    event.epoch = nodes_.epoch();
+    event.time_us = wall_now_us();
+    event.duration_us = duration.count();
+    shared_.append_event(event);
+}
+
+// ---- New server connections ----
+
+std::optional<RequestHandler::Outcome> RequestHandler::reconnect(const RequestBody &request, Requester &from) {
+    if (request.node < -1 || request.node >= nodes_.size()) {
+        return Outcome{.code = AnswerCode::invalid, .message = "no such node"};
+    }
+    const int64_t now_us = wall_now_us();
+    const int before = former_connections(shared_, request.node, now_us).total();
+    shared_.renew(Renewal::node, request.node < 0 ? SharedState::kEverybody : SharedState::node_key(request.node));
+    wait({.who = &from,
+          .tag = request.tag,
+          .kind = request.kind,
+          .node = request.node,
+          .deadline = monotonic_now() + kReconnectPatience,
+          .asked_us = now_us,
+          .connections = before});
+    return std::nullopt;
+}
+
+// ---- The configuration ----
+
+std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody &request, const UniqueFd &text,
+                                                              Requester &from) {
+    std::string changes;
+    if (request.kind == RequestKind::configure) {
+        auto read = read_sealed_text(text);
+        if (!read) {
+            return Outcome{.code = AnswerCode::invalid, .message = read.error().message};
+        }
+        changes = std::move(*read);
+    }
+    waiting_.push_back({.who = &from,
+                        .tag = request.tag,
+                        .kind = RequestKind::reload,
+                        .node = -1,
+                        .deadline = 0ns,
+                        .configures = request.kind == RequestKind::configure});
+    const Status begun = service_.reload(changes);
+    if (begun) {
+        return std::nullopt;
+    }
+    forget_request(from, request.tag);
+    return Outcome{.code = AnswerCode::invalid, .message = begun.error().message};
+}
+
+void RequestHandler::forget_request(const Requester &who, uint64_t tag) {
+    std::erase_if(waiting_, [&](const Waiting &waiting) { return waiting.who == &who && waiting.tag == tag; });
+}
+
+void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
+    const auto reloads = std::stable_partition(
+        waiting_.begin(), waiting_.end(), [](const Waiting &waiting) { return waiting.kind != RequestKind::reload; });
+    const std::vector<Waiting> done(reloads, waiting_.end());
+    waiting_.erase(reloads, waiting_.end());
+    Outcome outcome{.message = "the configuration is in effect in every process"};
+    if (!gaps.outdated.empty()) {
+        outcome = {.code = AnswerCode::unavailable,
+                   .message = "the previous configuration is still in use in " + gaps.outdated +
+                              "; see the log for the reason"};
+    } else if (!gaps.unusable.empty()) {
+        outcome = {.code = AnswerCode::invalid,
+                   .message = gaps.unusable +
+                              "; the previous contents of this file stay in use, and all other changes were applied"};
+    }
+    if (!gaps.missing.empty()) {
+        outcome.message += "; " + gaps.missing;
+    }
+    // Pending parameters come last, because a long message is truncated.
+    for (const std::string &name : gaps.pending) {
+        outcome.message +=
+            (&name == gaps.pending.data() ? ", except for parameters that need a restart: " : ", ") + name;
+    }
+    for (const Waiting &waiting : done) {
+        conclude(*waiting.who, waiting.tag, outcome, waiting.configures);
+    }
+}
+
+// ---- Waiting for workers ----
+
+void RequestHandler::wait(Waiting waiting) {
+    waiting_.push_back(waiting);
+    if (!look_timer_.pending()) {
+        look_timer_.arm<&RequestHandler::look_again>(loop_, kLookInterval, this);
+    }
+}
+
+// Returns the answer to a waiting request, or nullopt to keep waiting. A request that another has undone is a conflict.
+std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting &waiting) const {
+    const bool late = waiting.deadline != 0ns && monotonic_now() >= waiting.deadline;
+    if (waiting.kind == RequestKind::pause) {
+        if (service_.stopping()) {
+            return shutting_down();
+        }
+        if ((shared_.hold() & kHoldPause) == 0) {
+            return Outcome{.code = AnswerCode::conflict,
+                           .message = "not paused: another request resumed pgbalancer in the meantime"};
+        }
+        if (shared_.all_held()) {
+            return Outcome{.message = "paused: no transaction is running"};
+        }
+        return late ? std::optional(
+                          Outcome{.code = waiting.asked_to_wait ? AnswerCode::incomplete : AnswerCode::done,
+                                  .message = "paused: new transactions wait, but some transactions are still running"})
+                    : std::nullopt;
+    }
+    if (waiting.kind == RequestKind::reconnect) {
+        const FormerConnections left = former_connections(shared_, waiting.node, waiting.asked_us);
+        return left.idle == 0 || late ? std::optional(Outcome{.message = reconnection_text(waiting.connections, left)})
+                                      : std::nullopt;
+    }
+    NodeSnapshot node;
+    if (!shared_.read_node(waiting.node, node)) {
+        return std::nullopt;
+    }
+    const bool drains_elsewhere = node.status == NodeStatus::detached && !shared_.all_comply();
+    if ((node.status == NodeStatus::draining || drains_elsewhere) && !late) {
+        return std::nullopt;
+    }
+    const std::string now = "node " + std::to_string(node.id) + " is " + std::string(name_of(node.status)) +
+                            (drains_elsewhere ? "; other pgbalancers are still draining the node" : "");
+    if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
+        return Outcome{.code = AnswerCode::conflict,
+                       .message = now + ", because another request interrupted the drain"};
+    }
+    return with_storage({.message = now});
+}
+
+void RequestHandler::look_again() {
+    std::vector<std::pair<Waiting, Outcome>> done;
+    std::erase_if(waiting_, [&](const Waiting &waiting) {
+        const auto outcome = waiting.kind == RequestKind::reload ? std::nullopt : outcome_of(waiting);
+        if (outcome) {
+            done.emplace_back(waiting, *outcome);
+        }
+        return outcome.has_value();
+    });
+    if (std::ranges::any_of(waiting_, [](const Waiting &waiting) { return waiting.kind != RequestKind::reload; })) {
+        look_timer_.arm<&RequestHandler::look_again>(loop_, kLookInterval, this);
+    }
+    for (const auto &[waiting, outcome] : done) {
+        conclude(*waiting.who, waiting.tag, outcome);
+    }
+}
+
+// ---- Reports ----
+
+void RequestHandler::show(const RequestBody &request, Requester &from) const {
+    if (request.kind == RequestKind::show_operations && request.schedule != 0) {
+        Operation operation; // an unknown operation counts as running: another pgbalancer may just have started it
+        const bool ended =
+            shared_.read_operation(request.schedule, operation) && operation.state != OperationState::running;
+        answer(from, request.tag,
+               {.code = !ended                                         ? AnswerCode::begun
+                        : operation.state == OperationState::succeeded ? AnswerCode::done
+                                                                       : AnswerCode::unavailable,
+                .message = std::string(name_of(operation.kind)) + " " + std::string(name_of(operation.state)) + ": " +
+                           std::string(operation.message.view()),
+                .operation = request.schedule});
+        return;
+    }
+    const std::string report = request.kind == RequestKind::show_nodes       ? report_nodes(shared_)
+                               : request.kind == RequestKind::show_history   ? report_history(shared_)
+                               : request.kind == RequestKind::show_forecast  ? operations_.forecast()
+                               : request.kind == RequestKind::show_schedules ? report_schedules(shared_)
+                                                                             : report_operations(shared_);
+    const auto sealed = seal_text(report);
+    if (!sealed) {
+        answer(from, request.tag, {.code = AnswerCode::unavailable, .message = sealed.error().message});
+        return;
+    }
+    answer(from, request.tag, {}, sealed->get());
+}
+
+// ---- With other pgbalancers ----
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// How long an answer waits for all pgbalancers to apply the change. A lost peer delays it by two seconds at most, but a
+// live peer may have trouble applying the change.
+constexpr std::chrono::microseconds kEverywherePatience = 15s;
+
+} // namespace
+
+bool RequestHandler::is_for_leader(RequestKind kind) const {
+    if (council_ == nullptr || service_.stopping()) {
+        return false;
+    }
+    switch (kind) {
+    case RequestKind::stop:
+    case RequestKind::reload:
+    case RequestKind::reopen_logs:
+    case RequestKind::reconnect:
+    case RequestKind::show_maintenance: return false;
+    default: return is_about_peers(kind) || !council_->leads();
+    }
+}
+
+void RequestHandler::conclude(Requester &who, uint64_t tag, const Outcome &outcome, bool configures) {
+    const bool changes =
+        outcome.code == AnswerCode::done || outcome.code == AnswerCode::begun || outcome.code == AnswerCode::incomplete;
+    if (council_ == nullptr || !council_->leads() || !changes || service_.stopping()) {
+        answer(who, tag, outcome);
+        return;
+    }
+    agreeing_.push_back({.who = &who,
+                         .tag = tag,
+                         .outcome = outcome,
+                         .change = council_->note_change(),
+                         .deadline = monotonic_now() + kEverywherePatience,
+                         .configures = configures});
+    if (!agreeing_timer_.pending()) {
+        agreeing_timer_.arm<&RequestHandler::on_settled>(loop_, kEverywherePatience, this);
+    }
+}
+
+void RequestHandler::on_settled() {
+    std::vector<Agreeing> settled;
+    std::erase_if(agreeing_, [&](Agreeing &agreeing) {
+        const Agreement::Fate fate = council_->fate(agreeing.change);
+        if (fate == Agreement::Fate::lost) {
+            agreeing.outcome = {.code = AnswerCode::unavailable,
+                                .message =
+                                    "this pgbalancer is no longer the leader; check whether the request took effect"};
+        } else if (fate == Agreement::Fate::open) {
+            if (monotonic_now() < agreeing.deadline) {
+                return false;
+            }
+            agreeing.outcome.code = AnswerCode::unavailable;
+            agreeing.outcome.message += "; but not every pgbalancer has applied the change yet";
+        } else if (const std::string gaps = agreeing.configures ? council_->gaps() : ""; !gaps.empty()) {
+            agreeing.outcome.code = AnswerCode::unavailable;
+            agreeing.outcome.message = "the change was accepted, but " + gaps;
+        }
+        settled.push_back(agreeing);
+        return true;
+    });
+    if (!agreeing_.empty() && !agreeing_timer_.pending()) {
+        agreeing_timer_.arm<&RequestHandler::on_settled>(loop_, kEverywherePatience, this);
+    }
+    for (const Agreeing &agreeing : settled) {
+        answer(*agreeing.who, agreeing.tag, agreeing.outcome);
+    }
+}
+
+void RequestHandler::take_over(int64_t paused_since_us, int64_t maintenance_since_us) {
+    const bool paused = paused_since_us != 0;
+    if (paused != ((shared_.hold() & kHoldPause) != 0)) {
+        shared_.set_hold(kHoldPause, paused);
+        paused_at_ = monotonic_now();
+        log_at(LogLevel::notice, "{}", paused ? "paused: new transactions wait" : "resumed");
+    }
+    paused_since_us_ = paused_since_us;
+    maintenance_.take_over(maintenance_since_us);
+}
+
+bool RequestHandler::awaits_others() const {
+    return std::ranges::any_of(waiting_, [](const Waiting &waiting) {
+        return waiting.kind == RequestKind::pause || waiting.kind == RequestKind::detach;
+    });
+}
+
+// ---- Maintenance mode ----
+
+Maintenance::Maintenance(EventLoop &loop, SharedState &shared, std::chrono::microseconds reminder_interval)
+    : loop_(loop), shared_(shared), reminder_interval_(reminder_interval) {
+    if (shared_.in_maintenance()) {
+        remind();
+    }
+}
+
+bool Maintenance::turn(bool on) {
+    if (on == shared_.in_maintenance()) {
+        return false;
+    }
+    const int64_t now_us = wall_now_us();
+    Event event;
+    event.type = on ? EventType::maintenance_began : EventType::maintenance_ended;
+    event.time_us = now_us;
+    event.duration_us = on ? 0 : now_us - shared_.maintenance_since_us();
+    shared_.append_event(event);
+    shared_.note_maintenance(on ? now_us : 0);
+    tell();
+    return true;
+}
+
+void Maintenance::take_over(int64_t since_us) {
+    if (since_us != shared_.maintenance_since_us()) {
+        shared_.note_maintenance(since_us);
+        tell();
+    }
+}
+
+void Maintenance::tell() {
+    log_at(LogLevel::notice, "{}", maintenance_text(shared_));
+    if (shared_.in_maintenance()) {
+        timer_.arm<&Maintenance::remind>(loop_, reminder_interval_, this);
+    } else {
+        timer_.disarm();
+    }
+}
+
+void Maintenance::remind() {
+    log_at(LogLevel::warning, "{}{}", maintenance_text(shared_),
+           shared_.primary_node() < 0 ? "; there is no primary now" : "");
+    timer_.arm<&Maintenance::remind>(loop_, reminder_interval_, this);
+}
+
+} // namespace pgbalancer

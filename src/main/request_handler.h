@@ -1,0 +1,189 @@
+// request_handler.h: carries out and answers operators' requests, from the REST API process or from `pgbalancer ctl`.
+//
+// An answer means that the change is in effect: published in shared memory and, where needed, applied by every process.
+// So some answers come later, and a requester that goes away must call forget(). Supervisor only.
+#pragma once
+
+#include "common/event_loop.h"
+#include "common/unique_fd.h"
+#include "ipc/control_channel.h"
+#include "main/cluster_operations.h"
+#include "main/nodes/node_table.h"
+#include "main/scheduler.h"
+#include "shm/shared_state.h"
+
+#include <chrono>
+#include <optional>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+// Maintenance is maintenance mode. While it is on, pgbalancer changes nothing on the servers by itself: it starts no
+// failover and repoints no standby. Clients are served as usual, and operators' requests are carried out.
+//
+// The mode is published in shared memory, and saved in the state file to survive a restart. If it is left on by
+// mistake, a failover is missed, so a reminder is logged regularly. Supervisor only.
+
+class Maintenance {
+  public:
+    static constexpr std::chrono::minutes kReminderInterval{15};
+
+    // `loop` and `shared` must outlive this object. The mode may already be on, restored from the state file.
+    Maintenance(EventLoop &loop, SharedState &shared, std::chrono::microseconds reminder_interval = kReminderInterval);
+
+    // Turns maintenance mode on or off. Returns true if the mode changed.
+    bool turn(bool on);
+    // Applies the mode that was requested at another pgbalancer. `since_us` is when it began; 0 means off.
+    void take_over(int64_t since_us);
+
+  private:
+    void remind();
+    void tell();
+
+    EventLoop &loop_;
+    SharedState &shared_;
+    std::chrono::microseconds reminder_interval_;
+    TimerEvent timer_;
+};
+
+// The sender of a request, which receives the answer. take_answer() may be called from within handle().
+class Requester {
+  public:
+    // `text` is a sealed memfd that belongs to the answer, or -1. Returns false if the answer cannot be delivered.
+    virtual bool take_answer(const AnswerBody &answer, int text) = 0;
+
+  protected:
+    ~Requester() = default;
+};
+
+// Returns true if `node` in this kind of request is the number of a pgbalancer, not an index in the node table.
+constexpr bool is_about_peers(RequestKind kind) {
+    return kind == RequestKind::transfer_lead || kind == RequestKind::remove_peer;
+}
+
+class RequestHandler {
+  public:
+    // What the supervisor does for a request.
+    class Service {
+      public:
+        virtual void stop(ShutDownMode mode) = 0;
+        // Reloads the configuration and sends it to all children. on_reloaded() follows when all have answered, perhaps
+        // before this call returns. `changes` are `name = value` lines to apply first, and to keep permanently. If the
+        // configuration has errors, the call fails and nothing changes.
+        virtual Status reload(const std::string &changes) = 0;
+        virtual Status reopen_logs() = 0;
+        virtual bool stopping() const = 0;
+        // Called when a request has changed the nodes. Must save the state, because the answer follows.
+        virtual void on_nodes_changed() = 0;
+
+      protected:
+        ~Service() = default;
+    };
+
+    // All arguments must outlive this object.
+    RequestHandler(EventLoop &loop, SharedState &shared, NodeTable &nodes, Operations &operations, Scheduler &scheduler,
+                   Service &service)
+        : loop_(loop), shared_(shared), nodes_(nodes), operations_(operations), scheduler_(scheduler),
+          service_(service), maintenance_(loop, shared) {}
+
+    // Returns the request in a message, or nullopt if the message is not a valid request.
+    static std::optional<RequestBody> read(const ControlMessage &message);
+    // Like read(), for a request that another pgbalancer has forwarded.
+    static std::optional<PeerRequestBody> read_distant(const ControlMessage &message);
+    // Converts the node numbers in a request to indexes in the node table.
+    static void find_nodes(RequestBody &request, const NodeTable &nodes);
+    void handle(const RequestBody &request, const UniqueFd &text, Requester &from);
+    // Drops the pending requests of a requester that has gone, so that no answer is sent to it.
+    void forget(const Requester &gone);
+
+    // The parts of a reload that did not take effect. on_reloaded() gets them when every process has answered.
+    struct ReloadGaps {
+        std::string outdated; // processes that still use the old configuration
+        std::string unusable; // a configured file that cannot be used, and why
+        std::string missing;  // something configured that a process could not get, such as a port or a login
+        std::vector<std::string> pending; // parameters that need a restart
+    };
+    void on_reloaded(const ReloadGaps &gaps);
+
+    // -- With other pgbalancers. `council` must outlive this object. Requests that concern all pgbalancers go to the
+    // leader, and are answered after agreement. stop, reload and reconnect affect only this instance.
+    void join(Council &council) { council_ = &council; }
+    // Answers the requests whose agreement has been decided or has timed out. Call it when Council::fate() changes.
+    void on_settled();
+    // Applies the agreed pause and maintenance mode, which were requested at another pgbalancer.
+    void take_over(int64_t paused_since_us, int64_t maintenance_since_us);
+    int64_t paused_since_us() const { return paused_since_us_; } // 0 = not paused
+    bool awaits_others() const; // a pause or detach request waits for transactions on all pgbalancers to end
+
+  private:
+    struct Waiting {
+        Requester *who;
+        uint64_t tag;
+        RequestKind kind;
+        int node;
+        std::chrono::nanoseconds deadline; // 0 = none
+        int64_t asked_us = 0;              // reconnect: wall-clock time of the request
+        int connections = 0;               // reconnect: server connections at that time
+        bool asked_to_wait = false;        // pause: the request gave a time to wait
+        bool configures = false;           // reload: it changes parameters, which applies to all pgbalancers
+    };
+    // The fields of an answer, except the tag.
+    struct Outcome {
+        AnswerCode code = AnswerCode::done;
+        std::string message;
+        uint64_t operation = 0;
+        double former_weight = 0;
+        uint64_t schedule = 0;
+        bool not_stored = false;
+    };
+
+    // A request that has been carried out here, and waits for the pgbalancers to agree.
+    struct Agreeing {
+        Requester *who;
+        uint64_t tag;
+        Outcome outcome;
+        uint64_t change;
+        std::chrono::nanoseconds deadline;
+        bool configures = false;
+    };
+
+    static Outcome shutting_down();
+    bool is_for_leader(RequestKind kind) const;
+    void conclude(Requester &who, uint64_t tag, const Outcome &outcome, bool configures = false);
+    static void answer(Requester &who, uint64_t tag, const Outcome &outcome, int text = -1);
+    // Carries out a request. Returns nullopt if the answer is sent separately, usually later.
+    std::optional<Outcome> act(const RequestBody &request, const UniqueFd &text, Requester &from);
+    std::optional<Outcome> about_node(const RequestBody &request, Requester &from);
+    Outcome begin(const RequestBody &request);
+    Outcome with_storage(Outcome outcome) const;
+    Outcome keep(const Scheduler::Answer &said) const;
+    std::optional<Outcome> pause(const RequestBody &request, Requester &from);
+    Outcome resume();
+    Outcome turn_maintenance(bool on);
+    std::optional<Outcome> reconnect(const RequestBody &request, Requester &from);
+    std::optional<Outcome> reload(const RequestBody &request, const UniqueFd &text, Requester &from);
+    void show(const RequestBody &request, Requester &from) const;
+    void forget_request(const Requester &who, uint64_t tag);
+    void wait(Waiting waiting);
+    void look_again();
+    std::optional<Outcome> outcome_of(const Waiting &waiting) const;
+    void record(EventType type, std::chrono::microseconds duration) const;
+
+    EventLoop &loop_;
+    SharedState &shared_;
+    NodeTable &nodes_;
+    Operations &operations_;
+    Scheduler &scheduler_;
+    Service &service_;
+    Maintenance maintenance_;
+    std::vector<Waiting> waiting_;
+    TimerEvent look_timer_;
+    std::chrono::nanoseconds paused_at_{0}; // start of the pause: monotonic here, wall clock below for the peers
+    int64_t paused_since_us_ = 0;
+    Council *council_ = nullptr;
+    std::vector<Agreeing> agreeing_;
+    TimerEvent agreeing_timer_;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,183 @@
+#include "main/scheduler.h"
+
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/timestamp.h"
+#include "main/operation_policy.h"
+#include "main/watchdog_client.h"
+#include "shm/names.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// Check at least this often, because the wall clock may be changed without notice.
+constexpr std::chrono::microseconds kLongestSleep = 1s;
+
+bool is_rival(const Schedule &one, const Schedule &other) {
+    return one.kind == other.kind && (one.kind == OperationKind::switchover || one.node == other.node);
+}
+
+} // namespace
+
+// ---- Operators' requests ----
+
+Scheduler::Answer Scheduler::add(const RequestBody &request) {
+    Schedule wanted;
+    wanted.kind = request.kind == RequestKind::restart ? OperationKind::restart : OperationKind::switchover;
+    wanted.force = request.force;
+    wanted.at_us = request.at_us;
+    if (wanted.kind == OperationKind::restart) {
+        wanted.node = request.node;
+        wanted.conditions = request.conditions;
+        wanted.seconds = request.seconds;
+    } else {
+        wanted.node = nodes_.primary();
+        wanted.candidate = request.node;
+    }
+    if (Answer refusal = refusal_of(wanted); refusal.code != AnswerCode::done) {
+        return refusal;
+    }
+    const std::vector<Schedule> present = shared_.schedules();
+    const auto rival = std::ranges::find_if(present, [&](const Schedule &other) { return is_rival(wanted, other); });
+    std::string text = describe(wanted);
+    if (rival != present.end()) {
+        if (wanted.kind == OperationKind::restart) {
+            return {.code = AnswerCode::conflict,
+                    .message = "there is already " + describe(*rival) + ", schedule " + std::to_string(rival->id)};
+        }
+        text += ", replacing " + describe(*rival);
+    }
+    wanted.id = last_id_ = std::max(tell(wanted, text), last_id_ + 1);
+    shared_.publish_schedule(wanted);
+    return {.message = "scheduled: " + text, .schedule = wanted.id};
+}
+
+// Refuses a schedule that is already known to fail. The answer's code is `done` if there is no objection.
+Scheduler::Answer Scheduler::refusal_of(const Schedule &schedule) const {
+    const auto conflict = [](std::string why) {
+        return Answer{.code = AnswerCode::conflict, .message = std::move(why)};
+    };
+    if (schedule.at_us <= wall_now_us()) {
+        const std::string clock =
+            council_ == nullptr ? ""
+                                : ", by the clock of pgbalancer " + std::to_string(council_->self()) + ", the leader";
+        return {.code = AnswerCode::invalid, .message = utc_time(schedule.at_us) + " is in the past" + clock};
+    }
+    if (schedule.kind == OperationKind::switchover && schedule.node < 0) {
+        return conflict("cannot schedule a switchover: there is no primary");
+    }
+    if (schedule.kind == OperationKind::switchover && schedule.node == schedule.candidate) {
+        return conflict("the node is already the primary");
+    }
+    std::string missing = operations_.missing_means(schedule.kind, schedule.force);
+    return missing.empty() ? Answer{} : conflict(std::move(missing));
+}
+
+Scheduler::Answer Scheduler::remove(uint64_t id) {
+    const std::vector<Schedule> present = shared_.schedules();
+    const auto found = std::ranges::find(present, id, &Schedule::id);
+    if (found == present.end()) {
+        return {.code = AnswerCode::unknown, .message = "there is no schedule " + std::to_string(id)};
+    }
+    const std::string text = "deleted: " + describe(*found);
+    shared_.withdraw_schedule(*found);
+    tell(*found, text);
+    return {.message = text, .schedule = id};
+}
+
+// ---- Starting scheduled operations ----
+
+void Scheduler::drop_missed() {
+    for (const Schedule &schedule : shared_.schedules()) {
+        if (was_missed(schedule, wall_now_us())) {
+            drop(schedule, "the scheduled time passed while pgbalancer was not running");
+        }
+    }
+}
+
+std::optional<std::chrono::nanoseconds> Scheduler::look() {
+    if (council_ != nullptr && !council_->leads()) {
+        return std::nullopt;
+    }
+    std::optional<std::chrono::nanoseconds> next;
+    for (const Schedule &schedule : shared_.schedules()) {
+        const int64_t now_us = wall_now_us();
+        const ScheduleDecision decision = decide_schedule(
+            schedule, {.now_us = now_us,
+                       .settled = nodes_.first_look_over(),
+                       .busy = operations_.running(),
+                       .node_there = exists(schedule.node) && (schedule.candidate < 0 || exists(schedule.candidate)),
+                       .primary = nodes_.primary()});
+        switch (decision.step) {
+        case ScheduleStep::wait: {
+            // A schedule that is due, but waits for another operation, is checked again after kLongestSleep.
+            const bool soon = now_us < schedule.at_us && schedule.at_us - now_us < kLongestSleep.count();
+            const auto at =
+                monotonic_now() + (soon ? std::chrono::microseconds(schedule.at_us - now_us) : kLongestSleep);
+            next = std::min(next.value_or(at), at);
+            break;
+        }
+        case ScheduleStep::begin: begin(schedule); break;
+        case ScheduleStep::drop: drop(schedule, decision.why); break;
+        }
+    }
+    return next;
+}
+
+void Scheduler::begin(const Schedule &schedule) {
+    const Operations::Begun begun = schedule.kind == OperationKind::restart
+                                        ? operations_.restart({.node = schedule.node,
+                                                               .force = schedule.force,
+                                                               .conditions = schedule.conditions,
+                                                               .patience = std::chrono::seconds(schedule.seconds)})
+                                        : operations_.promote(schedule.candidate, schedule.force);
+    if (begun.code != AnswerCode::begun) {
+        drop(schedule, begun.message);
+        return;
+    }
+    shared_.withdraw_schedule(schedule);
+    tell(schedule, "starting as scheduled: " + describe(schedule));
+}
+
+void Scheduler::drop(const Schedule &schedule, std::string_view why) {
+    shared_.withdraw_schedule(schedule);
+    tell(schedule, "skipped: " + describe(schedule) + ": " + std::string(why));
+}
+
+// ---- Messages ----
+
+bool Scheduler::exists(int node) const {
+    NodeSnapshot now;
+    return node >= 0 && node < nodes_.size() && shared_.read_node(node, now) && now.status != NodeStatus::removed;
+}
+
+std::string Scheduler::describe(const Schedule &schedule) const {
+    const auto name = [this](int node) {
+        NodeSnapshot now;
+        return node >= 0 && shared_.read_node(node, now) ? "node " + std::to_string(now.id) : std::string("a node");
+    };
+    const std::string at = " at " + utc_time(schedule.at_us);
+    if (schedule.kind == OperationKind::restart) {
+        return "a restart of " + name(schedule.node) + at;
+    }
+    return "a switchover from " + name(schedule.node) + " to " +
+           (schedule.candidate < 0 ? "the most advanced standby" : name(schedule.candidate)) + at;
+}
+
+uint64_t Scheduler::tell(const Schedule &schedule, const std::string &text) {
+    log_at(LogLevel::notice, "{}", text);
+    Event event;
+    event.type = EventType::schedule;
+    event.node = schedule.node;
+    event.epoch = nodes_.epoch();
+    event.time_us = wall_now_us();
+    event.text.set(text);
+    return shared_.append_event(event);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,162 @@
+#include "watchdog/agreed_state.h"
+
+#include "common/number_text.h"
+#include "watchdog/peer_protocol.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace pgbalancer {
+
+// ---- The state machine ----
+
+namespace {
+
+void append_item(std::string &list, uint64_t revision, std::string_view json) {
+    list.append(R"({"revision":)").append(std::to_string(revision)).append(R"(,"value":)").append(json).append("}");
+}
+
+} // namespace
+
+bool AgreedState::apply(uint64_t index, std::string_view text) {
+    const auto command = Json::parse(text, DuplicateKeys::last_wins);
+    if (!command || !command->is_object()) {
+        return false;
+    }
+    const Json expect = command->member("expect");
+    const Json set = command->member("set");
+    const Json events = command->member("events");
+    const bool well_formed = (expect.is_missing() || expect.is_object()) && (set.is_missing() || set.is_object()) &&
+                             (events.is_missing() || events.is_array());
+    if (!well_formed || !is_expected(expect)) {
+        return false;
+    }
+    for (const char *name : set.names()) {
+        if (const Json value = set.member(name); !value.is_null()) {
+            values_[name] = {.revision = index, .json = value.dump(JsonStyle::canonical)};
+            revision_ = index;
+        } else if (values_.erase(name) > 0) {
+            revision_ = index;
+        }
+    }
+    for (const Json &event : events.elements()) {
+        events_.push_back({.revision = index, .json = event.dump(JsonStyle::canonical)});
+        revision_ = index;
+    }
+    while (events_.size() > kMostEvents) {
+        events_.pop_front();
+    }
+    return true;
+}
+
+bool AgreedState::is_expected(const Json &revisions) const {
+    return std::ranges::all_of(revisions.names(), [&](const char *name) {
+        const auto expected = revisions.member(name).integer();
+        const auto value = values_.find(name);
+        return expected && std::cmp_equal(*expected, value == values_.end() ? 0 : value->second.revision);
+    });
+}
+
+std::string AgreedState::text() const {
+    std::string text = R"({"revision":)" + std::to_string(revision_) + R"(,"values":{)";
+    const char *separator = "";
+    for (const auto &[name, value] : values_) {
+        text.append(separator).append(Json(name).dump()).append(":");
+        append_item(text, value.revision, value.json);
+        separator = ",";
+    }
+    text += R"(},"events":[)";
+    separator = "";
+    for (const Event &event : events_) {
+        text += separator;
+        append_item(text, event.revision, event.json);
+        separator = ",";
+    }
+    return text + "]}";
+}
+
+// ---- Proposals ----
+
+void Accord::on_command(uint64_t index, std::string_view command) {
+    last_command_ = index;
+    last_applied_ = state_.apply(index, command);
+}
+
+uint64_t Accord::number(std::string_view name) const {
+    const auto value = state_.values().find(name);
+    return value == state_.values().end() ? 0 : parse_number<uint64_t>(value->second.json).value_or(0);
+}
+
+uint64_t Accord::revision_of(std::string_view name) const {
+    const auto value = state_.values().find(name);
+    return value == state_.values().end() ? 0 : value->second.revision;
+}
+
+void Accord::propose(Consensus *engine, uint64_t tag, std::string_view command) {
+    const auto place = proposals_.insert(proposals_.end(), {.tag = tag, .outcome = std::nullopt});
+    if (engine == nullptr || proposals_.size() > kMostProposals) {
+        place->outcome = ProposalOutcome::refused;
+        return;
+    }
+    engine->propose(command, [this, place](Consensus::Outcome outcome) {
+        switch (outcome) {
+        case Consensus::Outcome::refused: place->outcome = ProposalOutcome::refused; break;
+        case Consensus::Outcome::unknown: place->outcome = ProposalOutcome::unknown; break;
+        case Consensus::Outcome::committed:
+            place->outcome = last_applied_ ? ProposalOutcome::in_force : ProposalOutcome::outdated;
+            place->revision = state_.revision();
+            break;
+        }
+    });
+}
+
+void Accord::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force, const Tell &tell) {
+    for (auto proposal = proposals_.begin(); proposal != proposals_.end();) {
+        if (!proposal->outcome) {
+            ++proposal;
+            continue;
+        }
+        if (proposal->outcome == ProposalOutcome::in_force && !is_in_force(proposal->revision)) {
+            if (leads) {
+                ++proposal;
+                continue;
+            }
+            proposal->outcome = ProposalOutcome::unknown; // only the next leader can know where it is in force
+        }
+        if (!tell({.tag = proposal->tag, .outcome = *proposal->outcome, .revision = proposal->revision})) {
+            return;
+        }
+        proposal = proposals_.erase(proposal);
+    }
+}
+
+// ---- The copy on disk ----
+
+namespace {
+
+constexpr std::string_view kAgreedLine = "pgbalancer agreed 1";
+
+} // namespace
+
+std::string AgreedMemory::text() const {
+    return PeerMessageWriter(kAgreedLine)
+        .put("revision", revision)
+        .put("command", command)
+        .put("founded", founded ? 1 : 0)
+        .put("voters", planned)
+        .take_with(state);
+}
+
+AgreedMemory AgreedMemory::from_text(std::string_view text) {
+    const PeerMessageReader reader(text);
+    if (reader.kind() != kAgreedLine || reader.enclosed().empty()) {
+        return {};
+    }
+    return {.revision = reader.number<uint64_t>("revision"),
+            .command = reader.number<uint64_t>("command"),
+            .founded = reader.number<int>("founded") == 1,
+            .planned = reader.number<Voters>("voters"),
+            .state = std::string(reader.enclosed())};
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,238 @@
+// membership.h: which pgbalancers belong to the watchdog cluster. PeerJoin makes this pgbalancer a member, and on the
+// leader PeerList adds and removes the others. Runs in the watchdog process.
+#pragma once
+
+#include "common/log.h"
+#include "common/result.h"
+#include "ipc/control_message.h"
+#include "watchdog/agreed_state.h"
+#include "watchdog/consensus.h"
+#include "watchdog/leader_lease.h"
+#include "watchdog/peer_heartbeat.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+// ---- The record on disk ----
+//
+// A MemberRecord is this pgbalancer's cluster membership, as saved in work_dir/watchdog/member. Pure.
+
+struct MemberRecord {
+    std::string cluster;    // empty if this pgbalancer belongs to no cluster yet
+    uint64_t member = 0;    // this pgbalancer's identity in the cluster
+    bool left = false;      // this pgbalancer shut down cleanly, and does not vote until it is readmitted
+    bool outlives = false;  // the other members will never return: continue without them at the next start
+    int64_t promise_us = 0; // how long the saving process's promises to a leader last; the next start waits this long
+
+    bool operator==(const MemberRecord &) const = default;
+    std::string text() const;
+    // Returns nullopt if the text is damaged, or comes from a release with an incompatible format.
+    static std::optional<MemberRecord> from_text(std::string_view text);
+};
+
+// ---- The process's environment ----
+//
+// Environment is the watchdog's interface to the clock, the disk, the engine and the supervisor. The process implements
+// it in watchdog.cpp; tests use their own implementation with simulated time.
+
+class Surroundings {
+  public:
+    virtual int64_t now_us() const = 0; // CLOCK_MONOTONIC
+    virtual int64_t wall_us() const = 0;
+
+    // Called once per process. The returned engine is not started yet.
+    virtual Result<std::unique_ptr<Consensus>> open_engine(uint64_t member, Consensus::Observer &observer) = 0;
+
+    virtual Status remember(const MemberRecord &record) = 0;
+    // Saves the current agreed state, for use after a restart in which no peer can be reached.
+    virtual Status remember_agreed(std::string_view text) = 0;
+
+    // Sends a message to the supervisor. Returns false if the supervisor cannot take it now.
+    virtual bool tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) = 0;
+    template <class Body>
+    bool tell_body(ControlType type, const Body &body, std::optional<std::string_view> text = std::nullopt) {
+        return tell(type, std::as_bytes(std::span(&body, 1)), text);
+    }
+
+    // end() makes the process exit after this turn, cleanly (`ordered`) or to be restarted (`anew`). `forget` is like
+    // `anew`, but also deletes this pgbalancer's saved state of the cluster.
+    enum class End : uint8_t { ordered, anew, forget };
+    virtual void end(End how) = 0;
+
+    // Wakes the workers, which may be waiting for permission to acknowledge writes.
+    virtual void ring() {}
+
+  protected:
+    ~Surroundings() = default;
+};
+
+// ---- Founding a cluster ----
+
+// A peer that is reachable and belongs to no cluster yet.
+struct Founder {
+    bool there = false;
+    int priority = 1;
+    int chosen = -1; // the peer that this peer wants as founder
+};
+// Returns the preferred founder: highest priority, then lowest number. Returns -1 while the reachable peers are no
+// majority of the configured peers. The peer that such a majority chooses founds the cluster.
+int choose_founder(Voters configured, const PerPeer<Founder> &peers);
+bool is_chosen(int self, Voters configured, const PerPeer<Founder> &peers);
+
+// Two peers that could not reach each other may each have founded a cluster. gives_way() decides if `own` is given up.
+struct Founding {
+    bool founded = false; // the cluster is already operating
+    Voters voters = 0;
+    int priority = 1;
+    int number = -1;
+};
+bool gives_way(const Founding &own, const Founding &other);
+
+// ---- Changes of members ----
+
+// The leader's view of a peer.
+struct Presence {
+    bool there = false;     // the peer belongs to this cluster, and has sent a pulse recently
+    uint64_t member = 0;    // the peer's identity; 0 if unknown
+    bool leaving = false;   // the peer wants to shut down cleanly
+    bool dismissed = false; // an operator has declared that the peer will not return
+};
+
+enum class MemberStep : uint8_t { none, add, retire, remove };
+struct MemberChange {
+    MemberStep step = MemberStep::none;
+    uint64_t member = 0;
+    Voters voters = 0; // the voters after the change
+};
+// Returns the next change; members change one at a time. A peer that lost its directory returns with a new identity,
+// and its old identity, which cannot vote, is removed first. A clean shutdown must not leave the others without a
+// majority, so lost members are removed while the leaving peer still votes. They are added again when they return.
+MemberChange next_change(int self, std::span<const Consensus::Member> members, const PerPeer<Presence> &peers);
+
+Voters voters_among(std::span<const Consensus::Member> members);
+
+// ---- A directory that was restored from an older copy ----
+
+// Detects that this member's log is an old copy. A leader relies on the entries that a member has acknowledged, so a
+// member that lost them never catches up. It may have lost votes too, so it must not vote, and joins as a new member.
+class OldLogWatch {
+  public:
+    // Call at every turn with Consensus::useless_appends().
+    void look(uint64_t useless, int64_t now_us);
+    // Returns true if useless appends have lasted longer than a leader needs to find the end of a log that just lags.
+    bool found() const;
+
+  private:
+    uint64_t useless_ = 0;
+    int64_t counted_us_ = 0;
+    int periods_ = 0; // periods with new useless appends; a burst after a pause counts as one
+};
+
+// Returns true if the others can replace this member's identity without its vote. `voters` is the leader's view.
+// `current` holds the other peers that are alive and as up to date as the leader, including the leader.
+bool can_join_anew(int self, Voters voters, Voters current);
+
+// ---- Joining ----
+//
+// PeerJoin makes this pgbalancer found, join or rejoin a cluster, and starts its consensus engine.
+//
+// The watchdog directory records the cluster. If the directory is empty, this pgbalancer joins the cluster of a leader
+// that it reaches. If no peer knows a cluster, a majority of the configured peers chooses a founder. A cluster starts
+// operating (`founded` in the agreed state) when a majority of the configured peers votes in it. Each peer belongs to
+// one cluster, so two clusters never operate at once. A cluster that is not yet operating gives way to a better one.
+
+class Enrolment {
+  public:
+    struct Parts {
+        Surroundings &outside;
+        Consensus::Observer &observer;
+        const PeerTable &peers;
+        const Accord &accord;
+    };
+    // `promise_us` is the duration of the longest promise that this process will make.
+    Enrolment(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us);
+
+    void turn(int64_t now_us);
+
+    Consensus *engine() const { return engine_.get(); } // null until the engine has been opened
+    // Returns the time at which all promises of an earlier process have ended.
+    int64_t unbound_from_us() const { return unbound_from_us_; }
+    const std::string &cluster() const { return record_.cluster; }
+    uint64_t member() const { return engine_ ? record_.member : 0; }
+    bool has_left() const { return record_.left; }
+    // Returns true if this pgbalancer has state with which it could continue alone; see outlive().
+    bool can_outlive() const { return engine_ || record_.left; }
+    int founder() const { return founder_; } // the peer that this pgbalancer wants as founder; -1 = none
+    // Returns a message that explains why this pgbalancer does not take part yet, or an empty string if it does.
+    const std::string &obstacle() const { return obstacle_; }
+
+    // The engine could not be started on this disk; obstacle() says why.
+    bool has_failed() const { return failed_us_ != 0; }
+
+    // Records on disk that this pgbalancer no longer votes and is shutting down.
+    void note_left();
+    // Records on disk that this pgbalancer votes again, as reported by the leader.
+    void note_back();
+    // Restarts the process to continue without the other voters, which are lost permanently.
+    void outlive();
+
+  private:
+    void form(int64_t now_us);
+    void resume(int64_t now_us);
+    void begin(MemberRecord record, bool founds, int64_t now_us);
+    void fail(const Error &why, int64_t now_us);
+    void look_for_others(int64_t now_us);
+    void remember();
+
+    Parts parts_;
+    MemberRecord record_;
+    int64_t started_us_;
+    int64_t unbound_from_us_;
+    int64_t promise_us_;
+    std::unique_ptr<Consensus> engine_;
+    int64_t engine_since_us_ = 0;
+    int64_t failed_us_ = 0; // 0 if starting the engine has not failed
+    int founder_ = -1;
+    int64_t chosen_us_ = 0;
+    std::string obstacle_;
+    LogThrottle strangers_{60'000};
+};
+
+// ---- Managing the members ----
+//
+// PeerList is the leader's management of members: admits new peers, retires leaving peers, and marks the cluster as
+// founded.
+//
+// Before the voters change, the new set is published (`voters` in the agreed state), and a majority of the current
+// voters must have received it. lease_policy.h explains why.
+
+class Roster {
+  public:
+    Roster(const PeerTable &peers, const Accord &accord) : peers_(peers), accord_(accord) {}
+
+    // Call at every turn while this pgbalancer leads and has applied all earlier commands.
+    void turn(Consensus &engine, const std::string &cluster, int64_t now_us);
+    void dismiss(int peer) { dismissed_ |= voter(peer); }
+    bool is_busy() const { return busy_; }
+
+  private:
+    PerPeer<Presence> presences(const std::string &cluster, int64_t now_us) const;
+    bool is_announced(std::span<const Consensus::Member> members, const PerPeer<Presence> &peers) const;
+    void propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us);
+    Consensus::Done done(int64_t now_us);
+
+    const PeerTable &peers_;
+    const Accord &accord_;
+    Voters dismissed_ = 0;
+    bool busy_ = false;
+    int64_t not_before_us_ = 0;
+};
+
+} // namespace pgbalancer

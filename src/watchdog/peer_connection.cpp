@@ -1,0 +1,593 @@
+#include "watchdog/peer_connection.h"
+
+#include "common/auth_address.h"
+#include "common/unique_fd.h"
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <map>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <sys/socket.h>
+
+namespace pgbalancer {
+
+// ---- An open connection ----
+
+namespace {
+
+constexpr size_t kEncryptAtOnceBytes = 65536;
+constexpr size_t kRecordBytes = 16384;
+constexpr size_t kStrangerReadBytes = 4096;
+constexpr uint64_t kMostHandshakeBytes = 40960; // with certificates; a few hundred without
+
+struct LinkWrite {
+    uv_write_t request{};
+    std::string bytes;
+};
+
+// A reset counts as a normal close, because closing a connection with unread data resets it.
+Error network_error(int status) {
+    const bool closed = status == UV_EOF || status == UV_ECONNRESET || status == UV_EPIPE;
+    return Error{closed ? "" : uv_strerror(status)};
+}
+
+std::string other_address(uv_tcp_t *socket) {
+    sockaddr_storage address{};
+    int size = sizeof address;
+    if (uv_tcp_getpeername(socket, reinterpret_cast<sockaddr *>(&address), &size) != 0) {
+        return "?";
+    }
+    const auto read = PeerAddress::from_sockaddr(reinterpret_cast<sockaddr *>(&address), static_cast<socklen_t>(size));
+    return read ? read->text() : "?";
+}
+
+} // namespace
+
+TlsLink::TlsLink(UvHandle<uv_tcp_t> socket, TlsSession session, Owner &owner)
+    : loop_(socket->loop), socket_(std::move(socket)), session_(std::move(session)), owner_(&owner),
+      address_(other_address(socket_.get())), heard_at_ms_(uv_now(loop_)) {
+    socket_->data = this;
+}
+
+void TlsLink::start() { resume(); } // on the calling side, this sends the first handshake message
+
+void TlsLink::pause() {
+    paused_ = true;
+    if (socket_) {
+        uv_read_stop(reinterpret_cast<uv_stream_t *>(socket_.get()));
+    }
+}
+
+void TlsLink::resume() {
+    paused_ = false;
+    if (!socket_) {
+        return;
+    }
+    uv_read_start(
+        reinterpret_cast<uv_stream_t *>(socket_.get()),
+        [](uv_handle_t *handle, size_t size, uv_buf_t *room) noexcept {
+            const auto *link = static_cast<TlsLink *>(handle->data);
+            size = link != nullptr && link->open_ ? size : kStrangerReadBytes;
+            *room = uv_buf_init(static_cast<char *>(malloc(size)), static_cast<unsigned>(size));
+        },
+        [](uv_stream_t *stream, ssize_t size, const uv_buf_t *bytes) noexcept {
+            if (auto *link = static_cast<TlsLink *>(stream->data); link != nullptr) {
+                link->on_read(size, bytes->base);
+            }
+            free(bytes->base);
+        });
+    deliver(); // data that was already received when the link was paused
+}
+
+void TlsLink::on_read(ssize_t size, const char *bytes) {
+    if (size < 0) {
+        end(network_error(static_cast<int>(size)));
+        return;
+    }
+    received_ += static_cast<uint64_t>(size);
+    heard_at_ms_ = uv_now(loop_);
+    if (!open_ && received_ > kMostHandshakeBytes) {
+        end(Error{"the handshake is too long"});
+        return;
+    }
+    session_.receive({bytes, static_cast<size_t>(size)});
+    deliver();
+}
+
+void TlsLink::deliver() {
+    std::array<char, kRecordBytes> text;
+    while (socket_ && !paused_ && !finishing_) {
+        const Result<size_t> got = session_.read(text);
+        if (!open_ && session_.is_open()) {
+            open_ = true;
+            owner_->on_open();
+            if (!socket_ || finishing_) {
+                break;
+            }
+        }
+        if (!got) {
+            flush(); // sends the TLS alert with the reason
+            end(got.error());
+            return;
+        }
+        if (*got == 0) {
+            break;
+        }
+        owner_->on_bytes({text.data(), *got});
+    }
+    flush();
+}
+
+void TlsLink::write(std::string_view text) {
+    if (sent_ > text_.size() / 2) {
+        text_.erase(0, sent_);
+        sent_ = 0;
+    }
+    text_ += text;
+    flush();
+}
+
+void TlsLink::flush() {
+    if (!socket_ || writing_) {
+        return;
+    }
+    if (open_ && waiting_bytes() > 0) {
+        const std::string_view piece = std::string_view(text_).substr(sent_, kEncryptAtOnceBytes);
+        if (!session_.write(piece)) {
+            return; // the next read reports the error
+        }
+        sent_ += piece.size();
+    }
+    auto write = std::make_unique<LinkWrite>();
+    write->bytes = session_.take_outgoing();
+    if (write->bytes.empty()) {
+        return;
+    }
+    const uv_buf_t buffer = uv_buf_init(write->bytes.data(), static_cast<unsigned>(write->bytes.size()));
+    write->request.data = write.get();
+    writing_ = uv_write(&write->request, reinterpret_cast<uv_stream_t *>(socket_.get()), &buffer, 1,
+                        [](uv_write_t *request, int status) noexcept {
+                            const std::unique_ptr<LinkWrite> done(static_cast<LinkWrite *>(request->data));
+                            if (auto *link = static_cast<TlsLink *>(request->handle->data); link != nullptr) {
+                                link->on_written(status);
+                            }
+                        }) == 0;
+    if (writing_) {
+        (void)write.release(); // the callback frees the request
+    }
+}
+
+void TlsLink::on_written(int status) {
+    writing_ = false;
+    if (status < 0) {
+        end(network_error(status));
+        return;
+    }
+    flush();
+    if (!writing_ && finishing_) {
+        retire();
+    } else if (!writing_) {
+        owner_->on_room();
+    }
+}
+
+void TlsLink::finish() {
+    finishing_ = true;
+    pause();
+    flush();
+    if (!writing_) {
+        retire();
+    }
+}
+
+void TlsLink::retire() { socket_.reset(); }
+
+void TlsLink::end(const Error &why) {
+    if (socket_) {
+        retire();
+        if (!finishing_) {
+            owner_->on_end(why);
+        }
+    }
+}
+
+// ---- Connecting by TCP ----
+
+namespace {
+
+constexpr size_t kMostAddresses = 8;
+
+// The minimum retransmission timeout. It allows several retries within a lease of half a second. By default the kernel
+// would wait 200 ms, then 400 ms, and so on.
+constexpr int kRepeatUs = 20'000;
+constexpr int kRtoMinUs = 45; // TCP_RTO_MIN_US, since Linux 6.15
+// With other algorithms, such as bbr, the kernel never treats the stream as thin, and doubles each retransmit delay.
+constexpr std::string_view kCongestionControl = "reno";
+
+bool read_numeric(const PeerHost &host, sockaddr_storage &address) {
+    return uv_ip4_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in *>(&address)) == 0 ||
+           uv_ip6_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in6 *>(&address)) == 0;
+}
+
+} // namespace
+
+// The connect timeout is short: the kernel resends a lost first packet only after a second, so a new attempt is faster.
+PeerPatience PeerPatience::within(std::chrono::milliseconds election_timeout) {
+    PeerPatience patience;
+    patience.address =
+        std::clamp(election_timeout / 2, std::chrono::milliseconds(100), std::chrono::milliseconds(1000));
+    patience.silence = election_timeout * 3 / 2;
+    return patience;
+}
+
+void set_peer_socket_options(int fd, const PeerPatience &patience) {
+    const int on = 1;
+    const int seconds = 1;
+    const int probes = 3;
+    const auto silence = static_cast<unsigned>(patience.silence.count());
+    // Errors are ignored: if the kernel lacks an option, losses are only detected later.
+    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    setsockopt(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, &on, sizeof on);
+    setsockopt(fd, IPPROTO_TCP, kRtoMinUs, &kRepeatUs, sizeof kRepeatUs);
+    setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, kCongestionControl.data(), kCongestionControl.size());
+    setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &silence, sizeof silence);
+    setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+    setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds);
+    setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &seconds, sizeof seconds);
+    setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &probes, sizeof probes);
+}
+
+struct PeerDial::Lookup {
+    uv_getaddrinfo_t request{};
+    PeerDial *dial = nullptr; // null if the PeerDial has been destroyed
+};
+
+PeerDial::PeerDial(uv_loop_t *loop, PeerHost &host, const PeerPatience &patience, Done done)
+    : loop_(loop), host_(host), patience_(patience), done_(std::move(done)) {
+    sockaddr_storage numeric{};
+    if (read_numeric(host_, numeric)) {
+        addresses_ = {numeric};
+        timer_.arm<&PeerDial::try_next>(loop_, std::chrono::milliseconds(0), this);
+    } else {
+        timer_.arm<&PeerDial::look_up>(loop_, std::chrono::milliseconds(0), this);
+    }
+}
+
+PeerDial::~PeerDial() {
+    if (lookup_ != nullptr) {
+        lookup_->dial = nullptr;
+        uv_cancel(reinterpret_cast<uv_req_t *>(&lookup_->request));
+    }
+}
+
+void PeerDial::look_up() {
+    auto lookup = std::make_unique<Lookup>();
+    lookup->dial = this;
+    lookup->request.data = lookup.get();
+    addrinfo hints{};
+    hints.ai_socktype = SOCK_STREAM;
+    hints.ai_flags = AI_NUMERICSERV;
+    const int status = uv_getaddrinfo(
+        loop_, &lookup->request,
+        [](uv_getaddrinfo_t *request, int result, addrinfo *found) noexcept {
+            const std::unique_ptr<Lookup> done(static_cast<Lookup *>(request->data));
+            if (done->dial != nullptr) {
+                done->dial->lookup_ = nullptr;
+                done->dial->on_found(result, found);
+            }
+            uv_freeaddrinfo(found);
+        },
+        host_.name.c_str(), std::to_string(host_.port).c_str(), &hints);
+    if (status != 0) {
+        on_found(status, nullptr);
+        return;
+    }
+    lookup_ = lookup.release();
+    timer_.arm<&PeerDial::on_time_out>(loop_, patience_.lookup, this);
+}
+
+void PeerDial::on_found(int status, const addrinfo *found) {
+    if (next_ > 0) {
+        return; // too late: the previously known addresses are already being tried
+    }
+    if (status == 0) {
+        host_.known.clear();
+        for (; found != nullptr && host_.known.size() < kMostAddresses; found = found->ai_next) {
+            memcpy(&host_.known.emplace_back(), found->ai_addr, found->ai_addrlen);
+        }
+    } else {
+        why_ = "could not resolve \"" + host_.name + "\": " + uv_strerror(status);
+    }
+    addresses_ = host_.known;
+    try_next();
+}
+
+void PeerDial::try_next() {
+    socket_.reset();
+    timer_.disarm();
+    if (next_ >= addresses_.size()) {
+        const Done done = std::move(done_); // may destroy this
+        done(nullptr, std::string(why_));
+        return;
+    }
+    const sockaddr_storage &address = addresses_[next_++];
+    auto socket = std::make_unique<uv_tcp_t>();
+    int status = uv_tcp_init_ex(loop_, socket.get(), address.ss_family);
+    if (status == 0) {
+        socket_.reset(socket.release());
+        socket_->data = this;
+        uv_os_fd_t fd = -1;
+        uv_fileno(reinterpret_cast<uv_handle_t *>(socket_.get()), &fd);
+        set_peer_socket_options(fd, patience_);
+        auto request = std::make_unique<uv_connect_t>();
+        status = uv_tcp_connect(request.get(), socket_.get(), reinterpret_cast<const sockaddr *>(&address),
+                                [](uv_connect_t *request, int result) noexcept {
+                                    const std::unique_ptr<uv_connect_t> done(request);
+                                    if (auto *dial = static_cast<PeerDial *>(request->handle->data); dial != nullptr) {
+                                        dial->on_connected(result);
+                                    }
+                                });
+        if (status == 0) {
+            (void)request.release(); // the callback frees the request
+            timer_.arm<&PeerDial::on_time_out>(loop_, patience_.address, this);
+            return;
+        }
+    }
+    why_ = uv_strerror(status);
+    timer_.arm<&PeerDial::try_next>(loop_, std::chrono::milliseconds(0), this);
+}
+
+void PeerDial::on_connected(int status) {
+    if (status != 0) {
+        why_ = uv_strerror(status);
+        try_next();
+        return;
+    }
+    timer_.disarm();
+    socket_->data = nullptr;
+    const Done done = std::move(done_); // may destroy this
+    done(std::move(socket_), {});
+}
+
+void PeerDial::on_time_out() {
+    if (next_ == 0) { // the lookup hangs
+        why_ = "looking up \"" + host_.name + "\" timed out";
+        addresses_ = host_.known;
+    } else {
+        why_ = "no answer";
+    }
+    if (next_ > 0 || !addresses_.empty()) {
+        try_next();
+    }
+}
+
+// ---- Calling a peer ----
+
+PeerCall::PeerCall(uv_loop_t *loop, const PeerCredentials &credentials, PeerContact &contact, Hello hello,
+                   const PeerPatience &patience, Done done)
+    : loop_(loop), credentials_(credentials), contact_(contact), hello_(std::move(hello)), patience_(patience),
+      done_(std::move(done)) {
+    dial();
+}
+
+void PeerCall::dial() {
+    timer_.disarm();
+    dial_ = std::make_unique<PeerDial>(
+        loop_, contact_.host, patience_,
+        [this](UvHandle<uv_tcp_t> socket, const std::string &why) { on_dialled(std::move(socket), why); });
+}
+
+void PeerCall::on_dialled(UvHandle<uv_tcp_t> socket, const std::string &why) {
+    dial_.reset();
+    if (!socket) {
+        fail(why, false);
+        return;
+    }
+    frames_ = {};
+    link_.reset(new TlsLink(std::move(socket), credentials_.call(contact_.config.id, contact_.way), *this));
+    timer_.arm<&PeerCall::on_time_out>(loop_, patience_.greeting, this);
+    link_->start();
+}
+
+void PeerCall::on_open() {
+    if (const Status known = credentials_.check(link_->session(), contact_.config); !known) {
+        fail(known.error().message, true);
+        return;
+    }
+    std::string frame;
+    append_frame(frame, hello_.text());
+    link_->write(frame);
+}
+
+void PeerCall::on_bytes(std::string_view bytes) {
+    frames_.add(bytes);
+    std::string_view frame;
+    const FrameReader::Found found = frames_.next(kMostHelloBytes, frame);
+    if (found == FrameReader::Found::nothing) {
+        return;
+    }
+    const auto welcome = found == FrameReader::Found::frame ? Welcome::from_text(frame) : std::nullopt;
+    if (!welcome) {
+        fail("the answer does not come from a pgbalancer", true);
+    } else if (!welcome->refusal.empty()) {
+        fail(std::string(kItRefuses) + welcome->refusal, true);
+    } else {
+        timer_.disarm();
+        const Done done = std::move(done_);
+        done({.link = std::move(link_), .early = frames_.take_rest(), .problem = {}});
+    }
+}
+
+// A peer that does not know the key sends a TLS alert. A peer that just closes the connection may be shutting down.
+void PeerCall::on_end(const Error &why) {
+    if (++ways_tried_ < credentials_.ways()) {
+        contact_.way = (contact_.way + 1) % credentials_.ways();
+        link_.reset();
+        dial();
+        return;
+    }
+    const bool refused = why.message.find("alert") != std::string::npos; // as in OpenSSL's alert messages
+    fail((refused ? credentials_.refused_text() : "the peer closed the connection during the handshake") +
+             (why.message.empty() ? "" : " (" + why.message + ")"),
+         refused);
+}
+
+void PeerCall::on_time_out() { fail("the handshake timed out", true); }
+
+void PeerCall::fail(const std::string &problem, bool refused) {
+    timer_.disarm();
+    link_.reset();
+    const Done done = std::move(done_);
+    done({.link = nullptr, .early = {}, .problem = problem, .refused = refused});
+}
+
+// ---- Accepting callers ----
+
+namespace {
+
+constexpr int kMostAcceptsPerTurn = 8; // lets other events run in between
+
+} // namespace
+
+class PeerDoor::Stranger final : private TlsLink::Owner {
+  public:
+    Stranger(PeerDoor &door, UvHandle<uv_tcp_t> socket)
+        : door_(door), link_(new TlsLink(std::move(socket), door.credentials_->answer(), *this)),
+          address_(link_->address()) {
+        timer_.arm<&Stranger::on_time_out>(door.loop_, door.patience_.greeting, this);
+        link_->start();
+    }
+    const std::string &address() const { return address_; }
+
+  private:
+    void on_open() override {}
+    void on_bytes(std::string_view bytes) override {
+        frames_.add(bytes);
+        std::string_view frame;
+        const FrameReader::Found found = frames_.next(kMostHelloBytes, frame);
+        if (found == FrameReader::Found::nothing) {
+            return;
+        }
+        const auto hello = found == FrameReader::Found::frame ? Hello::from_text(frame) : std::nullopt;
+        const std::string refusal =
+            hello ? door_.owner_.judge(*hello, *link_) : "the caller is not a compatible pgbalancer";
+        if (!refusal.empty()) {
+            refuse(refusal);
+            return;
+        }
+        Visitor visitor{.hello = *hello, .link = std::move(link_), .early = frames_.take_rest()};
+        PeerDoor &door = door_;
+        door.remove(*this);
+        door.owner_.on_visitor(std::move(visitor));
+    }
+    // Sends the reason to the caller, which has until the greeting timeout to read it.
+    void refuse(const std::string &why) {
+        std::string frame;
+        append_frame(frame, Welcome{.refusal = why}.text());
+        link_->write(frame);
+        link_->finish();
+        refused_ = true;
+        door_.owner_.on_refused(address_, why, true);
+    }
+    void on_end(const Error &why) override {
+        const std::string &problem = link_->session().introduction().problem;
+        leave(!problem.empty() || why.message.empty() ? problem : "the handshake failed: " + why.message);
+    }
+    void on_time_out() { leave("the caller did not identify itself in time"); }
+    // Drops the caller. `why` is empty if the caller closed the connection itself, as a port check does.
+    void leave(const std::string &why) {
+        PeerDoor &door = door_;
+        const std::string address = address_;
+        const bool is_news = !refused_ && !why.empty();
+        const bool is_peer = link_ && !link_->session().introduction().problem.empty();
+        door.remove(*this);
+        if (is_news) {
+            door.owner_.on_refused(address, why, is_peer);
+        }
+    }
+
+    PeerDoor &door_;
+    TlsLinkPtr link_;
+    std::string address_;
+    FrameReader frames_;
+    bool refused_ = false;
+    UvTimer timer_;
+};
+
+PeerDoor::PeerDoor(uv_loop_t *loop, const std::vector<int> &listeners, Owner &owner)
+    : loop_(loop), owner_(owner), listeners_(listeners) {}
+
+PeerDoor::~PeerDoor() = default;
+
+void PeerDoor::use(const PeerCredentials &credentials, const PeerPatience &patience) {
+    strangers_.clear();
+    credentials_ = &credentials;
+    patience_ = patience;
+    if (polls_.empty()) {
+        listen();
+    }
+}
+
+void PeerDoor::listen() {
+    for (const int listener : listeners_) {
+        auto poll = std::make_unique<uv_poll_t>();
+        if (uv_poll_init(loop_, poll.get(), listener) != 0) {
+            continue;
+        }
+        poll->data = this;
+        UvHandle<uv_poll_t> &added = polls_.emplace_back(poll.release());
+        uv_poll_start(added.get(), UV_READABLE, [](uv_poll_t *ready, int, int) noexcept {
+            uv_os_fd_t fd = -1;
+            uv_fileno(reinterpret_cast<uv_handle_t *>(ready), &fd);
+            if (auto *door = static_cast<PeerDoor *>(ready->data); door != nullptr) {
+                door->accept_some(fd);
+            }
+        });
+    }
+}
+
+void PeerDoor::accept_some(int listener) {
+    for (int i = 0; i < kMostAcceptsPerTurn; i++) {
+        UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
+        if (!fd) {
+            if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
+                polls_.clear(); // the listener would stay readable, and the loop would spin
+                pause_.arm<&PeerDoor::listen>(loop_, std::chrono::milliseconds(100), this);
+            }
+            return;
+        }
+        make_room();
+        set_peer_socket_options(fd.get(), patience_);
+        auto socket = std::make_unique<uv_tcp_t>();
+        if (uv_tcp_init(loop_, socket.get()) != 0) {
+            return;
+        }
+        UvHandle<uv_tcp_t> owned(socket.release());
+        if (uv_tcp_open(owned.get(), fd.get()) == 0) {
+            fd.release();
+            strangers_.push_back(std::make_unique<Stranger>(*this, std::move(owned)));
+        }
+    }
+}
+
+void PeerDoor::make_room() {
+    if (strangers_.size() < kMostStrangers) {
+        return;
+    }
+    std::map<std::string_view, size_t> count;
+    for (const auto &stranger : strangers_) {
+        count[stranger->address()]++;
+    }
+    const auto most = std::ranges::max_element(count, {}, [](const auto &entry) { return entry.second; });
+    strangers_.erase(
+        std::ranges::find_if(strangers_, [&](const auto &stranger) { return stranger->address() == most->first; }));
+}
+
+void PeerDoor::remove(const Stranger &stranger) {
+    strangers_.remove_if([&stranger](const auto &other) { return other.get() == &stranger; });
+}
+
+} // namespace pgbalancer

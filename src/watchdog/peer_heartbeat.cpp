@@ -1,0 +1,227 @@
+#include "watchdog/peer_heartbeat.h"
+
+#include "common/random.h"
+#include "watchdog/peer_protocol.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+// ---- The message ----
+
+namespace {
+
+// One list of fields serves both writing and reading, so that neither can miss a field.
+template <class Each> void for_each_field(Each each, auto &pulse) {
+    each("version", pulse.version);
+    each("cluster", pulse.cluster);
+    each("member", pulse.member);
+    each("process", pulse.process);
+    each("sent", pulse.sent_us);
+    each("wall", pulse.wall_us);
+    each("to_process", pulse.to_process);
+    each("echo", pulse.echo_us);
+    each("leads", pulse.leads);
+    each("term", pulse.term);
+    each("leader", pulse.leader);
+    each("promise", pulse.promise_us);
+    each("released", pulse.released_us);
+    each("free", pulse.free_us);
+    each("voters", pulse.voters);
+    each("planned", pulse.planned);
+    each("granted", pulse.granted_us);
+    each("speaks", pulse.speaks);
+    each("silence", pulse.silence_us);
+    each("unable", pulse.unable);
+    each("founded", pulse.founded);
+    each("revision", pulse.revision);
+    each("in_force", pulse.in_force);
+    each("complied", pulse.complied);
+    each("gap", pulse.gap);
+    each("witness", pulse.witness);
+    each("address", pulse.address);
+    each("unfit", pulse.unfit);
+    each("no_disk", pulse.no_disk);
+    each("leaving", pulse.leaving);
+    each("founder", pulse.founder);
+    each("lost_0", pulse.lost[0]);
+    each("lost_1", pulse.lost[1]);
+    each("known_0", pulse.known[0]);
+    each("known_1", pulse.known[1]);
+}
+
+void write(PeerMessageWriter &writer, const char *name, const std::string &value) { writer.put(name, value); }
+void write(PeerMessageWriter &writer, const char *name, bool value) { writer.put(name, value ? 1 : 0); }
+template <class Number> void write(PeerMessageWriter &writer, const char *name, Number value) {
+    writer.put(name, value);
+}
+
+void read(const PeerMessageReader &reader, const char *name, std::string &value) { value = reader.text(name); }
+void read(const PeerMessageReader &reader, const char *name, bool &value) { value = reader.number<int>(name) == 1; }
+template <class Number> void read(const PeerMessageReader &reader, const char *name, Number &value) {
+    value = reader.number<Number>(name, value);
+}
+
+} // namespace
+
+std::string Pulse::text() const {
+    PeerMessageWriter writer(kPulseKind);
+    for_each_field([&writer](const char *name, const auto &value) { write(writer, name, value); }, *this);
+    return writer.take();
+}
+
+std::optional<Pulse> Pulse::from_text(std::string_view text) {
+    const PeerMessageReader reader(text);
+    if (reader.kind() != kPulseKind) {
+        return std::nullopt;
+    }
+    Pulse pulse;
+    for_each_field([&reader](const char *name, auto &value) { read(reader, name, value); }, pulse);
+    return pulse;
+}
+
+// ---- The peers ----
+
+namespace {
+
+// No peer makes a longer promise. A longer reported promise is cut to this length.
+constexpr int64_t kLongestPromiseUs = 60'000'000;
+constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
+
+} // namespace
+
+uint64_t new_member(int peer) { return static_cast<uint64_t>(peer) + 1 + 256 * (random_u64() & kRandomPart); }
+
+std::string member_address(uint64_t member) {
+    return std::to_string(peer_of(member)) + "/" + std::to_string(member / 256);
+}
+
+PeerTable::PeerTable(const Config &config, uint64_t process, int64_t now_us)
+    : self_(config.pgbalancer_node_id), process_(process), started_us_(now_us) {
+    configure(config);
+}
+
+void PeerTable::configure(const Config &config) {
+    silence_us_ = std::chrono::microseconds(config.wd_election_timeout).count() * 3 / 2;
+    for (PeerRecord &peer : peers_) {
+        peer.configured = false;
+    }
+    for (const PeerConfig &peer : config.peers) {
+        at(peer.id).configured = true;
+        at(peer.id).config = peer;
+    }
+}
+
+Voters PeerTable::configured() const {
+    Voters all = 0;
+    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+        all |= (*this)[i].configured ? voter(i) : 0;
+    }
+    return all;
+}
+
+int64_t clock_ahead(int64_t theirs, int64_t ours, int64_t round_trip_us) {
+    const int64_t least = theirs - ours;
+    return least > 0 ? least : std::min<int64_t>(least + round_trip_us, 0);
+}
+
+void PeerTable::on_pulse(int number, Pulse pulse, int64_t now_us, int64_t wall_us) {
+    PeerRecord &peer = at(number);
+    if (!is_alive(number, now_us) || peer.said.process != pulse.process) {
+        peer.alive_since_us = now_us;
+    }
+    peer.said = std::move(pulse);
+    peer.heard_us = now_us;
+    const int64_t answered = answered_us(number);
+    if (answered > 0 && peer.said.wall_us > 0) {
+        peer.clock_ahead_us = clock_ahead(peer.said.wall_us, wall_us, now_us - answered);
+    }
+    if (answered > 0 && peer.said.promise_us > 0) {
+        const int64_t until = answered + trusted_us(std::min(peer.said.promise_us, kLongestPromiseUs));
+        peer.bound_until_us = peer.bound_term == peer.said.term ? std::max(peer.bound_until_us, until) : until;
+        peer.bound_term = peer.said.term;
+        const int64_t ago = std::clamp(peer.said.released_us, -kLongestPromiseUs, now_us);
+        peer.released_us = now_us - (ago > 0 ? trusted_us(ago) : ago + ago / 16);
+    }
+}
+
+bool PeerTable::is_alive(int number, int64_t now_us) const {
+    const PeerRecord &peer = (*this)[number];
+    return number == self_ || (peer.alive_since_us != 0 && now_us - peer.heard_us < silence_us_);
+}
+
+Voters PeerTable::alive(int64_t now_us) const {
+    Voters all = 0;
+    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+        all |= is_alive(i, now_us) ? voter(i) : 0;
+    }
+    return all;
+}
+
+bool PeerTable::note_silence(int64_t now_us) {
+    bool silent = false;
+    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+        if (at(i).alive_since_us != 0 && !is_alive(i, now_us)) {
+            at(i).alive_since_us = 0;
+            silent = true;
+        }
+    }
+    return silent;
+}
+
+int64_t PeerTable::answered_us(int number) const {
+    const PeerRecord &peer = (*this)[number];
+    const bool ours = peer.said.to_process == process_ && peer.said.echo_us >= started_us_;
+    return ours && peer.said.echo_us <= peer.heard_us ? peer.said.echo_us : 0;
+}
+
+Freedom PeerTable::freedom_of(int number) const {
+    const PeerRecord &peer = (*this)[number];
+    const int64_t answered = answered_us(number);
+    if (answered == 0 || peer.said.free_us < 0) {
+        return {};
+    }
+    // The peer had been unbound for `free_us` when it sent the pulse, at some time between `answered` and `heard_us`.
+    return {.from_us = peer.heard_us - trusted_us(std::min(peer.said.free_us, peer.heard_us)),
+            .until_us = answered,
+            .voters = peer.said.voters,
+            .planned = peer.said.planned,
+            .revision = peer.said.revision};
+}
+
+// ---- Votes on lost nodes ----
+
+NodeVotes::Found NodeVotes::look(int64_t now_us) {
+    Found found;
+    starting_since_us_.resize(static_cast<size_t>(shared_.node_count()));
+    for (int i = 0; i < shared_.node_count(); i++) {
+        int64_t &starting_since = starting_since_us_[static_cast<size_t>(i)];
+        NodeObservation seen;
+        NodeSnapshot node;
+        const bool known = shared_.read_observation(i, seen) && seen.outcome != ProbeOutcome::none &&
+                           shared_.read_node(i, node) && node.status != NodeStatus::removed && node.id >= 0 &&
+                           node.id < 128;
+        if (!known || seen.outcome != ProbeOutcome::starting) {
+            starting_since = 0;
+        } else if (starting_since == 0) {
+            starting_since = now_us;
+        }
+        if (!known) {
+            continue;
+        }
+        const size_t word = static_cast<size_t>(node.id) / 64;
+        const uint64_t bit = uint64_t{1} << (node.id % 64);
+        found.known[word] |= bit;
+        const bool stuck = starting_since != 0 && now_us - starting_since >= startup_grace_.count();
+        found.lost[word] |= seen.outcome == ProbeOutcome::failed || stuck ? bit : 0;
+    }
+    return found;
+}
+
+int NodeVotes::primary() const {
+    const int place = shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
+    NodeSnapshot node;
+    return place >= 0 && place < shared_.node_count() && shared_.read_node(place, node) ? node.id : -1;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,188 @@
+// peer_heartbeat.h: the heartbeats that the watchdog processes exchange, and what this pgbalancer knows about its peers
+// from them. Runs in the watchdog process.
+#pragma once
+
+#include "config/config.h"
+#include "shm/shared_state.h"
+#include "watchdog/leader_lease.h"
+
+#include <array>
+#include <chrono>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// ---- The message ----
+//
+// A PeerHeartbeat is the status message that a pgbalancer sends to each peer periodically, and at once after a change.
+// Pure.
+//
+// Every pulse repeats the whole status, so a lost pulse does no harm. A promise or grant in a pulse counts from a time
+// stamp of the receiver: the stamp of the latest pulse that the sender got from the receiver. So a delayed message is
+// never taken for newer than it is, and no two clocks are compared.
+//
+// Versions differ during an upgrade, so a field never changes its meaning. A new field needs a value for "not sent"
+// that is as safe as not having the field. Any other change needs a new kPeerProtocol.
+
+struct Pulse {
+    // The sender.
+    std::string version;  // of the program
+    std::string cluster;  // the cluster that the sender belongs to; empty if none yet
+    uint64_t member = 0;  // the sender's identity in that cluster
+    uint64_t process = 0; // changes at each start, which invalidates the time stamps of the previous process
+    int64_t sent_us = 0;  // by the sender's clock
+    int64_t wall_us = 0;  // the sender's wall clock; 0 if not sent
+
+    // The pulse that this pulse answers.
+    uint64_t to_process = 0;
+    int64_t echo_us = 0; // sent_us of the last pulse from the receiver; 0 = there was none
+
+    // Leadership, as the sender sees it.
+    bool leads = false;
+    uint64_t term = 0;
+    uint64_t leader = 0;     // identity; 0 = none
+    int64_t promise_us = 0;  // to the receiver as leader: how long the sender abstains after the echoed pulse arrived
+    int64_t released_us = 0; // time since the sender's last promise to another leader ended; negative if it still holds
+    int64_t free_us = -1;    // how long the sender has been bound by no promise; negative if it is bound
+    Voters voters = 0;       // the voters, as far as the sender knows; 0 if unknown
+    Voters planned = 0;      // the voters after the planned change of members
+    int64_t granted_us = 0;  // the receiver may write for kWriteLeaseUs from this time stamp of its own; 0 = no grant
+
+    // Acknowledgement of writes to clients; see silence.h.
+    bool speaks = false;
+    int64_t silence_us = 0; // duration of the silence promised to the receiver; counted like promise_us
+    Voters unable = 0;      // the peers that cannot write, according to the leader
+
+    // The agreed state.
+    bool founded = false;  // the cluster is operating: a majority of the configured peers has joined
+    uint64_t revision = 0; // the latest revision known to the sender
+    uint64_t in_force = 0; // the revision that the sender's instance has applied
+    uint64_t complied = 0; // the latest revision whose hold all of the sender's workers comply with
+    std::string gap = {};  // see PeerView
+
+    // The machine.
+    bool witness = false;
+    bool address = false;           // the sender has, or may have, the virtual address
+    bool unfit = false;             // the sender should not lead if another peer can
+    bool no_disk = false;           // the sender cannot write to its work_dir
+    bool leaving = false;           // the sender wants to shut down cleanly
+    int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
+    std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it checks
+    std::array<uint64_t, 2> known{};
+
+    bool operator==(const Pulse &) const = default;
+    std::string text() const;
+    static std::optional<Pulse> from_text(std::string_view text);
+};
+
+inline constexpr std::string_view kPulseKind = "pulse";
+
+// ---- The peers ----
+//
+// PeerTable holds what this pgbalancer knows about its peers, from their last pulses.
+//
+// Times are microseconds of CLOCK_MONOTONIC; the caller supplies the current time.
+
+// Returns the peer number in a member identity. The lowest byte is that number plus one. The higher bits are random,
+// and a peer chooses new ones when it has lost its directory.
+constexpr int peer_of(uint64_t member) { // -1 if the identity belongs to no peer
+    const int number = static_cast<int>(member % 256) - 1;
+    return number < static_cast<int>(kPeerPlaces) ? number : -1;
+}
+uint64_t new_member(int peer);
+std::string member_address(uint64_t member);
+
+struct PeerRecord {
+    bool configured = false;
+    PeerConfig config;
+    bool connected = false;
+    Pulse said;                 // the peer's last pulse
+    int64_t heard_us = 0;       // when that pulse arrived; 0 if none has arrived since the start
+    int64_t alive_since_us = 0; // alive without a gap since this time; 0 if the peer is not alive
+    int64_t clock_ahead_us = 0; // the peer's wall clock is at least this far ahead of ours; negative if it is behind
+    int64_t bound_until_us = 0; // end of the peer's promise to this pgbalancer in `bound_term`
+    uint64_t bound_term = 0;
+    int64_t released_us = 0; // end of the peer's last promise to another leader, as reported in `bound_term`
+};
+
+// Returns how far a peer's clock is certainly ahead (positive) or certainly behind (negative); 0 if neither is certain.
+// That clock showed `theirs` at some time within the last `round_trip_us`.
+int64_t clock_ahead(int64_t theirs, int64_t ours, int64_t round_trip_us);
+
+class PeerTable {
+  public:
+    PeerTable(const Config &config, uint64_t process, int64_t now_us);
+    void configure(const Config &config);
+
+    int self() const { return self_; }
+    const PeerConfig &own_config() const { return peers_[static_cast<size_t>(self_)].config; }
+    const PeerRecord &operator[](int number) const { return peers_[static_cast<size_t>(number)]; }
+    const PerPeer<PeerRecord> &all() const { return peers_; }
+    Voters configured() const;
+
+    void on_connected(int number) { at(number).connected = true; }
+    void on_lost(int number) { at(number).connected = false; }
+    // Records a peer's pulse. A promise in the pulse counts only if the pulse echoes a time stamp of this process.
+    void on_pulse(int number, Pulse pulse, int64_t now_us, int64_t wall_us);
+
+    // Returns true if the peer has sent a pulse within the last 1.5 election timeouts.
+    bool is_alive(int number, int64_t now_us) const;
+    Voters alive(int64_t now_us) const; // includes this pgbalancer
+    // Returns true if a peer has stopped being alive since the last call.
+    bool note_silence(int64_t now_us);
+
+    // Returns the time stamp of this process that the peer's last pulse echoed, or 0 if there is none.
+    int64_t answered_us(int number) const;
+    // Returns the period, by the local clock, in which the peer was certainly unbound according to its last pulse.
+    Freedom freedom_of(int number) const;
+
+  private:
+    PeerRecord &at(int number) { return peers_[static_cast<size_t>(number)]; }
+
+    PerPeer<PeerRecord> peers_;
+    int self_;
+    uint64_t process_;
+    int64_t started_us_;
+    int64_t silence_us_;
+};
+
+// ---- Votes on lost nodes ----
+//
+// NodeVotes collects the nodes that this machine's health process finds lost. The watchdog process sends them to the
+// other pgbalancers as its vote.
+//
+// A node is lost if it does not answer, or if it has been starting up for longer than startup_grace. The supervisor
+// uses the same rule (main/nodes/node_policy.h).
+
+// A bit for each node number.
+using NodeSet = std::array<uint64_t, 2>;
+constexpr bool contains(const NodeSet &set, int node) {
+    return node >= 0 && node < 128 && (set[static_cast<size_t>(node) / 64] >> (node % 64) & 1) != 0;
+}
+
+class NodeVotes {
+  public:
+    struct Found {
+        NodeSet lost{};
+        NodeSet known{}; // the nodes that have been checked
+        bool operator==(const Found &) const = default;
+    };
+
+    explicit NodeVotes(const SharedState &shared) : shared_(shared) {}
+    void configure(std::chrono::microseconds startup_grace) { startup_grace_ = startup_grace; }
+
+    Found look(int64_t now_us);
+    // Returns the number of the current primary, or else of the last primary; -1 if neither is known.
+    int primary() const;
+
+  private:
+    const SharedState &shared_;
+    std::chrono::microseconds startup_grace_{0};
+    std::vector<int64_t> starting_since_us_; // by index in shared memory; 0 if the node is not starting up
+};
+
+} // namespace pgbalancer
