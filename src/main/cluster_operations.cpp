@@ -588,6 +588,8 @@ bool is_over(const AgreedOperation &operation, OperationKind kind) {
 
 } // namespace
 
+bool ClusterOperations::decides() const { return council_ == nullptr || council_->leads(); }
+
 // ---- Proposing the operation's state ----
 
 // Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.

@@ -155,7 +155,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void apply_hold(bool on);
 
     // With other pgbalancers
-    bool decides() const { return council_ == nullptr || council_->leads(); }
+    bool decides() const;
     std::optional<std::chrono::nanoseconds> look_as_follower();
     bool keep_promise();
     void inform(bool at_once);

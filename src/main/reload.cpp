@@ -1,9 +1,14 @@
-#include "main/reload.h"
-
+// reload.cpp: how the supervisor changes its configuration while it runs. It rereads the file, or takes the nodes that
+// backend_discovery reports, sends the result to every child, and reports when all have answered.
 #include "child/kernel_tls_support.h"
+#include "common/clock.h"
 #include "common/file_text.h"
 #include "common/log.h"
+#include "common/text.h"
 #include "common/private_keys.h"
+#include "common/result.h"
+#include "common/unique_fd.h"
+#include "config/config.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
 #include "config/log_options.h"
@@ -11,10 +16,24 @@
 #include "config/overrides.h"
 #include "ipc/control_channel.h"
 #include "main/process/named_files.h"
+#include "main/process/service_manager.h"
+#include "main/supervisor.h"
 
 #include <algorithm>
+#include <cstring>
+#include <string>
+#include <vector>
 
 namespace pgbalancer {
+
+struct Reloaded {
+    Config config;                         // the configuration in effect from now on
+    std::string text;                      // the text that it was loaded from
+    UniqueFd sealed;                       // that text as a sealed memfd, for the children
+    std::string unusable = {};             // why a configured file is unusable; its old contents stay in effect
+    std::vector<std::string> pending = {}; // parameters that need a restart
+    std::string changes = {};              // the changed parameters with old and new values; empty = none
+};
 
 namespace {
 
@@ -67,8 +86,9 @@ std::string change_text(const ParameterChange &change) {
            (change.reloadable ? "" : " (needs a restart)");
 }
 
-} // namespace
-
+// Reads the file that `running` came from, and the operators' overrides (config/overrides.h). `changes` are new
+// overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
+// and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
 Result<Reloaded> reload_configuration(const Config &running, const std::string &changes) {
     const std::string path = overrides_path(running.work_dir);
     const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(path, changes);
@@ -126,6 +146,8 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     return reloaded;
 }
 
+// Like reload_configuration(), for a new list of discovered members (config/members.h). Reads no file: `text` is the
+// text that `running` was loaded from.
 Result<Reloaded> reload_members(const Config &running, const std::string &text,
                                 const std::vector<DiscoveredNode> &members) {
     ConfigText parts = ConfigText::split(text);
@@ -142,17 +164,181 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
                 log_at(LogLevel::error, "cannot add another node while running: {} takes effect after a restart", name);
             }
         }
-        store_members(reloaded->config);
     }
     return reloaded;
 }
 
-void store_members(const Config &config) {
+} // namespace
+
+// ---- Applying a configuration ----
+
+Status Supervisor::reload(const std::string &changes) {
+    notify_reloading();
+    vacate_places();
+    auto reloaded = reload_configuration(config_, changes);
+    if (reloaded) {
+        for (const BackendConfig &backend : config_.backends) {
+            if (is_changed(changes, "backend_weight" + std::to_string(backend.id))) {
+                nodes_.forget_weight(backend.id);
+            }
+        }
+        if (seat_) {
+            seat_->on_changed(changes);
+        }
+        take_over(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
+    }
+    notify_ready("serving on " + parts_.listeners.description());
+    return reloaded ? Status(Ok{}) : Status(reloaded.error());
+}
+
+// Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
+void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
+    config_ = std::move(reloaded.config);
+    parts_.config_text = std::move(reloaded.text);
+    pending_ = std::move(reloaded.pending);
+    missing_.clear();
+    if (event) {
+        unusable_ = std::move(reloaded.unusable);
+    }
+    nodes_.configure(config_);
+    passwords_.serve(config_);
+    if (seat_) {
+        seat_->on_configured();
+    }
+    on_nodes_changed();
+    for (const auto &child : children_.all()) {
+        if (child->running()) {
+            const bool sent = child->link()->send(ControlType::reload, {}, reloaded.sealed.get());
+            child->reloads_awaited += sent ? 1 : 0;
+            child->outdated = !sent;
+        }
+    }
+    reloads_.push_back({.event = event, .changes = std::move(reloaded.changes)});
+    tell_of_reload();
+    give_another_chance();
+    want_authenticator();
+}
+
+// Marks the slots of removed nodes as reusable, once no process refers to them.
+void Supervisor::vacate_places() {
+    const bool heard = std::ranges::none_of(children_.all(), [](const auto &child) {
+        return child->reloads_awaited > 0 || (child->running() && child->outdated);
+    });
+    for (size_t i = 0; i < config_.backends.size() && heard && !operations_.running(); i++) {
+        BackendConfig &backend = config_.backends[i];
+        const int node = static_cast<int>(i);
+        backend.vacant = backend.removed && node != operations_.former_primary() && !shared_.is_connected(node);
+    }
+}
+
+void Supervisor::on_reload_answer(ChildRecord &child, bool done) {
+    child.reloads_awaited -= child.reloads_awaited > 0 ? 1 : 0;
+    child.outdated = !done;
+    tell_of_reload();
+}
+
+// Reports the result of the pending reloads once every child has answered. A reload that any child refused has failed.
+void Supervisor::tell_of_reload() {
+    if (reloads_.empty() ||
+        std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; })) {
+        return;
+    }
+    const std::string outdated = this->outdated();
+    std::vector<Reload> reloads = std::exchange(reloads_, {});
+    std::erase_if(reloads, [](const Reload &reload) { return !reload.event; });
+    if (outdated.empty()) {
+        if (!reloads.empty()) {
+            log_at(LogLevel::notice, "configuration reloaded");
+        }
+        for (const Reload &reload : reloads) {
+            Event event;
+            event.type = *reload.event;
+            event.time_us = wall_now_us();
+            event.text.set(reload.changes.empty() ? config_.source_path : shortened(reload.changes, event.text.kMost));
+            shared_.append_event(event);
+        }
+    } else {
+        log_at(LogLevel::error, "reload: the previous configuration is still in use in {}", outdated);
+    }
+    requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
+}
+
+bool Supervisor::is_reloading() const {
+    return std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; });
+}
+
+std::string Supervisor::outdated() const {
+    std::string names;
+    for (const auto &child : children_.all()) {
+        if (child->outdated) {
+            names += (names.empty() ? "" : ", ") + child->name();
+        }
+    }
+    return names;
+}
+
+// ---- Members that backend_discovery reports ----
+
+// Saves config.members in work_dir for the next start. A failure is logged.
+void Supervisor::store_members(const Config &config) {
     if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
         log_at(LogLevel::warning,
                "could not save the list of discovered nodes, so a restart must discover them again: {}",
                kept.error().message);
     }
+}
+
+namespace {
+
+template <size_t N> std::string text_of(const char (&text)[N]) { return {text, strnlen(text, N)}; }
+
+std::vector<DiscoveredNode> listed_in(const MembersBody &body) {
+    std::vector<DiscoveredNode> members;
+    for (const MemberBody &member : std::span(body.members).first(body.count)) {
+        members.push_back({.name = text_of(member.name),
+                           .host = text_of(member.host),
+                           .port = member.port,
+                           .tags = text_of(member.tags)});
+    }
+    return members;
+}
+
+} // namespace
+
+// Applies a member list from the health process. Returns false if the message is invalid.
+bool Supervisor::take_members(const ControlMessage &message) {
+    const auto body = message.body_as<MembersBody>();
+    if (!body || body->count > kMostMembers || body->leader >= static_cast<int32_t>(body->count)) {
+        return false;
+    }
+    if (config_.backend_discovery.empty() || stopping_) {
+        return true; // a late message: discovery has been turned off, or a shutdown has begun
+    }
+    const std::vector<DiscoveredNode> listed = listed_in(*body);
+    const std::vector<DiscoveredNode> members = update_members(config_.members, listed, body->complete != 0);
+    if (members != config_.members) {
+        vacate_places();
+        if (auto reloaded = reload_members(config_, parts_.config_text, members)) {
+            store_members(reloaded->config);
+            take_over(std::move(*reloaded), std::nullopt);
+        } else {
+            log_at(LogLevel::error, "could not update the list of nodes: {}", reloaded.error().message);
+        }
+    }
+    int leader = -1;
+    if (body->leader >= 0) {
+        const std::string &name = listed[static_cast<size_t>(body->leader)].name;
+        const auto found = std::ranges::find(config_.members, name, &DiscoveredNode::name);
+        leader = found == config_.members.end() ? -1 : nodes_.find_id(found->number);
+    }
+    const int before = nodes_.leader();
+    if (nodes_.follow(leader)) {
+        on_nodes_changed();
+    }
+    if (leader >= 0 && leader != before) {
+        suspect(leader); // check the new leader at once: it may already be the primary
+    }
+    return true;
 }
 
 } // namespace pgbalancer

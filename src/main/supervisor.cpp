@@ -9,7 +9,6 @@
 #include "config/overrides.h"
 #include "main/nodes/cluster_report.h"
 #include "main/process/service_manager.h"
-#include "main/reload.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -20,12 +19,6 @@
 namespace pgbalancer {
 
 using namespace std::chrono_literals;
-
-namespace {
-
-constexpr auto kRememberDelay = 200ms;
-
-} // namespace
 
 Supervisor::Supervisor(Config config, Parts parts)
     : config_(std::move(config)), parts_(std::move(parts)), shared_(parts_.shared), watch_(shared_.heartbeats()),
@@ -129,8 +122,6 @@ void Supervisor::on_child_signal(int) {
     }
 }
 
-// ---- Operators' requests ----
-
 Status Supervisor::reopen_logs() {
     const bool reopened = log_reopen();
     const int error = errno;
@@ -145,126 +136,6 @@ Status Supervisor::reopen_logs() {
         return Error{why};
     }
     return Ok{};
-}
-
-Status Supervisor::reload(const std::string &changes) {
-    notify_reloading();
-    vacate_places();
-    auto reloaded = reload_configuration(config_, changes);
-    if (reloaded) {
-        for (const BackendConfig &backend : config_.backends) {
-            if (is_changed(changes, "backend_weight" + std::to_string(backend.id))) {
-                nodes_.forget_weight(backend.id);
-            }
-        }
-        if (seat_) {
-            seat_->on_changed(changes);
-        }
-        take_over(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
-    }
-    notify_ready("serving on " + parts_.listeners.description());
-    return reloaded ? Status(Ok{}) : Status(reloaded.error());
-}
-
-// Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
-void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
-    config_ = std::move(reloaded.config);
-    parts_.config_text = std::move(reloaded.text);
-    pending_ = std::move(reloaded.pending);
-    missing_.clear();
-    if (event) {
-        unusable_ = std::move(reloaded.unusable);
-    }
-    nodes_.configure(config_);
-    passwords_.serve(config_);
-    if (seat_) {
-        seat_->on_configured();
-    }
-    on_nodes_changed();
-    for (const auto &child : children_.all()) {
-        if (child->running()) {
-            const bool sent = child->link()->send(ControlType::reload, {}, reloaded.sealed.get());
-            child->reloads_awaited += sent ? 1 : 0;
-            child->outdated = !sent;
-        }
-    }
-    reloads_.push_back({.event = event, .changes = std::move(reloaded.changes)});
-    tell_of_reload();
-    give_another_chance();
-    want_authenticator();
-}
-
-// ---- Nodes ----
-
-// Marks the slots of removed nodes as reusable, once no process refers to them.
-void Supervisor::vacate_places() {
-    const bool heard = std::ranges::none_of(children_.all(), [](const auto &child) {
-        return child->reloads_awaited > 0 || (child->running() && child->outdated);
-    });
-    for (size_t i = 0; i < config_.backends.size() && heard && !operations_.running(); i++) {
-        BackendConfig &backend = config_.backends[i];
-        const int node = static_cast<int>(i);
-        backend.vacant = backend.removed && node != operations_.former_primary() && !shared_.is_connected(node);
-    }
-}
-
-void Supervisor::on_nodes_changed() {
-    update_status();
-    look_at_nodes();
-    remember();
-}
-
-// Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
-void Supervisor::remember_soon() {
-    const bool news = shared_.last_event() != remembered_event_ || nodes_.epoch() != remembered_epoch_ || new_standbys_;
-    if (news && !remember_timer_.pending()) {
-        remember_timer_.arm<&Supervisor::remember>(loop_, kRememberDelay, this);
-    }
-}
-
-void Supervisor::remember() {
-    remembered_event_ = shared_.last_event();
-    remembered_epoch_ = nodes_.epoch();
-    new_standbys_ = false;
-    state_.save(nodes_, shared_);
-}
-
-// Retries the writes to work_dir that have failed.
-void Supervisor::check_storage() {
-    state_.check(nodes_, shared_);
-    if (status_outdated_) {
-        update_status();
-    }
-    const bool fails = !shared_.storage_error().empty();
-    if (!std::exchange(storage_failed_, fails) || fails) {
-        return;
-    }
-    if (!config_.members.empty()) {
-        store_members(config_);
-    }
-    if (seat_) {
-        seat_->on_configured(); // agreed parameters that were refused here are tried again
-    }
-}
-
-// Runs the decisions about nodes, operations and schedules, and arms a timer for the next one that depends on time.
-void Supervisor::look_at_nodes() {
-    if (nodes_.look()) {
-        update_status();
-    }
-    auto operation = operations_.look();
-    if (const auto scheduled = scheduler_.look()) {
-        operation = std::min(operation.value_or(*scheduled), *scheduled);
-    }
-    node_timer_.disarm();
-    auto next = nodes_.next_look();
-    if (operation) {
-        next = std::min(next.value_or(*operation), *operation);
-    }
-    if (next) {
-        const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
-        node_timer_.arm<&Supervisor::look_at_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
-    }
 }
 
 // ---- Messages ----
@@ -358,25 +229,6 @@ bool Supervisor::take_request(ChildRecord &child, const ControlMessage &message)
     return true;
 }
 
-bool Supervisor::pass_on_suspicion(const ControlMessage &message) {
-    const auto body = message.body_as<NodeBody>();
-    if (!body || body->node < 0 || body->node >= nodes_.size()) {
-        return false;
-    }
-    suspect(body->node);
-    return true;
-}
-
-// Asks the health process to check the node at once.
-void Supervisor::suspect(int node) {
-    // If health is not running, skip the request: health checks every node when it restarts.
-    ChildRecord &health = children_.health();
-    if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
-        log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
-                                  "reading its control channel");
-    }
-}
-
 bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &message) {
     const auto body = message.body_as<CancelBody>();
     if (!body || body->worker >= static_cast<uint32_t>(children_.worker_count())) {
@@ -405,38 +257,6 @@ bool Supervisor::pass_on_cancel_done(const ControlMessage &message) {
         (void)worker.link()->send_body(ControlType::cancel_done, *body); // if it is lost, the sender's wait times out
     }
     return true;
-}
-
-void Supervisor::on_reload_answer(ChildRecord &child, bool done) {
-    child.reloads_awaited -= child.reloads_awaited > 0 ? 1 : 0;
-    child.outdated = !done;
-    tell_of_reload();
-}
-
-// Reports the result of the pending reloads once every child has answered. A reload that any child refused has failed.
-void Supervisor::tell_of_reload() {
-    if (reloads_.empty() ||
-        std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; })) {
-        return;
-    }
-    const std::string outdated = this->outdated();
-    std::vector<Reload> reloads = std::exchange(reloads_, {});
-    std::erase_if(reloads, [](const Reload &reload) { return !reload.event; });
-    if (outdated.empty()) {
-        if (!reloads.empty()) {
-            log_at(LogLevel::notice, "configuration reloaded");
-        }
-        for (const Reload &reload : reloads) {
-            Event event;
-            event.type = *reload.event;
-            event.time_us = wall_now_us();
-            event.text.set(reload.changes.empty() ? config_.source_path : shortened(reload.changes, event.text.kMost));
-            shared_.append_event(event);
-        }
-    } else {
-        log_at(LogLevel::error, "reload: the previous configuration is still in use in {}", outdated);
-    }
-    requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
 }
 
 // Called once per turn. Wakes the workers if nodes or holds have changed. A sleeping worker would otherwise notice only

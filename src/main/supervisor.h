@@ -21,7 +21,6 @@
 #include "main/process/spawn_policy.h"
 #include "main/process/status_file.h"
 #include "main/process_table.h"
-#include "main/reload.h"
 #include "main/request_handler.h"
 #include "main/scheduler.h"
 #include "main/watchdog_client.h"
@@ -35,6 +34,8 @@
 #include <vector>
 
 namespace pgbalancer {
+
+struct Reloaded;
 
 class Supervisor final : private RequestHandler::Service, private ClusterSeat::Host {
   public:
@@ -104,6 +105,7 @@ class Supervisor final : private RequestHandler::Service, private ClusterSeat::H
     void tell_of_reload();
     void vacate_places();
     bool take_members(const ControlMessage &message);
+    static void store_members(const Config &config);
     void wake_workers();
 
     // With other pgbalancers (supervisor_peers.cpp)

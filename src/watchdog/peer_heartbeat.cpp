@@ -50,15 +50,17 @@ template <class Each> void for_each_field(Each each, auto &pulse) {
     each("known_1", pulse.known[1]);
 }
 
-void write(PeerMessageWriter &writer, const char *name, const std::string &value) { writer.put(name, value); }
-void write(PeerMessageWriter &writer, const char *name, bool value) { writer.put(name, value ? 1 : 0); }
-template <class Number> void write(PeerMessageWriter &writer, const char *name, Number value) {
+void write_field(PeerMessageWriter &writer, const char *name, const std::string &value) { writer.put(name, value); }
+void write_field(PeerMessageWriter &writer, const char *name, bool value) { writer.put(name, value ? 1 : 0); }
+template <class Number> void write_field(PeerMessageWriter &writer, const char *name, Number value) {
     writer.put(name, value);
 }
 
-void read(const PeerMessageReader &reader, const char *name, std::string &value) { value = reader.text(name); }
-void read(const PeerMessageReader &reader, const char *name, bool &value) { value = reader.number<int>(name) == 1; }
-template <class Number> void read(const PeerMessageReader &reader, const char *name, Number &value) {
+void read_field(const PeerMessageReader &reader, const char *name, std::string &value) { value = reader.text(name); }
+void read_field(const PeerMessageReader &reader, const char *name, bool &value) {
+    value = reader.number<int>(name) == 1;
+}
+template <class Number> void read_field(const PeerMessageReader &reader, const char *name, Number &value) {
     value = reader.number<Number>(name, value);
 }
 
@@ -66,7 +68,7 @@ template <class Number> void read(const PeerMessageReader &reader, const char *n
 
 std::string Pulse::text() const {
     PeerMessageWriter writer(kPulseKind);
-    for_each_field([&writer](const char *name, const auto &value) { write(writer, name, value); }, *this);
+    for_each_field([&writer](const char *name, const auto &value) { write_field(writer, name, value); }, *this);
     return writer.take();
 }
 
@@ -76,7 +78,7 @@ std::optional<Pulse> Pulse::from_text(std::string_view text) {
         return std::nullopt;
     }
     Pulse pulse;
-    for_each_field([&reader](const char *name, auto &value) { read(reader, name, value); }, pulse);
+    for_each_field([&reader](const char *name, auto &value) { read_field(reader, name, value); }, pulse);
     return pulse;
 }
 

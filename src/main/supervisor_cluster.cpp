@@ -1,0 +1,151 @@
+// supervisor_cluster.cpp: the supervisor's work for the cluster: it runs the decisions about nodes and operations,
+// saves their results, and exchanges messages with the watchdog process.
+#include "common/clock.h"
+#include "common/log.h"
+#include "main/supervisor.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr auto kRememberDelay = 200ms;
+
+} // namespace
+
+// ---- Nodes ----
+
+void Supervisor::on_nodes_changed() {
+    update_status();
+    look_at_nodes();
+    remember();
+}
+
+// Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
+void Supervisor::remember_soon() {
+    const bool news = shared_.last_event() != remembered_event_ || nodes_.epoch() != remembered_epoch_ || new_standbys_;
+    if (news && !remember_timer_.pending()) {
+        remember_timer_.arm<&Supervisor::remember>(loop_, kRememberDelay, this);
+    }
+}
+
+void Supervisor::remember() {
+    remembered_event_ = shared_.last_event();
+    remembered_epoch_ = nodes_.epoch();
+    new_standbys_ = false;
+    state_.save(nodes_, shared_);
+}
+
+// Retries the writes to work_dir that have failed.
+void Supervisor::check_storage() {
+    state_.check(nodes_, shared_);
+    if (status_outdated_) {
+        update_status();
+    }
+    const bool fails = !shared_.storage_error().empty();
+    if (!std::exchange(storage_failed_, fails) || fails) {
+        return;
+    }
+    if (!config_.members.empty()) {
+        store_members(config_);
+    }
+    if (seat_) {
+        seat_->on_configured(); // agreed parameters that were refused here are tried again
+    }
+}
+
+// Runs the decisions about nodes, operations and schedules, and arms a timer for the next one that depends on time.
+void Supervisor::look_at_nodes() {
+    if (nodes_.look()) {
+        update_status();
+    }
+    auto operation = operations_.look();
+    if (const auto scheduled = scheduler_.look()) {
+        operation = std::min(operation.value_or(*scheduled), *scheduled);
+    }
+    node_timer_.disarm();
+    auto next = nodes_.next_look();
+    if (operation) {
+        next = std::min(next.value_or(*operation), *operation);
+    }
+    if (next) {
+        const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
+        node_timer_.arm<&Supervisor::look_at_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
+    }
+}
+
+bool Supervisor::pass_on_suspicion(const ControlMessage &message) {
+    const auto body = message.body_as<NodeBody>();
+    if (!body || body->node < 0 || body->node >= nodes_.size()) {
+        return false;
+    }
+    suspect(body->node);
+    return true;
+}
+
+// Asks the health process to check the node at once.
+void Supervisor::suspect(int node) {
+    // If health is not running, skip the request: health checks every node when it restarts.
+    ChildRecord &health = children_.health();
+    if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
+        log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
+                                  "reading its control channel");
+    }
+}
+
+// ---- The other pgbalancers ----
+
+void Supervisor::join_others() {
+    if (config_.use_watchdog) {
+        seat_ = std::make_unique<ClusterSeat>(ClusterSeat::Parts{.loop = loop_,
+                                                                 .shared = shared_,
+                                                                 .config = config_,
+                                                                 .nodes = nodes_,
+                                                                 .operations = operations_,
+                                                                 .scheduler = scheduler_,
+                                                                 .requests = requests_,
+                                                                 .host = *this});
+    }
+}
+
+// Handles a message that concerns the other pgbalancers. Returns false if it is invalid, or this child may not send it.
+bool Supervisor::take_from_others(const ChildRecord &child, ControlMessage &message) {
+    if (message.type == ControlType::distant_cancel) {
+        const auto body = message.body_as<DistantCancelBody>();
+        if (!body || (child.kind != ChildKind::worker && child.kind != ChildKind::watchdog)) {
+            return false;
+        }
+        if (child.kind == ChildKind::watchdog) {
+            cancel_for_others(*body);
+        } else {
+            (void)tell_watchdog(ControlType::distant_cancel, message.body, -1); // no watchdog: the request is dropped
+        }
+        return true;
+    }
+    return child.kind == ChildKind::watchdog && seat_ && seat_->take(message);
+}
+
+void Supervisor::cancel_for_others(const DistantCancelBody &request) {
+    const auto owner = shared_.find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
+    ChildRecord *worker = owner ? &children_.worker(owner->worker) : nullptr;
+    if (worker != nullptr && worker->running() &&
+        !worker->link()->send_body(ControlType::cancel, CancelBody{.worker = static_cast<uint32_t>(owner->worker),
+                                                                   .worker_generation = owner->worker_generation,
+                                                                   .session = owner->session,
+                                                                   .key_pid = request.key_pid,
+                                                                   .key_secret = request.key_secret})) {
+        log_at(LogLevel::warning,
+               "a cancel request from another pgbalancer was dropped: {} is not reading its control channel",
+               worker->name());
+    }
+}
+
+bool Supervisor::tell_watchdog(ControlType type, std::span<const std::byte> body, int text) {
+    ChildRecord *watchdog = children_.watchdog();
+    return watchdog != nullptr && watchdog->running() && watchdog->link()->send(type, body, text);
+}
+
+} // namespace pgbalancer

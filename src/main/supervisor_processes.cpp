@@ -1,0 +1,510 @@
+// supervisor_processes.cpp: the life cycle of the supervisor's children: how they are started and replaced, what each
+// kind runs, and how they are stopped.
+#include "authenticator/answering.h"
+#include "authenticator/authenticator.h"
+#include "child/credentials.h"
+#include "child/worker.h"
+#include "common/bell.h"
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/words.h"
+#include "config.h"
+#include "health/health.h"
+#include "main/process/service_manager.h"
+#include "main/process/shutdown_policy.h"
+#include "main/process/silence_policy.h"
+#include "main/supervisor.h"
+#include "restapi/restapi.h"
+#include "watchdog/watchdog.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstring>
+#include <iterator>
+#include <sys/wait.h>
+
+namespace pgbalancer {
+
+// ---- Starting and replacing children ----
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// A child whose control channel is closed gets this long to end by itself.
+constexpr auto kLostChildGrace = 5000ms;
+constexpr auto kForkRetry = 1000ms;
+
+std::string describe_end(int status) {
+    if (WIFSIGNALED(status)) {
+        const int signal = WTERMSIG(status);
+        return fmt::format("was killed by signal {} ({})", signal, strsignal(signal));
+    }
+    return fmt::format("ended with exit code {}", WEXITSTATUS(status));
+}
+
+} // namespace
+
+void Supervisor::make_inboxes() {
+    for (int i = 0; config_.num_init_children > 1 && i < config_.num_init_children; i++) {
+        auto ends = ControlChannel::make_pair();
+        if (!ends) {
+            log_at(LogLevel::warning, "{}: clients cannot be moved between workers", ends.error().message);
+            inboxes_.clear();
+            return;
+        }
+        inboxes_.emplace_back(std::move(*ends));
+    }
+}
+
+// Creates the eventfds by which workers and the watchdog wake each other. A failure is not fatal: it affects only
+// sessions that wait for information from the other pgbalancers.
+void Supervisor::make_bells() {
+    for (int i = 0; config_.use_watchdog && i <= config_.num_init_children; i++) {
+        bells_.push_back(make_bell());
+    }
+}
+
+void Supervisor::make_questions() {
+    auto ends = ControlChannel::make_pair();
+    if (!ends) {
+        log_at(LogLevel::error, "{}: logins by ldap and pam will fail", ends.error().message);
+        return;
+    }
+    questions_ = std::move(*ends);
+}
+
+// Starts the authenticator once a pool_hba rule needs it (ldap or pam).
+void Supervisor::want_authenticator() {
+    ChildRecord &child = children_.authenticator();
+    if (!child.wanted && questions_.child_end && has_rules_for_others(config_)) {
+        child.wanted = true;
+        spawn(child);
+    }
+}
+
+Inbox *Supervisor::inbox_of(const ChildRecord &child) {
+    return child.kind == ChildKind::worker && !inboxes_.empty() ? &inboxes_[static_cast<size_t>(child.index)] : nullptr;
+}
+
+void Supervisor::spawn(ChildRecord &child) {
+    auto ends = ControlChannel::make_pair();
+    if (!ends) {
+        log_at(LogLevel::error, "{}: {}", child.name(), ends.error().message);
+        child.arm_timer(loop_, kForkRetry);
+        return;
+    }
+    const auto pid = fork_child(parts_.title, role_of(child, ends->child_end));
+    if (!pid) {
+        log_at(LogLevel::error, "{}: {}", child.name(), pid.error().message);
+        child.arm_timer(loop_, kForkRetry);
+        return;
+    }
+    child.start(loop_, *pid, std::move(ends->supervisor_end));
+    if (child.kind == ChildKind::worker) {
+        shared_.worker(child.index).pid.store(*pid, std::memory_order_relaxed);
+    }
+    log_at(LogLevel::info, "{} started with PID {}", child.name(), *pid);
+}
+
+void Supervisor::reap(pid_t pid, int wait_status) {
+    if (operations_.reap(pid, wait_status)) {
+        // The operation may have changed the servers, so have health check them all now.
+        for (int node = 0; node < nodes_.size(); node++) {
+            suspect(node);
+        }
+        look_at_nodes();
+        update_status();
+        if (stopping_) {
+            continue_shutdown();
+        }
+        return;
+    }
+    if (address_.reap(pid, wait_status)) {
+        if (stopping_) {
+            continue_shutdown();
+        }
+        return;
+    }
+    if (passwords_.reap(pid)) {
+        return;
+    }
+    ChildRecord *child = children_.find(pid);
+    if (child == nullptr) {
+        return; // not a known child: as process 1 of a container, the supervisor inherits orphans
+    }
+    on_child_ended(*child, wait_status);
+}
+
+void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
+    const std::string how = fmt::format("{} (PID {}) {}", child.name(), child.pid(), describe_end(wait_status));
+    child.end();
+    requests_.forget(child);
+    tell_of_reload();
+    if (child.kind == ChildKind::worker) {
+        shared_.clear_worker(child.index);
+    }
+    if (child.kind == ChildKind::watchdog && seat_) {
+        seat_->on_watchdog_gone();
+    }
+    if (Inbox *inbox = inbox_of(child); inbox != nullptr && stopping_) {
+        inbox->discard_clients(loop_);
+    }
+    if (stopping_) {
+        log_at(LogLevel::info, "{}", how);
+        continue_shutdown();
+        return;
+    }
+    log_at(LogLevel::error, "{}", how);
+    Event event;
+    event.type = EventType::worker_died;
+    event.time_us = wall_now_us();
+    event.text.set(how);
+    shared_.append_event(event);
+
+    const auto lifetime = monotonic_now() - child.forked_at;
+    child.quick_deaths = is_quick_death(lifetime) ? child.quick_deaths + 1 : 0;
+    const bool needed =
+        child.kind == ChildKind::health || (child.kind == ChildKind::worker && !children_.other_worker_left(child));
+    const SpawnDecision decision = decide_spawn({.wait_status = wait_status,
+                                                 .lifetime = lifetime,
+                                                 .quick_deaths = child.quick_deaths,
+                                                 .service_ready = service_ready_,
+                                                 .clients_need_it = is_needed_by_clients(child.kind),
+                                                 .needed_to_serve = needed});
+    if (decision.action == SpawnAction::stop_service) {
+        stop_service(decision.exit_code, how);
+    } else {
+        replace(child, decision);
+    }
+    update_status();
+}
+
+void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
+    if (decision.action == SpawnAction::abandon) {
+        child.abandoned = true;
+        if (Inbox *inbox = inbox_of(child)) {
+            inbox->discard_clients(loop_);
+        }
+        log_at(LogLevel::error, "{} cannot be restarted; pgbalancer continues without this process", child.name());
+        return;
+    }
+    if (decision.delay > 0ms) {
+        log_at(LogLevel::warning, "{} exited {} times in a row soon after starting; the next start is in {} ms",
+               child.name(), child.quick_deaths, decision.delay.count());
+        child.arm_timer(loop_, decision.delay);
+        return;
+    }
+    spawn(child);
+}
+
+// Restarts abandoned children after a reload, which may have corrected the cause of their failure.
+void Supervisor::give_another_chance() {
+    for (const auto &child : children_.all()) {
+        if (child->abandoned) {
+            child->abandoned = false;
+            spawn(*child);
+        }
+    }
+}
+
+void Supervisor::kill_child(const ChildRecord &child) {
+    if (child.running() && kill(child.pid(), SIGKILL) != 0) {
+        log_at(LogLevel::error, "could not kill {}: {}", child.name(), strerror(errno));
+    }
+}
+
+// Runs every kSupervisorTick. The timer is rearmed each time, so that ticks missed during a pause are not caught up.
+void Supervisor::on_tick() {
+    // Do not kill silent children during a fast or immediate shutdown, which has its own time limit.
+    const bool kills = !stopping_ || *stopping_ == ShutDownMode::smart;
+    watch_.tick(kills ? config_.child_response_timeout : 0ms);
+    publish_silence();
+    check_storage();
+    shared_.supervision().looked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
+    tick_.arm<&Supervisor::on_tick>(loop_, kSupervisorTick, this);
+}
+
+void Supervisor::publish_silence() {
+    const ChildRecord &health = children_.health();
+    const bool away = watch_.is_silent(health.pid()) || (service_ready_ && !health.ready);
+    shared_.supervision().health_is_away.store(away, std::memory_order_relaxed);
+    FixedText<128> names;
+    names.set(shortened(watch_.silent_names(), names.kMost));
+    shared_.supervision().silent_children.write(names);
+}
+
+void Supervisor::on_child_message(ChildRecord &child, ControlMessage message) {
+    if (!handle(child, message)) {
+        log_at(LogLevel::error, "{} sent an invalid control message (type {}, {} bytes); killing the process",
+               child.name(), static_cast<int>(message.type), message.body.size());
+        kill_child(child);
+    }
+}
+
+void Supervisor::on_child_lost(ChildRecord &child, const Error &why) {
+    if (child.running()) {
+        log_at(LogLevel::debug, "{}: {}", child.name(), why.message);
+        child.arm_timer(loop_, kLostChildGrace);
+    }
+}
+
+void Supervisor::on_child_timer(ChildRecord &child) {
+    if (child.running()) {
+        log_at(LogLevel::error, "{} closed its control channel but did not exit; killing the process", child.name());
+        kill_child(child);
+    } else if (!stopping_) {
+        spawn(child);
+        update_status();
+    }
+}
+
+// ---- The kinds of children ----
+//
+// This part has the body of each kind of child, and the descriptors that it keeps. The bodies run in the child.
+
+namespace {
+
+void keep(ChildSpec &spec, const std::vector<int> &descriptors) {
+    std::ranges::copy_if(descriptors, std::back_inserter(spec.keep), [](int descriptor) { return descriptor >= 0; });
+}
+
+} // namespace
+
+ChildSpec Supervisor::role_of(const ChildRecord &child, UniqueFd &control) {
+    ChildSpec spec;
+    switch (child.kind) {
+    case ChildKind::worker: spec = worker_role(child, control); break;
+    case ChildKind::restapi: spec = restapi_role(control); break;
+    case ChildKind::watchdog: spec = watchdog_role(control); break;
+    case ChildKind::authenticator: spec = authenticator_role(control); break;
+    case ChildKind::health:
+        spec.role = "health";
+        spec.body = [this, &control] {
+            return run_health({.config = config_, .shared = &shared_, .control = std::move(control)});
+        };
+        break;
+    }
+    spec.left_files = parts_.left_files;
+    spec.watch = &watch_;
+    spec.keep.push_back(control.get());
+    return spec;
+}
+
+ChildSpec Supervisor::worker_role(const ChildRecord &child, UniqueFd &control) {
+    ChildSpec spec;
+    spec.role = "worker";
+    spec.number = child.index;
+    const std::vector<int> listeners = parts_.listeners.descriptors();
+    keep(spec, listeners);
+    std::vector<int> outboxes;
+    std::ranges::transform(inboxes_, std::back_inserter(outboxes), &Inbox::sender);
+    keep(spec, outboxes);
+    int inbox = -1;
+    if (Inbox *own = inbox_of(child)) {
+        own->give_to_worker();
+        inbox = own->receiver();
+    }
+    const int bell = bells_.empty() ? -1 : bells_[static_cast<size_t>(child.index) + 1].get();
+    const int watchdog_bell = bells_.empty() ? -1 : bells_.front().get();
+    const int questions = questions_.supervisor_end.get();
+    keep(spec, {inbox, bell, watchdog_bell, questions});
+    const uint32_t generation = shared_.begin_worker(child.index);
+    spec.body = [this, &control, index = child.index, generation, listeners, inbox, outboxes, bell, watchdog_bell,
+                 questions] {
+        return run_worker({.config = config_,
+                           .shared = &shared_,
+                           .index = index,
+                           .generation = generation,
+                           .listeners = listeners,
+                           .control = std::move(control),
+                           .login_key = login_key_,
+                           .inbox = inbox,
+                           .outboxes = outboxes,
+                           .bell = bell,
+                           .watchdog_bell = watchdog_bell,
+                           .questions = questions});
+    };
+    return spec;
+}
+
+ChildSpec Supervisor::restapi_role(UniqueFd &control) {
+    ChildSpec spec;
+    spec.role = "restapi";
+    const std::vector<int> listeners = parts_.rest_listeners.descriptors();
+    keep(spec, listeners);
+    spec.body = [this, &control, listeners] {
+        return run_restapi({.config = config_,
+                            .config_text = parts_.config_text,
+                            .shared = &shared_,
+                            .listeners = listeners,
+                            .control = std::move(control)});
+    };
+    return spec;
+}
+
+ChildSpec Supervisor::authenticator_role(UniqueFd &control) {
+    ChildSpec spec;
+    spec.role = "authenticator";
+    const int questions = questions_.child_end.get();
+    keep(spec, {questions});
+    spec.body = [this, &control, questions] {
+        const auto fork_check = [this](int socket) {
+            ChildSpec check;
+            check.role = "authentication";
+            check.keep.push_back(socket);
+            check.body = [socket] { return answer_login(socket); };
+            return fork_child(parts_.title, check);
+        };
+        return run_authenticator({.config = config_,
+                                  .control = ControlChannel(std::move(control)),
+                                  .requests = questions,
+                                  .fork_check = fork_check,
+                                  .kill_check = [](pid_t pid) { kill(pid, SIGKILL); },
+                                  .reap_check = [] { return waitpid(-1, nullptr, WNOHANG); }});
+    };
+    return spec;
+}
+
+ChildSpec Supervisor::watchdog_role(UniqueFd &control) {
+    ChildSpec spec;
+    spec.role = "watchdog";
+    const std::vector<int> listeners = parts_.peer_listeners.descriptors();
+    keep(spec, listeners);
+    std::vector<int> bells;
+    std::ranges::transform(bells_, std::back_inserter(bells), &UniqueFd::get);
+    keep(spec, bells);
+    spec.body = [this, &control, listeners, bells] {
+        if constexpr (PGBALANCER_HAS_WATCHDOG == 0) {
+            return 0; // unreachable: a build without the watchdog refuses use_watchdog
+        } else {
+            return run_watchdog({.config = config_,
+                                 .shared = &shared_,
+                                 .listeners = listeners,
+                                 .control = std::move(control),
+                                 .bell = bells.front(),
+                                 .worker_bells = {bells.begin() + 1, bells.end()}});
+        }
+    };
+    return spec;
+}
+
+// ---- Shutdown ----
+//
+// A shutdown stops the workers first and then the other children, as decide_shutdown() directs.
+
+using namespace std::chrono_literals;
+
+void Supervisor::stop_service(int exit_code, const std::string &why) {
+    failure_ = fmt::format("cannot continue: {}; see the earlier log messages of that process", why);
+    exit_code_ = exit_code;
+    log_at(LogLevel::fatal, "{}", failure_);
+    begin_shutdown(ShutDownMode::fast);
+}
+
+void Supervisor::begin_shutdown(ShutDownMode mode) {
+    if (stopping_ && mode <= *stopping_) {
+        return;
+    }
+    static constexpr const char *kNames[] = {"smart", "fast", "immediate"};
+    log_at(LogLevel::notice, "{} shutdown started", kNames[static_cast<size_t>(mode)]);
+    const bool first = !stopping_;
+    stopping_ = mode;
+    operations_.stop();
+    address_.stop();
+    shutdown_phase_began_ = monotonic_now();
+    stop_workers(mode);
+    if (first) {
+        notify_stopping();
+        parts_.listeners.close();
+    }
+    if (others_stopping_) {
+        stop_others(mode);
+    }
+    continue_shutdown();
+    update_status();
+}
+
+void Supervisor::continue_shutdown() {
+    if (children_.running(ChildKind::worker) == 0) {
+        address_.give_up();
+    }
+    const ShutdownView view{.mode = *stopping_,
+                            .workers = children_.running(ChildKind::worker),
+                            .others = children_.others_running(),
+                            .others_stopping = others_stopping_,
+                            .operation = operations_.running() || address_.busy(),
+                            .in_phase = monotonic_now() - shutdown_phase_began_,
+                            .leave = children_.running(ChildKind::watchdog) == 0 ? Leave::none
+                                     : left_                                     ? Leave::begun
+                                                                                 : Leave::due};
+    switch (decide_shutdown(view)) {
+    case ShutdownStep::wait: {
+        const auto grace = others_stopping_ ? kOthersGrace : left_ ? kLeaveGrace : kFastGrace;
+        if ((others_stopping_ || left_ || *stopping_ == ShutDownMode::fast) && !shutdown_timer_.pending()) {
+            shutdown_timer_.arm<&Supervisor::continue_shutdown>(
+                loop_, std::chrono::duration_cast<std::chrono::microseconds>(grace - view.in_phase) + 1ms, this);
+        }
+        break;
+    }
+    case ShutdownStep::leave:
+        left_ = true;
+        shutdown_phase_began_ = monotonic_now();
+        shutdown_timer_.disarm();
+        (void)children_.watchdog()->link()->send(ControlType::leave); // if this fails, the watchdog is stopped later
+        continue_shutdown();
+        break;
+    case ShutdownStep::stop_others:
+        others_stopping_ = true;
+        shutdown_phase_began_ = monotonic_now();
+        shutdown_timer_.disarm();
+        stop_others(*stopping_);
+        continue_shutdown();
+        break;
+    case ShutdownStep::kill_all:
+        for (const auto &child : children_.all()) {
+            if (child->running()) {
+                log_at(*stopping_ == ShutDownMode::immediate ? LogLevel::info : LogLevel::warning, "killing {}",
+                       child->name());
+                kill_child(*child);
+            }
+        }
+        break;
+    case ShutdownStep::await_operation:
+        operations_.let_go();
+        shutdown_timer_.arm<&Supervisor::continue_shutdown>(
+            loop_, std::chrono::duration_cast<std::chrono::microseconds>(kOperationGrace - view.in_phase) + 1ms, this);
+        break;
+    case ShutdownStep::finish:
+        finished_ = true;
+        log_at(LogLevel::notice, "pgbalancer has shut down");
+        break;
+    }
+}
+
+void Supervisor::stop_workers(ShutDownMode mode) {
+    for (const auto &child : children_.all()) {
+        if (child->kind == ChildKind::worker && child->running()) {
+            shared_.worker(child->index)
+                .state.store(static_cast<uint32_t>(WorkerState::stopping), std::memory_order_release);
+            send_shutdown(*child, mode);
+        }
+    }
+}
+
+void Supervisor::stop_others(ShutDownMode mode) {
+    for (const auto &child : children_.all()) {
+        if (child->kind != ChildKind::worker && child->running()) {
+            send_shutdown(*child, mode);
+        }
+    }
+}
+
+void Supervisor::send_shutdown(ChildRecord &child, ShutDownMode mode) {
+    if (!child.link()->send_body(ControlType::shut_down, ShutDownBody{.mode = mode})) {
+        log_at(LogLevel::warning, "could not ask {} to shut down", child.name());
+    }
+}
+
+} // namespace pgbalancer
