@@ -18,6 +18,7 @@
 #include "shm/names.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <sys/wait.h>
 
 namespace pgbalancer {
@@ -49,7 +50,7 @@ int run_locked(OperationContext context) {
     const auto earlier = find_owner(context.config.work_dir + "/pgbalancer.operation");
     if (!lock || (earlier && *earlier)) {
         context.obstacle = "an earlier operation is still running: " +
-                           (lock ? "process " + std::to_string(**earlier) : lock.error().message);
+                           (lock ? fmt::format("process {}", **earlier) : lock.error().message);
     }
     return run_operation(std::move(context));
 }
@@ -62,9 +63,25 @@ int64_t microseconds(std::chrono::nanoseconds time) {
     return std::chrono::duration_cast<std::chrono::microseconds>(time).count();
 }
 
+Operations::Begun refuse(std::string why) { return {.code = AnswerCode::conflict, .message = std::move(why)}; }
+
 std::string way_to_set(const std::string &command, std::string_view action) {
-    return ". Run \"pgbalancer init\", or set " + command + "_command = '" +
-           server_command(server_program_path(), action) + "' and each backend_data_directoryN, and reload";
+    return fmt::format(
+        ". Run \"pgbalancer init\", or set {}_command = '{}' and each backend_data_directoryN, and reload", command,
+        server_command(server_program_path(), action));
+}
+
+constexpr auto kPromotionWait = 2ms; // short, because held sessions are waiting
+constexpr std::chrono::nanoseconds kProgressInterval = 2s;
+constexpr std::chrono::nanoseconds kPromiseRetry = 1s;
+constexpr HoldReason kOperationHolds[] = {kHoldSwitchover, kHoldFailover, kHoldRestart};
+
+bool is_of_standby(const AgreedOperation &operation) {
+    return operation.shown.kind == OperationKind::restart && operation.shown.node != operation.shown.old_primary;
+}
+
+bool is_over(const AgreedOperation &operation, OperationKind kind) {
+    return operation.shown.kind == kind && operation.shown.state != OperationState::running;
 }
 
 } // namespace
@@ -90,7 +107,7 @@ std::string ClusterOperations::forecast() const { return report_forecast(shared_
 
 // ---- Starting an operation ----
 
-std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
+NextCheck ClusterOperations::look() {
     if (stopped_) {
         return std::nullopt;
     }
@@ -144,12 +161,12 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
     } else if (!due && shared_.primary_node() >= 0) {
         const auto returned = look_for_returned();
         const auto straggler = parts_.config.auto_failback && !running() ? look_for_stragglers() : std::nullopt;
-        return returned && straggler ? std::min(returned, straggler) : returned ? returned : straggler;
+        return earliest(returned, straggler);
     }
     return now ? std::nullopt : due;
 }
 
-std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_stragglers() {
+NextCheck ClusterOperations::look_for_stragglers() {
     const int primary = shared_.primary_node();
     const std::vector<NodeSnapshot> nodes = snapshots();
     std::vector<StandbyView> standbys(nodes.size());
@@ -198,7 +215,7 @@ std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
     return nodes;
 }
 
-std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_returned() {
+NextCheck ClusterOperations::look_for_returned() {
     const std::vector<ReturnedNode> nodes = returned_nodes();
     const AutoRecoveryDecision decision = auto_recovery_.look(nodes, monotonic_now());
     if (decision.node < 0) {
@@ -231,7 +248,7 @@ void ClusterOperations::begin_unasked(OperationKind kind, int node, int old_prim
     }
 }
 
-std::optional<std::chrono::nanoseconds> ClusterOperations::failover_due() {
+NextCheck ClusterOperations::failover_due() {
     if (shared_.primary_node() >= 0) {
         former_primary_ = shared_.primary_node();
     }
@@ -275,7 +292,6 @@ std::string ClusterOperations::missing_means(OperationKind kind, bool force) con
 
 Operations::Begun ClusterOperations::promote(int node, bool force) {
     const int primary = shared_.primary_node();
-    const auto refuse = [](std::string why) { return Begun{.code = AnswerCode::conflict, .message = std::move(why)}; };
     if (std::string missing = missing_means(OperationKind::failover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
@@ -288,7 +304,7 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
         const std::string bar = why_not_promotable(facts, {.orderly = primary >= 0, .wanted = node, .force = force});
         if (!bar.empty()) {
             const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
-            return refuse("the node cannot be promoted: " + bar + (cause.empty() ? "" : ": " + cause));
+            return refuse(fmt::format("the node cannot be promoted: {}{}", bar, cause.empty() ? "" : ": " + cause));
         }
     }
     if (primary < 0) {
@@ -307,25 +323,23 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
 Operations::Begun ClusterOperations::recover(int node, bool force) {
     const int primary = shared_.primary_node();
     if (std::string missing = missing_means(OperationKind::recovery, force); !missing.empty()) {
-        return {.code = AnswerCode::conflict, .message = std::move(missing)};
+        return refuse(std::move(missing));
     }
     if (primary < 0 || node == primary) {
-        return {.code = AnswerCode::conflict,
-                .message =
-                    primary < 0 ? "there is no primary to recover from" : "cannot recover the node: it is the primary"};
+        return refuse(primary < 0 ? "there is no primary to recover from"
+                                  : "cannot recover the node: it is the primary");
     }
     NodeObservation seen;
     const bool in_use = snapshots()[static_cast<size_t>(node)].status == NodeStatus::up;
     if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
-        return {.code = AnswerCode::conflict,
-                .message = "the node is in use and is receiving WAL: detach it first, or use --force"};
+        return refuse("the node is in use and is receiving WAL: detach it first, or use --force");
     }
     return begin(OperationKind::recovery, node, primary, {.force = true});
 }
 
 Operations::Begun ClusterOperations::restart(const Restart &asked) {
     if (std::string missing = missing_means(OperationKind::restart, asked.force); !missing.empty()) {
-        return {.code = AnswerCode::conflict, .message = std::move(missing)};
+        return refuse(std::move(missing));
     }
     int primary = shared_.primary_node();
     if (primary < 0) {
@@ -343,8 +357,7 @@ Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old
         return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
     }
     if (running()) {
-        return {.code = AnswerCode::conflict,
-                .message = std::string("a ").append(name_of(operation_.kind)) + " is in progress"};
+        return refuse(fmt::format("a {} is in progress", name_of(operation_.kind)));
     }
     Operation operation;
     operation.id = std::max(operation_.id, shared_.last_operation()) + 1;
@@ -366,7 +379,7 @@ Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old
     if (kind == OperationKind::failover) {
         hold(true);
     }
-    return {.code = AnswerCode::begun, .id = operation_.id, .message = std::string(name_of(kind)) + " has started"};
+    return {.code = AnswerCode::begun, .id = operation_.id, .message = fmt::format("{} has started", name_of(kind))};
 }
 
 Status ClusterOperations::start(const Terms &terms) {
@@ -423,9 +436,6 @@ void ClusterOperations::on_message(ControlMessage message) {
     }
     on_report(*report);
 }
-
-// Nothing to do: the process either continues to a defined state, or has exited and is handled by reap().
-void ClusterOperations::on_link_lost(const Error &) {}
 
 void ClusterOperations::on_report(const OperationReportBody &report) {
     switch (report.step) {
@@ -511,20 +521,18 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
         parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
     }
     const int64_t duration_us = operation_.ended_us - operation_.started_us;
+    const char *result = state == OperationState::succeeded ? "succeeded" : "failed";
     const LogLevel failure_level = stopped_ ? LogLevel::warning : LogLevel::error; // a shutdown cancels operations
     log_at(state == OperationState::succeeded ? LogLevel::notice : failure_level,
-           "{} {} after {} ms, sessions held for {} ms: {}", name_of(operation_.kind),
-           state == OperationState::succeeded ? "succeeded" : "failed", duration_us / 1000, operation_.hold_us / 1000,
-           message);
-    Event event;
-    event.type = event_of(operation_.kind);
+           "{} {} after {} ms, sessions held for {} ms: {}", name_of(operation_.kind), result, duration_us / 1000,
+           operation_.hold_us / 1000, message);
+    Event event = new_event(event_of(operation_.kind));
     event.node = operation_.node;
     event.old_primary = operation_.old_primary;
     event.epoch = operation_.node < 0 ? 0 : snapshots()[static_cast<size_t>(operation_.node)].epoch;
     event.time_us = operation_.ended_us;
     event.duration_us = duration_us;
-    event.text.set(shortened((state == OperationState::succeeded ? "succeeded: " : "failed: ") + std::string(message),
-                             event.text.kMost));
+    event.text.set(shortened(fmt::format("{}: {}", result, message), event.text.kMost));
     shared_.append_event(event);
     inform(true);
 }
@@ -550,7 +558,7 @@ bool ClusterOperations::reap(pid_t pid, int wait_status) {
     } else {
         finish(OperationState::failed,
                WIFSIGNALED(wait_status)
-                   ? "the operation's process was terminated by signal " + std::to_string(WTERMSIG(wait_status))
+                   ? fmt::format("the operation's process was terminated by signal {}", WTERMSIG(wait_status))
                : let_go ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
                         : std::string("the operation's process exited without reporting a result"));
     }
@@ -560,33 +568,10 @@ bool ClusterOperations::reap(pid_t pid, int wait_status) {
     return true;
 }
 
-void ClusterOperations::stop() { stopped_ = true; }
-
-void ClusterOperations::let_go() { link_.reset(); }
-
 // ---- With other pgbalancers ----
 //
 // This part runs operations with several pgbalancers. The leader starts them, every pgbalancer applies their holds, and
 // an agreed promotion is completed by the current leader.
-
-using namespace std::chrono_literals;
-
-namespace {
-
-constexpr auto kPromotionWait = 2ms; // short, because held sessions are waiting
-constexpr std::chrono::nanoseconds kProgressInterval = 2s;
-constexpr std::chrono::nanoseconds kPromiseRetry = 1s;
-constexpr HoldReason kOperationHolds[] = {kHoldSwitchover, kHoldFailover, kHoldRestart};
-
-bool is_of_standby(const AgreedOperation &operation) {
-    return operation.shown.kind == OperationKind::restart && operation.shown.node != operation.shown.old_primary;
-}
-
-bool is_over(const AgreedOperation &operation, OperationKind kind) {
-    return operation.shown.kind == kind && operation.shown.state != OperationState::running;
-}
-
-} // namespace
 
 bool ClusterOperations::decides() const { return council_ == nullptr || council_->leads(); }
 
@@ -621,7 +606,7 @@ void ClusterOperations::hold(bool on) {
 // ---- On a follower ----
 
 // A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
-std::optional<std::chrono::nanoseconds> ClusterOperations::look_as_follower() {
+NextCheck ClusterOperations::look_as_follower() {
     leads_since_ = 0ns;
     (void)failover_due();
     return std::nullopt;
@@ -771,7 +756,7 @@ bool ClusterOperations::keep_promise() {
         hold(false);
         return false;
     }
-    if (snapshots()[static_cast<size_t>(node)].status == NodeStatus::down && council_->finds_lost(node)) {
+    if (snapshots()[static_cast<size_t>(node)].status == NodeStatus::down && council_->majority_finds_lost(node)) {
         log_at(LogLevel::warning,
                "the node chosen for promotion is also lost; another standby may be promoted instead");
         record_.promised = -1;

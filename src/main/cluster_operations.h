@@ -33,7 +33,7 @@ namespace pgbalancer {
 
 class ChildWatch;
 class ProcessTitle;
-class Council;
+class WatchdogClient;
 
 // Operations is the interface through which requests start a failover, switchover, recovery or restart.
 
@@ -76,7 +76,7 @@ class Operations {
 };
 
 // With other pgbalancers, only the leader starts an operation, and only after they have agreed on it. A promotion is
-// also agreed first, so that the next leader can complete it (cluster_operations_agreed.cpp).
+// also agreed first, so that the next leader can complete it.
 class ClusterOperations final : public Operations, private ChildLink::Owner {
   public:
     // All parts must outlive the ClusterOperations.
@@ -99,16 +99,16 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
     // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
     // promotion. Returns when to call again if nothing changes.
-    std::optional<std::chrono::nanoseconds> look();
+    NextCheck look();
     // Returns true if `pid` was an operation's process. The caller must then call look().
     bool reap(pid_t pid, int wait_status);
     // Called when a shutdown begins. No new operation starts afterwards.
-    void stop();
+    void stop() { stopped_ = true; }
     // Closes the channel to the running operation, which then brings the cluster to a defined state by itself.
-    void let_go();
+    void let_go() { link_.reset(); }
 
     // -- With other pgbalancers. `council` must outlive this object. Nodes are named by index here, not by number.
-    void join(Council &council) { council_ = &council; }
+    void join(WatchdogClient &council) { council_ = &council; }
     // Returns the operation as it should be proposed to the other pgbalancers.
     const AgreedOperation &record() const { return record_; }
     // Apply the agreed operation: take_over() on a follower or a new leader, on_verdict() on the established leader.
@@ -127,15 +127,16 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
 
   private:
     void on_message(ControlMessage message) override;
-    void on_link_lost(const Error &why) override;
+    // Nothing to do: the process either continues to a defined state, or has exited and is handled by reap().
+    void on_link_lost(const Error &) override {}
 
-    std::optional<std::chrono::nanoseconds> look_for_stragglers();
+    NextCheck look_for_stragglers();
     std::vector<ReturnedNode> returned_nodes() const;
-    std::optional<std::chrono::nanoseconds> look_for_returned();
+    NextCheck look_for_returned();
     void tell_of_withheld_recovery();
     void begin_unasked(OperationKind kind, int node, int old_primary);
     // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
-    std::optional<std::chrono::nanoseconds> failover_due();
+    NextCheck failover_due();
     // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
     bool restarts_primary() const {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;
@@ -156,7 +157,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
 
     // With other pgbalancers
     bool decides() const;
-    std::optional<std::chrono::nanoseconds> look_as_follower();
+    NextCheck look_as_follower();
     bool keep_promise();
     void inform(bool at_once);
     void cease();
@@ -174,7 +175,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
     bool stopped_ = false;
 
-    Council *council_ = nullptr;
+    WatchdogClient *council_ = nullptr;
     AgreedOperation record_;
     std::optional<Terms> awaited_;            // set while the operation waits to be agreed before it starts
     int promotion_ = -1;                      // the node that the process has asked permission to promote; -1 = none

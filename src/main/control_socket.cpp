@@ -36,7 +36,7 @@ ControlSocket::~ControlSocket() {
 Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
     const std::string path = path_in(work_dir);
     if (connect_control_socket(work_dir)) {
-        return Error{"work_dir \"" + work_dir + "\" is in use by another running pgbalancer"};
+        return make_error("work_dir \"{}\" is in use by another running pgbalancer", work_dir);
     }
     auto fd = listen_privately(path, kMaxWaitingClients);
     if (!fd) {

@@ -1,10 +1,9 @@
 #include "main/operation_policy.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 
 namespace pgbalancer {
-
-// ---- Automatic recovery ----
 
 using namespace std::chrono_literals;
 
@@ -16,7 +15,27 @@ std::chrono::nanoseconds pause_after(int attempts) {
     return attempts == 0 ? 2s : std::min<std::chrono::seconds>(10s * (1 << std::min(attempts - 1, kMostDoublings)), 1h);
 }
 
+// A standby retries every wal_retrieve_retry_interval (5 s by default), so one that needs no help connects by then.
+constexpr std::chrono::nanoseconds kPatience = 7s;
+constexpr std::chrono::nanoseconds kAgain = 5min;
+
+// How late a schedule may start. Leaves time for others with the same start time, such as restarts of all nodes.
+constexpr int64_t kLatestUs = 300 * int64_t{1000000};
+
+ScheduleDecision drop(std::string_view why) { return {.step = ScheduleStep::drop, .why = why}; }
+
+// Limits the restarts, because the recovery itself may be what makes each pgbalancer lose the leadership.
+constexpr int kMostAttempts = 5;
+
+std::string story_of(const AgreedOperation &left, int self) {
+    return left.peer == self
+               ? std::string("this pgbalancer briefly lost the leadership")
+               : fmt::format("pgbalancer {}, which ran the operation, is no longer the leader", left.peer);
+}
+
 } // namespace
+
+// ---- Automatic recovery ----
 
 std::string_view reason_to_recover(const ReturnedNode &node) {
     if (node.status != NodeStatus::quarantined || !node.of_this_cluster || !node.may_be_changed ||
@@ -44,7 +63,7 @@ AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes
         const auto due = node.due.value_or(now + pause_after(node.attempts));
         node.due = due;
         if (due > now) {
-            decision.look_at = std::min(decision.look_at.value_or(due), due);
+            decision.look_at = earliest(decision.look_at, due);
         } else if (decision.node < 0) {
             decision.node = static_cast<int>(i);
             decision.attempt = ++node.attempts;
@@ -55,16 +74,6 @@ AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes
 }
 
 // ---- Standbys that follow an old primary ----
-
-using namespace std::chrono_literals;
-
-namespace {
-
-// A standby retries every wal_retrieve_retry_interval (5 s by default), so one that needs no help connects by then.
-constexpr std::chrono::nanoseconds kPatience = 7s;
-constexpr std::chrono::nanoseconds kAgain = 5min;
-
-} // namespace
 
 RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now) {
     nodes_.resize(nodes.size());
@@ -82,7 +91,7 @@ RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t pr
         const auto patient_until = *node.idle_since + kPatience;
         const auto due = node.told_of == primary ? std::max(patient_until, node.told_at + kAgain) : patient_until;
         if (due > now) {
-            decision.look_at = std::min(decision.look_at.value_or(due), due);
+            decision.look_at = earliest(decision.look_at, due);
         } else if (decision.node < 0) {
             decision.node = static_cast<int>(i);
             node.told_of = primary;
@@ -93,15 +102,6 @@ RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t pr
 }
 
 // ---- Schedules ----
-
-namespace {
-
-// How late a schedule may start. Leaves time for others with the same start time, such as restarts of all nodes.
-constexpr int64_t kLatestUs = 300 * int64_t{1000000};
-
-ScheduleDecision drop(std::string_view why) { return {.step = ScheduleStep::drop, .why = why}; }
-
-} // namespace
 
 ScheduleDecision decide_schedule(const Schedule &schedule, const ScheduleSituation &now) {
     if (!now.node_there) {
@@ -127,19 +127,6 @@ bool was_missed(const Schedule &schedule, int64_t now_us) { return schedule.at_u
 
 // ---- A change of leader ----
 
-namespace {
-
-// Limits the restarts, because the recovery itself may be what makes each pgbalancer lose the leadership.
-constexpr int kMostAttempts = 5;
-
-std::string story_of(const AgreedOperation &left, int self) {
-    return left.peer == self
-               ? std::string("this pgbalancer briefly lost the leadership")
-               : "pgbalancer " + std::to_string(left.peer) + ", which ran the operation, is no longer the leader";
-}
-
-} // namespace
-
 LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation &now) {
     if (left.shown.id == 0 || left.shown.state != OperationState::running) {
         return {};
@@ -159,9 +146,11 @@ LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation 
         return {.step = LegacyStep::conclude, .why = story + ", and there is no primary to recover from"};
     }
     if (left.attempt >= kMostAttempts) {
-        return {.step = LegacyStep::conclude,
-                .why = story + ", and the recovery was already started " + std::to_string(left.attempt) +
-                       " times; pgbalancer gives up, so request the recovery again"};
+        return {
+            .step = LegacyStep::conclude,
+            .why = fmt::format(
+                "{}, and the recovery was already started {} times; pgbalancer gives up, so request the recovery again",
+                story, left.attempt)};
     }
     return {.step = LegacyStep::anew, .why = story + ": starting the recovery again"};
 }

@@ -5,6 +5,7 @@
 #include "main/nodes/stored_state.h"
 #include "shm/layout.h"
 
+#include <algorithm>
 #include <chrono>
 #include <cstdint>
 #include <optional>
@@ -14,6 +15,12 @@
 #include <vector>
 
 namespace pgbalancer {
+
+// A monotonic time at which a decision must be made again, or nullopt if none is needed.
+using NextCheck = std::optional<std::chrono::nanoseconds>;
+inline NextCheck earliest(NextCheck one, NextCheck other) {
+    return one && other ? std::min(one, other) : one ? one : other;
+}
 
 // ---- Automatic recovery ----
 //
@@ -33,9 +40,9 @@ struct ReturnedNode {
 std::string_view reason_to_recover(const ReturnedNode &node);
 
 struct AutoRecoveryDecision {
-    int node = -1;                                   // the node to recover now; -1 = none
-    int attempt = 0;                                 // 1 for the first attempt since the node was last in use
-    std::optional<std::chrono::nanoseconds> look_at; // when the next recovery is due, if nothing changes
+    int node = -1;     // the node to recover now; -1 = none
+    int attempt = 0;   // 1 for the first attempt since the node was last in use
+    NextCheck look_at; // when the next recovery is due, if nothing changes
 };
 
 class AutoRecoveryWatch {
@@ -62,8 +69,8 @@ struct StandbyView {
 };
 
 struct RejoinDecision {
-    int node = -1;                                   // the standby to repoint now; -1 = none
-    std::optional<std::chrono::nanoseconds> look_at; // when the next standby is due, if nothing changes
+    int node = -1;     // the standby to repoint now; -1 = none
+    NextCheck look_at; // when the next standby is due, if nothing changes
 };
 
 class RejoinWatch {

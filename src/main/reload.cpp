@@ -8,6 +8,7 @@
 #include "common/private_keys.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
+#include "common/words.h"
 #include "config/config.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
@@ -21,6 +22,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <fmt/core.h>
 #include <string>
 #include <vector>
 
@@ -57,7 +59,7 @@ std::string unusable_text(const CredentialProblems &files) {
         return files.expired;
     }
     const size_t others = files.errors.size() - (files.expired.empty() ? 1 : 0);
-    return files.errors.front() + (others == 0 ? "" : " (and " + std::to_string(others) + " more, see the log)");
+    return files.errors.front() + (others == 0 ? "" : fmt::format(" (and {} more, see the log)", others));
 }
 
 // Builds the configuration that every process receives, from a valid `load`.
@@ -82,7 +84,7 @@ Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
 std::string change_text(const ParameterChange &change) {
     const auto shown = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
     const bool is_secret = change.from == change.to;
-    return change.name + (is_secret ? " changed" : " " + shown(change.from) + " -> " + shown(change.to)) +
+    return change.name + (is_secret ? " changed" : fmt::format(" {} -> {}", shown(change.from), shown(change.to))) +
            (change.reloadable ? "" : " (needs a restart)");
 }
 
@@ -122,7 +124,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     const bool switches_on = (!running.enable_pool_hba && load.config->enable_pool_hba) ||
                              (running.ssl == ClientEncryption::off && load.config->ssl != ClientEncryption::off);
     if (!files.errors.empty() && (!changes.empty() || switches_on)) {
-        return Error{files.errors.front() + "; nothing was changed"};
+        return make_error("{}; nothing was changed", files.errors.front());
     }
     auto reloaded = hand_out(running, load);
     const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : replace_file(path, *overrides, 0600);
@@ -178,7 +180,7 @@ Status Supervisor::reload(const std::string &changes) {
     auto reloaded = reload_configuration(config_, changes);
     if (reloaded) {
         for (const BackendConfig &backend : config_.backends) {
-            if (is_changed(changes, "backend_weight" + std::to_string(backend.id))) {
+            if (is_changed(changes, fmt::format("backend_weight{}", backend.id))) {
                 nodes_.forget_weight(backend.id);
             }
         }
@@ -251,9 +253,7 @@ void Supervisor::tell_of_reload() {
             log_at(LogLevel::notice, "configuration reloaded");
         }
         for (const Reload &reload : reloads) {
-            Event event;
-            event.type = *reload.event;
-            event.time_us = wall_now_us();
+            Event event = new_event(*reload.event);
             event.text.set(reload.changes.empty() ? config_.source_path : shortened(reload.changes, event.text.kMost));
             shared_.append_event(event);
         }

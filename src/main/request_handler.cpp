@@ -12,57 +12,10 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <fmt/core.h>
 #include <string>
 
 namespace pgbalancer {
-
-struct FormerConnections {
-    int idle = 0;   // closed as soon as their worker sees the request
-    int active = 0; // closed when their transactions end
-    int pinned = 0; // closed when their pinned sessions release them
-
-    int total() const { return idle + active + pinned; }
-};
-
-// Counts the server connections to `node` (-1 = any node) that were opened before the wall-clock time `before_us`.
-FormerConnections former_connections(const SharedState &shared, int node, int64_t before_us);
-
-// Builds the answer for the operator. `before` is the number of server connections at the time of the request.
-std::string reconnection_text(int before, const FormerConnections &left);
-
-FormerConnections former_connections(const SharedState &shared, int node, int64_t before_us) {
-    FormerConnections former;
-    for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
-            ConnectionInfo info;
-            ConnectionLease lease;
-            if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) ||
-                info.create_time_us >= before_us || (node >= 0 && info.node != node)) {
-                continue;
-            }
-            switch (lease.state) {
-            case ConnectionState::active: former.active++; break;
-            case ConnectionState::pinned: former.pinned++; break;
-            default: former.idle++; break;
-            }
-        }
-    }
-    return former;
-}
-
-std::string reconnection_text(int before, const FormerConnections &left) {
-    if (before == 0) {
-        return "there were no server connections to close";
-    }
-    std::string text = "server connections closed: " + std::to_string(before - left.total());
-    const auto add = [&text](int number, const char *when) {
-        text += number == 0 ? "" : "; still to be closed: " + std::to_string(number) + when;
-    };
-    add(left.idle, " shortly");
-    add(left.active, " when their transactions end");
-    add(left.pinned, " when their pinned sessions end or release them");
-    return text;
-}
 
 using namespace std::chrono_literals;
 
@@ -97,17 +50,62 @@ template <class Body> bool has_request_at(const ControlMessage &message, size_t 
            is_bool(offsetof(RequestBody, patient));
 }
 
+// The server connections that were opened before an operator's reconnect request, and are still open.
+struct FormerConnections {
+    int idle = 0;   // closed as soon as their worker sees the request
+    int active = 0; // closed when their transactions end
+    int pinned = 0; // closed when their pinned sessions release them
+
+    int total() const { return idle + active + pinned; }
+};
+
+// Counts the server connections to `node` (-1 = any node) that were opened before the wall-clock time `before_us`.
+FormerConnections former_connections(const SharedState &shared, int node, int64_t before_us) {
+    FormerConnections former;
+    for (int worker = 0; worker < shared.worker_count(); worker++) {
+        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+            ConnectionInfo info;
+            ConnectionLease lease;
+            if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) ||
+                info.create_time_us >= before_us || (node >= 0 && info.node != node)) {
+                continue;
+            }
+            switch (lease.state) {
+            case ConnectionState::active: former.active++; break;
+            case ConnectionState::pinned: former.pinned++; break;
+            default: former.idle++; break;
+            }
+        }
+    }
+    return former;
+}
+
+// Builds the answer for the operator. `before` is the number of server connections at the time of the request.
+std::string reconnection_text(int before, const FormerConnections &left) {
+    if (before == 0) {
+        return "there were no server connections to close";
+    }
+    std::string text = fmt::format("server connections closed: {}", before - left.total());
+    const auto add = [&text](int number, const char *when) {
+        text += number == 0 ? "" : fmt::format("; still to be closed: {}{}", number, when);
+    };
+    add(left.idle, " shortly");
+    add(left.active, " when their transactions end");
+    add(left.pinned, " when their pinned sessions end or release them");
+    return text;
+}
+
 bool is_to_show(RequestKind kind) {
     return kind == RequestKind::show_nodes || kind == RequestKind::show_history ||
            kind == RequestKind::show_operations || kind == RequestKind::show_forecast ||
            kind == RequestKind::show_schedules;
 }
 
-} // namespace
+// How long an answer waits for all pgbalancers to apply the change. A lost peer delays it by two seconds at most, but a
+// live peer may have trouble applying the change.
+constexpr std::chrono::microseconds kEverywherePatience = 15s;
 
-RequestHandler::Outcome RequestHandler::shutting_down() {
-    return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
-}
+} // namespace
 
 void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome, int text) {
     AnswerBody body{};
@@ -150,7 +148,7 @@ void RequestHandler::handle(const RequestBody &request, const UniqueFd &text, Re
         return;
     }
     if (is_for_leader(request.kind)) {
-        council_->ask_leader(request, text, from);
+        council_->leader_requests().ask(request, text, from);
         return;
     }
     if (const auto outcome = act(request, text, from)) {
@@ -162,7 +160,7 @@ void RequestHandler::forget(const Requester &gone) {
     std::erase_if(waiting_, [&gone](const Waiting &waiting) { return waiting.who == &gone; });
     std::erase_if(agreeing_, [&gone](const Agreeing &agreeing) { return agreeing.who == &gone; });
     if (council_ != nullptr) {
-        council_->forget(gone);
+        council_->leader_requests().forget(gone);
     }
 }
 
@@ -170,7 +168,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
                                                            Requester &from) {
     // resume is allowed during a shutdown, so that paused sessions can still finish.
     if (service_.stopping() && request.kind != RequestKind::stop && request.kind != RequestKind::resume) {
-        return shutting_down();
+        return unavailable("pgbalancer is shutting down");
     }
     if (is_about_node(request.kind)) {
         return about_node(request, from);
@@ -187,12 +185,11 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
     case RequestKind::configure: return reload(request, text, from);
     case RequestKind::reopen_logs: {
         const Status done = service_.reopen_logs();
-        return done ? Outcome{.message = "log files were reopened"}
-                    : Outcome{.code = AnswerCode::unavailable, .message = done.error().message};
+        return done ? Outcome{.message = "log files were reopened"} : unavailable(done.error().message);
     }
     case RequestKind::stop:
         if (request.mode > ShutDownMode::immediate) {
-            return Outcome{.code = AnswerCode::invalid, .message = "unknown stop mode"};
+            return invalid("unknown stop mode");
         }
         // Answer first, because the shutdown may end the requester's connection.
         answer(from, request.tag, {.message = "pgbalancer is shutting down"});
@@ -200,9 +197,8 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
         return std::nullopt;
     case RequestKind::transfer_lead:
     case RequestKind::remove_peer: // with use_watchdog, the watchdog answers these
-        return Outcome{.code = AnswerCode::conflict,
-                       .message = "this request needs the watchdog, but use_watchdog is off"};
-    default: return Outcome{.code = AnswerCode::invalid, .message = "unknown request"};
+        return conflict("this request needs the watchdog, but use_watchdog is off");
+    default: return invalid("unknown request");
     }
 }
 
@@ -211,7 +207,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
 std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestBody &request, Requester &from) {
     const bool any = request.kind == RequestKind::promote && request.node == -1;
     if (!any && (request.node < 0 || request.node >= nodes_.size())) {
-        return Outcome{.code = AnswerCode::invalid, .message = "no such node"};
+        return invalid("no such node");
     }
     Outcome outcome;
     NodeAnswer said;
@@ -221,16 +217,14 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
         // Do not attach an old primary while it is being replaced: writes sent to it would be lost.
         if (NodeSnapshot node; operations_.moves_primary() && shared_.read_node(request.node, node) &&
                                node.role == NodeRole::primary && node.status != NodeStatus::up) {
-            return Outcome{.code = AnswerCode::conflict,
-                           .message = "a failover or switchover is in progress: attach the node afterwards"};
+            return conflict("a failover or switchover is in progress: attach the node afterwards");
         }
         said = request.kind == RequestKind::enable ? nodes_.enable(request.node)
                                                    : nodes_.attach(request.node, request.force);
         break;
     case RequestKind::detach:
         if (operations_.moves_primary()) {
-            return Outcome{.code = AnswerCode::conflict,
-                           .message = "a failover or switchover is in progress: detach the node afterwards"};
+            return conflict("a failover or switchover is in progress: detach the node afterwards");
         }
         if (council_ != nullptr) {
             council_->begin_hold();
@@ -259,8 +253,9 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
 RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
     const std::string error = shared_.storage_error();
     if (outcome.code == AnswerCode::done && council_ == nullptr && !error.empty()) {
-        outcome.message += "; the change is in effect, but could not be saved in work_dir (" + error +
-                           "), and is lost if pgbalancer restarts before it is saved";
+        outcome.message += fmt::format("; the change is in effect, but could not be saved in work_dir ({}), and is "
+                                       "lost if pgbalancer restarts before it is saved",
+                                       error);
         outcome.not_stored = true;
     }
     return outcome;
@@ -269,10 +264,10 @@ RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
 // Starts a promotion, recovery or restart, or schedules it if the request has a start time.
 RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.kind == RequestKind::promote && request.leader != -1 && request.leader != nodes_.primary()) {
-        return {.code = AnswerCode::conflict, .message = "the node to switch over from is not the primary"};
+        return conflict("the node to switch over from is not the primary");
     }
     if (request.conditions.role > NodeRole::standby) {
-        return {.code = AnswerCode::invalid, .message = "the role must be primary or standby"};
+        return invalid("the role must be primary or standby");
     }
     if (request.at_us != 0 && request.kind != RequestKind::recover) {
         return keep(scheduler_.add(request));
@@ -342,10 +337,8 @@ RequestHandler::Outcome RequestHandler::turn_maintenance(bool on) {
 }
 
 void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
-    Event event;
-    event.type = type;
+    Event event = new_event(type);
     event.epoch = nodes_.epoch();
-    event.time_us = wall_now_us();
     event.duration_us = duration.count();
     shared_.append_event(event);
 }
@@ -354,7 +347,7 @@ void RequestHandler::record(EventType type, std::chrono::microseconds duration) 
 
 std::optional<RequestHandler::Outcome> RequestHandler::reconnect(const RequestBody &request, Requester &from) {
     if (request.node < -1 || request.node >= nodes_.size()) {
-        return Outcome{.code = AnswerCode::invalid, .message = "no such node"};
+        return invalid("no such node");
     }
     const int64_t now_us = wall_now_us();
     const int before = former_connections(shared_, request.node, now_us).total();
@@ -377,7 +370,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody 
     if (request.kind == RequestKind::configure) {
         auto read = read_sealed_text(text);
         if (!read) {
-            return Outcome{.code = AnswerCode::invalid, .message = read.error().message};
+            return invalid(read.error().message);
         }
         changes = std::move(*read);
     }
@@ -391,12 +384,8 @@ std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody 
     if (begun) {
         return std::nullopt;
     }
-    forget_request(from, request.tag);
-    return Outcome{.code = AnswerCode::invalid, .message = begun.error().message};
-}
-
-void RequestHandler::forget_request(const Requester &who, uint64_t tag) {
-    std::erase_if(waiting_, [&](const Waiting &waiting) { return waiting.who == &who && waiting.tag == tag; });
+    std::erase_if(waiting_, [&](const Waiting &waiting) { return waiting.who == &from && waiting.tag == request.tag; });
+    return invalid(begun.error().message);
 }
 
 void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
@@ -406,13 +395,11 @@ void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
     waiting_.erase(reloads, waiting_.end());
     Outcome outcome{.message = "the configuration is in effect in every process"};
     if (!gaps.outdated.empty()) {
-        outcome = {.code = AnswerCode::unavailable,
-                   .message = "the previous configuration is still in use in " + gaps.outdated +
-                              "; see the log for the reason"};
+        outcome = unavailable(
+            fmt::format("the previous configuration is still in use in {}; see the log for the reason", gaps.outdated));
     } else if (!gaps.unusable.empty()) {
-        outcome = {.code = AnswerCode::invalid,
-                   .message = gaps.unusable +
-                              "; the previous contents of this file stay in use, and all other changes were applied"};
+        outcome = invalid(gaps.unusable +
+                          "; the previous contents of this file stay in use, and all other changes were applied");
     }
     if (!gaps.missing.empty()) {
         outcome.message += "; " + gaps.missing;
@@ -441,11 +428,10 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     const bool late = waiting.deadline != 0ns && monotonic_now() >= waiting.deadline;
     if (waiting.kind == RequestKind::pause) {
         if (service_.stopping()) {
-            return shutting_down();
+            return unavailable("pgbalancer is shutting down");
         }
         if ((shared_.hold() & kHoldPause) == 0) {
-            return Outcome{.code = AnswerCode::conflict,
-                           .message = "not paused: another request resumed pgbalancer in the meantime"};
+            return conflict("not paused: another request resumed pgbalancer in the meantime");
         }
         if (shared_.all_held()) {
             return Outcome{.message = "paused: no transaction is running"};
@@ -468,11 +454,10 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if ((node.status == NodeStatus::draining || drains_elsewhere) && !late) {
         return std::nullopt;
     }
-    const std::string now = "node " + std::to_string(node.id) + " is " + std::string(name_of(node.status)) +
-                            (drains_elsewhere ? "; other pgbalancers are still draining the node" : "");
+    const std::string now = fmt::format("node {} is {}{}", node.id, name_of(node.status),
+                                        drains_elsewhere ? "; other pgbalancers are still draining the node" : "");
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
-        return Outcome{.code = AnswerCode::conflict,
-                       .message = now + ", because another request interrupted the drain"};
+        return conflict(now + ", because another request interrupted the drain");
     }
     return with_storage({.message = now});
 }
@@ -505,8 +490,8 @@ void RequestHandler::show(const RequestBody &request, Requester &from) const {
                {.code = !ended                                         ? AnswerCode::begun
                         : operation.state == OperationState::succeeded ? AnswerCode::done
                                                                        : AnswerCode::unavailable,
-                .message = std::string(name_of(operation.kind)) + " " + std::string(name_of(operation.state)) + ": " +
-                           std::string(operation.message.view()),
+                .message = fmt::format("{} {}: {}", name_of(operation.kind), name_of(operation.state),
+                                       operation.message.view()),
                 .operation = request.schedule});
         return;
     }
@@ -517,23 +502,13 @@ void RequestHandler::show(const RequestBody &request, Requester &from) const {
                                                                              : report_operations(shared_);
     const auto sealed = seal_text(report);
     if (!sealed) {
-        answer(from, request.tag, {.code = AnswerCode::unavailable, .message = sealed.error().message});
+        answer(from, request.tag, unavailable(sealed.error().message));
         return;
     }
     answer(from, request.tag, {}, sealed->get());
 }
 
 // ---- With other pgbalancers ----
-
-using namespace std::chrono_literals;
-
-namespace {
-
-// How long an answer waits for all pgbalancers to apply the change. A lost peer delays it by two seconds at most, but a
-// live peer may have trouble applying the change.
-constexpr std::chrono::microseconds kEverywherePatience = 15s;
-
-} // namespace
 
 bool RequestHandler::is_for_leader(RequestKind kind) const {
     if (council_ == nullptr || service_.stopping()) {
@@ -570,12 +545,11 @@ void RequestHandler::conclude(Requester &who, uint64_t tag, const Outcome &outco
 void RequestHandler::on_settled() {
     std::vector<Agreeing> settled;
     std::erase_if(agreeing_, [&](Agreeing &agreeing) {
-        const Agreement::Fate fate = council_->fate(agreeing.change);
-        if (fate == Agreement::Fate::lost) {
-            agreeing.outcome = {.code = AnswerCode::unavailable,
-                                .message =
-                                    "this pgbalancer is no longer the leader; check whether the request took effect"};
-        } else if (fate == Agreement::Fate::open) {
+        const auto status = council_->status_of(agreeing.change);
+        if (status == WatchdogClient::ChangeStatus::lost) {
+            agreeing.outcome =
+                unavailable("this pgbalancer is no longer the leader; check whether the request took effect");
+        } else if (status == WatchdogClient::ChangeStatus::pending) {
             if (monotonic_now() < agreeing.deadline) {
                 return false;
             }
@@ -596,7 +570,7 @@ void RequestHandler::on_settled() {
     }
 }
 
-void RequestHandler::take_over(int64_t paused_since_us, int64_t maintenance_since_us) {
+void RequestHandler::adopt(int64_t paused_since_us, int64_t maintenance_since_us) {
     const bool paused = paused_since_us != 0;
     if (paused != ((shared_.hold() & kHoldPause) != 0)) {
         shared_.set_hold(kHoldPause, paused);
@@ -604,7 +578,7 @@ void RequestHandler::take_over(int64_t paused_since_us, int64_t maintenance_sinc
         log_at(LogLevel::notice, "{}", paused ? "paused: new transactions wait" : "resumed");
     }
     paused_since_us_ = paused_since_us;
-    maintenance_.take_over(maintenance_since_us);
+    maintenance_.adopt(maintenance_since_us);
 }
 
 bool RequestHandler::awaits_others() const {
@@ -626,18 +600,15 @@ bool Maintenance::turn(bool on) {
     if (on == shared_.in_maintenance()) {
         return false;
     }
-    const int64_t now_us = wall_now_us();
-    Event event;
-    event.type = on ? EventType::maintenance_began : EventType::maintenance_ended;
-    event.time_us = now_us;
-    event.duration_us = on ? 0 : now_us - shared_.maintenance_since_us();
+    Event event = new_event(on ? EventType::maintenance_began : EventType::maintenance_ended);
+    event.duration_us = on ? 0 : event.time_us - shared_.maintenance_since_us();
     shared_.append_event(event);
-    shared_.note_maintenance(on ? now_us : 0);
+    shared_.note_maintenance(on ? event.time_us : 0);
     tell();
     return true;
 }
 
-void Maintenance::take_over(int64_t since_us) {
+void Maintenance::adopt(int64_t since_us) {
     if (since_us != shared_.maintenance_since_us()) {
         shared_.note_maintenance(since_us);
         tell();

@@ -35,7 +35,7 @@ class Maintenance {
     // Turns maintenance mode on or off. Returns true if the mode changed.
     bool turn(bool on);
     // Applies the mode that was requested at another pgbalancer. `since_us` is when it began; 0 means off.
-    void take_over(int64_t since_us);
+    void adopt(int64_t since_us);
 
   private:
     void remind();
@@ -108,11 +108,12 @@ class RequestHandler {
 
     // -- With other pgbalancers. `council` must outlive this object. Requests that concern all pgbalancers go to the
     // leader, and are answered after agreement. stop, reload and reconnect affect only this instance.
-    void join(Council &council) { council_ = &council; }
-    // Answers the requests whose agreement has been decided or has timed out. Call it when Council::fate() changes.
+    void join(WatchdogClient &council) { council_ = &council; }
+    // Answers the requests whose agreement has been decided or has timed out. Call it when WatchdogClient::status_of()
+    // changes.
     void on_settled();
     // Applies the agreed pause and maintenance mode, which were requested at another pgbalancer.
-    void take_over(int64_t paused_since_us, int64_t maintenance_since_us);
+    void adopt(int64_t paused_since_us, int64_t maintenance_since_us);
     int64_t paused_since_us() const { return paused_since_us_; } // 0 = not paused
     bool awaits_others() const; // a pause or detach request waits for transactions on all pgbalancers to end
 
@@ -148,7 +149,9 @@ class RequestHandler {
         bool configures = false;
     };
 
-    static Outcome shutting_down();
+    static Outcome invalid(std::string why) { return {.code = AnswerCode::invalid, .message = std::move(why)}; }
+    static Outcome conflict(std::string why) { return {.code = AnswerCode::conflict, .message = std::move(why)}; }
+    static Outcome unavailable(std::string why) { return {.code = AnswerCode::unavailable, .message = std::move(why)}; }
     bool is_for_leader(RequestKind kind) const;
     void conclude(Requester &who, uint64_t tag, const Outcome &outcome, bool configures = false);
     static void answer(Requester &who, uint64_t tag, const Outcome &outcome, int text = -1);
@@ -164,7 +167,6 @@ class RequestHandler {
     std::optional<Outcome> reconnect(const RequestBody &request, Requester &from);
     std::optional<Outcome> reload(const RequestBody &request, const UniqueFd &text, Requester &from);
     void show(const RequestBody &request, Requester &from) const;
-    void forget_request(const Requester &who, uint64_t tag);
     void wait(Waiting waiting);
     void look_again();
     std::optional<Outcome> outcome_of(const Waiting &waiting) const;
@@ -181,7 +183,7 @@ class RequestHandler {
     TimerEvent look_timer_;
     std::chrono::nanoseconds paused_at_{0}; // start of the pause: monotonic here, wall clock below for the peers
     int64_t paused_since_us_ = 0;
-    Council *council_ = nullptr;
+    WatchdogClient *council_ = nullptr;
     std::vector<Agreeing> agreeing_;
     TimerEvent agreeing_timer_;
 };

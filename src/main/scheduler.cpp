@@ -8,6 +8,7 @@
 #include "shm/names.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -48,7 +49,7 @@ Scheduler::Answer Scheduler::add(const RequestBody &request) {
     if (rival != present.end()) {
         if (wanted.kind == OperationKind::restart) {
             return {.code = AnswerCode::conflict,
-                    .message = "there is already " + describe(*rival) + ", schedule " + std::to_string(rival->id)};
+                    .message = fmt::format("there is already {}, schedule {}", describe(*rival), rival->id)};
         }
         text += ", replacing " + describe(*rival);
     }
@@ -59,14 +60,12 @@ Scheduler::Answer Scheduler::add(const RequestBody &request) {
 
 // Refuses a schedule that is already known to fail. The answer's code is `done` if there is no objection.
 Scheduler::Answer Scheduler::refusal_of(const Schedule &schedule) const {
-    const auto conflict = [](std::string why) {
-        return Answer{.code = AnswerCode::conflict, .message = std::move(why)};
-    };
+    const auto conflict = [](std::string why) { return Answer{AnswerCode::conflict, std::move(why)}; };
     if (schedule.at_us <= wall_now_us()) {
         const std::string clock =
-            council_ == nullptr ? ""
-                                : ", by the clock of pgbalancer " + std::to_string(council_->self()) + ", the leader";
-        return {.code = AnswerCode::invalid, .message = utc_time(schedule.at_us) + " is in the past" + clock};
+            council_ == nullptr ? "" : fmt::format(", by the clock of pgbalancer {}, the leader", council_->self());
+        return {.code = AnswerCode::invalid,
+                .message = fmt::format("{} is in the past{}", utc_time(schedule.at_us), clock)};
     }
     if (schedule.kind == OperationKind::switchover && schedule.node < 0) {
         return conflict("cannot schedule a switchover: there is no primary");
@@ -82,7 +81,7 @@ Scheduler::Answer Scheduler::remove(uint64_t id) {
     const std::vector<Schedule> present = shared_.schedules();
     const auto found = std::ranges::find(present, id, &Schedule::id);
     if (found == present.end()) {
-        return {.code = AnswerCode::unknown, .message = "there is no schedule " + std::to_string(id)};
+        return {.code = AnswerCode::unknown, .message = fmt::format("there is no schedule {}", id)};
     }
     const std::string text = "deleted: " + describe(*found);
     shared_.withdraw_schedule(*found);
@@ -100,11 +99,11 @@ void Scheduler::drop_missed() {
     }
 }
 
-std::optional<std::chrono::nanoseconds> Scheduler::look() {
+NextCheck Scheduler::look() {
     if (council_ != nullptr && !council_->leads()) {
         return std::nullopt;
     }
-    std::optional<std::chrono::nanoseconds> next;
+    NextCheck next;
     for (const Schedule &schedule : shared_.schedules()) {
         const int64_t now_us = wall_now_us();
         const ScheduleDecision decision = decide_schedule(
@@ -119,7 +118,7 @@ std::optional<std::chrono::nanoseconds> Scheduler::look() {
             const bool soon = now_us < schedule.at_us && schedule.at_us - now_us < kLongestSleep.count();
             const auto at =
                 monotonic_now() + (soon ? std::chrono::microseconds(schedule.at_us - now_us) : kLongestSleep);
-            next = std::min(next.value_or(at), at);
+            next = earliest(next, at);
             break;
         }
         case ScheduleStep::begin: begin(schedule); break;
@@ -146,7 +145,7 @@ void Scheduler::begin(const Schedule &schedule) {
 
 void Scheduler::drop(const Schedule &schedule, std::string_view why) {
     shared_.withdraw_schedule(schedule);
-    tell(schedule, "skipped: " + describe(schedule) + ": " + std::string(why));
+    tell(schedule, fmt::format("skipped: {}: {}", describe(schedule), why));
 }
 
 // ---- Messages ----
@@ -159,24 +158,21 @@ bool Scheduler::exists(int node) const {
 std::string Scheduler::describe(const Schedule &schedule) const {
     const auto name = [this](int node) {
         NodeSnapshot now;
-        return node >= 0 && shared_.read_node(node, now) ? "node " + std::to_string(now.id) : std::string("a node");
+        return node >= 0 && shared_.read_node(node, now) ? fmt::format("node {}", now.id) : std::string("a node");
     };
     const std::string at = " at " + utc_time(schedule.at_us);
     if (schedule.kind == OperationKind::restart) {
-        return "a restart of " + name(schedule.node) + at;
+        return fmt::format("a restart of {}{}", name(schedule.node), at);
     }
-    return "a switchover from " + name(schedule.node) + " to " +
-           (schedule.candidate < 0 ? "the most advanced standby" : name(schedule.candidate)) + at;
+    return fmt::format("a switchover from {} to {}{}", name(schedule.node),
+                       schedule.candidate < 0 ? "the most advanced standby" : name(schedule.candidate), at);
 }
 
 uint64_t Scheduler::tell(const Schedule &schedule, const std::string &text) {
     log_at(LogLevel::notice, "{}", text);
-    Event event;
-    event.type = EventType::schedule;
+    Event event = new_event(EventType::schedule, text);
     event.node = schedule.node;
     event.epoch = nodes_.epoch();
-    event.time_us = wall_now_us();
-    event.text.set(text);
     return shared_.append_event(event);
 }
 

@@ -31,14 +31,14 @@ class Scheduler {
     Answer remove(uint64_t id);
 
     // With other pgbalancers, only the leader starts scheduled operations.
-    void join(const Council &council) { council_ = &council; }
+    void join(const WatchdogClient &council) { council_ = &council; }
     // Notes the highest schedule number that any pgbalancer has assigned, so that it is not used again.
     void note_last(uint64_t id) { last_id_ = std::max(last_id_, id); }
 
     // Drops and reports saved schedules whose time has passed. Call it once at startup, before look().
     void drop_missed();
     // Starts the operations that are due. Call it after every change of nodes or operations, and at the returned time.
-    std::optional<std::chrono::nanoseconds> look();
+    NextCheck look();
 
   private:
     Answer refusal_of(const Schedule &schedule) const;
@@ -51,7 +51,7 @@ class Scheduler {
     SharedState &shared_;
     const NodeTable &nodes_;
     Operations &operations_;
-    const Council *council_ = nullptr;
+    const WatchdogClient *council_ = nullptr;
     uint64_t last_id_ = 0;
 };
 

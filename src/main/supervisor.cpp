@@ -14,6 +14,7 @@
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <fmt/core.h>
 #include <sys/wait.h>
 
 namespace pgbalancer {
@@ -31,13 +32,22 @@ Supervisor::Supervisor(Config config, Parts parts)
                    .watch = &watch_}),
       scheduler_(shared_, nodes_, operations_), requests_(loop_, shared_, nodes_, operations_, scheduler_, *this),
       address_({.loop = loop_, .shared = shared_, .title = parts_.title, .config = config_, .watch = &watch_}),
-      passwords_(loop_, parts_.title, watch_), leadership_(loop_, shared_),
+      passwords_(loop_, parts_.title, watch_),
       children_(
           {.workers = config_.num_init_children, .watchdog = config_.use_watchdog, .restapi = config_.enable_rest_api},
           *this),
       control_(loop_, parts_.control_socket, requests_, nodes_) {
     random_bytes(login_key_);
-    join_others();
+    if (config_.use_watchdog) {
+        seat_ = std::make_unique<WatchdogClient>(WatchdogClient::Parts{.loop = loop_,
+                                                                       .shared = shared_,
+                                                                       .config = config_,
+                                                                       .nodes = nodes_,
+                                                                       .operations = operations_,
+                                                                       .scheduler = scheduler_,
+                                                                       .requests = requests_,
+                                                                       .host = *this});
+    }
 }
 
 int Supervisor::run() {
@@ -53,15 +63,11 @@ int Supervisor::run() {
         }
     }
     want_authenticator();
-    Event event;
-    event.type = EventType::started;
+    Event event = new_event(EventType::started);
     event.time_us = shared_.start_time_us();
     shared_.append_event(event);
     if (!seat_) {
         scheduler_.drop_missed(); // only without peers: another pgbalancer may have run them
-    }
-    if (config_.use_watchdog) {
-        leadership_.begin();
     }
     update_status();
     look_at_nodes();
@@ -69,7 +75,7 @@ int Supervisor::run() {
     on_tick();
     while (!finished_ && loop_.turn()) {
         if (seat_) {
-            seat_->look();
+            seat_->after_turn();
         }
         remember_soon();
         wake_workers();
@@ -176,27 +182,13 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     case ControlType::sync_report: new_standbys_ = true; return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);
     case ControlType::request: return take_request(child, message);
-    case ControlType::shut_down:
-    case ControlType::reload:
-    case ControlType::reopen_logs:
-    case ControlType::look:
-    case ControlType::answer:
-    case ControlType::operation_report:
-    case ControlType::proceed:
-    case ControlType::session:
-    case ControlType::open_connection:
-    case ControlType::tls_client:
-    case ControlType::client:
-    case ControlType::in_force:
-    case ControlType::propose:
-    case ControlType::leave: return false;
     case ControlType::agreed:
     case ControlType::proposed:
     case ControlType::ask_leader:
     case ControlType::leader_answer:
     case ControlType::distant_cancel: return take_from_others(child, message);
+    default: return false; // no child sends this type to the supervisor
     }
-    return false;
 }
 
 void Supervisor::on_ready(ChildRecord &child) {
@@ -282,17 +274,15 @@ void Supervisor::wake_workers() {
 
 void Supervisor::update_status() {
     const bool paused = (shared_.hold() & kHoldPause) != 0;
-    const std::string text = "since: " + utc_time(shared_.start_time_us()) + "\n" + "state: " +
-                             (stopping_        ? "shutting down"
-                              : paused         ? "paused: new transactions wait"
-                              : service_ready_ ? "serving"
-                                               : "starting") +
-                             "\n" + (shared_.in_maintenance() ? maintenance_text(shared_) + "\n" : std::string()) +
-                             "listening: " + parts_.listeners.description() + "\n" +
-                             "workers: " + std::to_string(children_.ready(ChildKind::worker)) + " of " +
-                             std::to_string(children_.worker_count()) + " ready\n" +
-                             "health: " + (children_.health().ready ? "ready" : "not ready") + "\n" +
-                             nodes_.description();
+    const char *state = stopping_        ? "shutting down"
+                        : paused         ? "paused: new transactions wait"
+                        : service_ready_ ? "serving"
+                                         : "starting";
+    const std::string text = fmt::format(
+        "since: {}\nstate: {}\n{}listening: {}\nworkers: {} of {} ready\nhealth: {}\n{}",
+        utc_time(shared_.start_time_us()), state, shared_.in_maintenance() ? maintenance_text(shared_) + "\n" : "",
+        parts_.listeners.description(), children_.ready(ChildKind::worker), children_.worker_count(),
+        children_.health().ready ? "ready" : "not ready", nodes_.description());
     const Status written = parts_.status_file.write(text);
     if (!std::exchange(status_outdated_, !written) && !written) {
         log_at(LogLevel::warning, "{}", written.error().message);

@@ -37,7 +37,7 @@ namespace pgbalancer {
 
 struct Reloaded;
 
-class Supervisor final : private RequestHandler::Service, private ClusterSeat::Host {
+class Supervisor final : private RequestHandler::Service, private WatchdogClient::Host {
   public:
     // The referenced parts must outlive the supervisor.
     struct Parts {
@@ -109,11 +109,9 @@ class Supervisor final : private RequestHandler::Service, private ClusterSeat::H
     void wake_workers();
 
     // With other pgbalancers (supervisor_peers.cpp)
-    void join_others();
     bool take_from_others(const ChildRecord &child, ControlMessage &message);
     void cancel_for_others(const DistantCancelBody &request);
     bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
-    Status change_parameters(const std::string &changes) override { return reload(changes); }
     bool is_reloading() const override;
     std::string outdated() const override;
 
@@ -155,10 +153,9 @@ class Supervisor final : private RequestHandler::Service, private ClusterSeat::H
     ClusterOperations operations_;
     Scheduler scheduler_;
     RequestHandler requests_;
-    std::unique_ptr<ClusterSeat> seat_; // null without use_watchdog
+    std::unique_ptr<WatchdogClient> seat_; // null without use_watchdog
     VirtualAddress address_;
     PasswordDesk passwords_;
-    LeadershipNews leadership_;
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;

@@ -62,16 +62,10 @@ void Supervisor::look_at_nodes() {
     if (nodes_.look()) {
         update_status();
     }
-    auto operation = operations_.look();
-    if (const auto scheduled = scheduler_.look()) {
-        operation = std::min(operation.value_or(*scheduled), *scheduled);
-    }
+    const NextCheck operation = operations_.look();
+    const NextCheck schedule = scheduler_.look();
     node_timer_.disarm();
-    auto next = nodes_.next_look();
-    if (operation) {
-        next = std::min(next.value_or(*operation), *operation);
-    }
-    if (next) {
+    if (const NextCheck next = earliest(nodes_.next_look(), earliest(operation, schedule))) {
         const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
         node_timer_.arm<&Supervisor::look_at_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
     }
@@ -98,19 +92,6 @@ void Supervisor::suspect(int node) {
 
 // ---- The other pgbalancers ----
 
-void Supervisor::join_others() {
-    if (config_.use_watchdog) {
-        seat_ = std::make_unique<ClusterSeat>(ClusterSeat::Parts{.loop = loop_,
-                                                                 .shared = shared_,
-                                                                 .config = config_,
-                                                                 .nodes = nodes_,
-                                                                 .operations = operations_,
-                                                                 .scheduler = scheduler_,
-                                                                 .requests = requests_,
-                                                                 .host = *this});
-    }
-}
-
 // Handles a message that concerns the other pgbalancers. Returns false if it is invalid, or this child may not send it.
 bool Supervisor::take_from_others(const ChildRecord &child, ControlMessage &message) {
     if (message.type == ControlType::distant_cancel) {
@@ -125,7 +106,7 @@ bool Supervisor::take_from_others(const ChildRecord &child, ControlMessage &mess
         }
         return true;
     }
-    return child.kind == ChildKind::watchdog && seat_ && seat_->take(message);
+    return child.kind == ChildKind::watchdog && seat_ && seat_->handle(message);
 }
 
 void Supervisor::cancel_for_others(const DistantCancelBody &request) {

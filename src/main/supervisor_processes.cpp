@@ -26,8 +26,6 @@
 
 namespace pgbalancer {
 
-// ---- Starting and replacing children ----
-
 using namespace std::chrono_literals;
 
 namespace {
@@ -44,7 +42,13 @@ std::string describe_end(int status) {
     return fmt::format("ended with exit code {}", WEXITSTATUS(status));
 }
 
+void keep(ChildSpec &spec, const std::vector<int> &descriptors) {
+    std::ranges::copy_if(descriptors, std::back_inserter(spec.keep), [](int descriptor) { return descriptor >= 0; });
+}
+
 } // namespace
+
+// ---- Starting and replacing children ----
 
 void Supervisor::make_inboxes() {
     for (int i = 0; config_.num_init_children > 1 && i < config_.num_init_children; i++) {
@@ -157,11 +161,7 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
         return;
     }
     log_at(LogLevel::error, "{}", how);
-    Event event;
-    event.type = EventType::worker_died;
-    event.time_us = wall_now_us();
-    event.text.set(how);
-    shared_.append_event(event);
+    shared_.append_event(new_event(EventType::worker_died, how));
 
     const auto lifetime = monotonic_now() - child.forked_at;
     child.quick_deaths = is_quick_death(lifetime) ? child.quick_deaths + 1 : 0;
@@ -263,14 +263,6 @@ void Supervisor::on_child_timer(ChildRecord &child) {
 // ---- The kinds of children ----
 //
 // This part has the body of each kind of child, and the descriptors that it keeps. The bodies run in the child.
-
-namespace {
-
-void keep(ChildSpec &spec, const std::vector<int> &descriptors) {
-    std::ranges::copy_if(descriptors, std::back_inserter(spec.keep), [](int descriptor) { return descriptor >= 0; });
-}
-
-} // namespace
 
 ChildSpec Supervisor::role_of(const ChildRecord &child, UniqueFd &control) {
     ChildSpec spec;
@@ -393,8 +385,6 @@ ChildSpec Supervisor::watchdog_role(UniqueFd &control) {
 // ---- Shutdown ----
 //
 // A shutdown stops the workers first and then the other children, as decide_shutdown() directs.
-
-using namespace std::chrono_literals;
 
 void Supervisor::stop_service(int exit_code, const std::string &why) {
     failure_ = fmt::format("cannot continue: {}; see the earlier log messages of that process", why);

@@ -9,6 +9,7 @@
 #include "shm/watchdog_report.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <limits>
 
 namespace pgbalancer {
@@ -17,10 +18,21 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kLeaderLook = 100ms;
+constexpr auto kLeaderPollInterval = 100ms;
+constexpr auto kLeaderChangeInterval = 200ms;
+// Polling for compliance starts fast, because all pgbalancers wait for it, and slows down if it takes long.
+constexpr std::chrono::microseconds kFirstPollDelay = 1ms;
+constexpr std::chrono::microseconds kMaxPollDelay = 50ms;
+constexpr auto kProposalRetry = 50ms;
 // After this time a reload counts as applied, so that one slow process cannot keep this instance from following.
 constexpr int64_t kReloadPatienceUs = 1'000'000;
 constexpr uint64_t kNotAgreedYet = std::numeric_limits<uint64_t>::max();
+constexpr auto kEarlyLook = 10ms;
+constexpr auto kEarlyPatience = 2s;
+
+template <class Body> std::span<const std::byte> bytes_of(const Body &body) {
+    return std::as_bytes(std::span(&body, 1));
+}
 
 bool concerns_all(const Event &event) {
     switch (event.type) {
@@ -38,116 +50,81 @@ bool concerns_all(const Event &event) {
     }
 }
 
+AnswerBody refusal(uint64_t tag, std::string_view why) {
+    AnswerBody answer{};
+    answer.tag = tag;
+    answer.code = AnswerCode::unavailable;
+    shortened(why, sizeof answer.message - 1).copy(answer.message, sizeof answer.message - 1);
+    return answer;
+}
+
 } // namespace
 
-ClusterSeat::ClusterSeat(Parts parts)
-    : parts_(parts), shared_(parts.shared), leader_requests_(
-                                                parts.loop, parts.nodes, parts.requests, [this] { return leads(); },
-                                                [this](ControlType type, std::span<const std::byte> body, int text) {
-                                                    return parts_.host.tell_watchdog(type, body, text);
-                                                }),
-      agreement_(parts.loop, *this, parts.config.pgbalancer_node_id),
-      parameters_([this](const std::string &lines) { return parts_.host.change_parameters(lines); }) {
+WatchdogClient::WatchdogClient(Parts parts)
+    : parts_(parts), shared_(parts.shared),
+      leader_requests_(parts.loop, parts.nodes, parts.requests, std::bind_front(&WatchdogClient::leads, this),
+                       std::bind_front(&Host::tell_watchdog, &parts.host)),
+      parameters_(std::bind_front(&Host::reload, &parts.host)) {
     read_parameters();
     parts_.nodes.take_part(NodeTable::Say::follows);
     parts_.operations.join(*this);
     parts_.requests.join(*this);
     parts_.scheduler.join(*this);
+    leader_change_timer_.arm<&WatchdogClient::record_leader_change>(parts_.loop, kLeaderChangeInterval, this, true);
 }
 
-// ---- The watchdog process ----
+// ---- For the supervisor ----
 
-bool ClusterSeat::take(ControlMessage &message) {
+bool WatchdogClient::handle(ControlMessage &message) {
     switch (message.type) {
     case ControlType::agreed: {
-        const auto body = message.body_as<AgreedBody>();
         const auto text = read_sealed_text(message.fd);
-        if (!body || !text) {
-            return false;
-        }
-        agreement_.on_agreed(*body, *text);
-        return true;
+        return text && message.with_body<AgreedBody>([&](const AgreedBody &body) { on_agreed(body, *text); });
     }
-    case ControlType::proposed: {
-        const auto body = message.body_as<ProposedBody>();
-        if (body) {
-            agreement_.on_proposed(*body);
-        }
-        return body.has_value();
-    }
+    case ControlType::proposed:
+        return message.with_body<ProposedBody>([this](const ProposedBody &body) { on_proposed(body); });
     case ControlType::ask_leader: return leader_requests_.take_question(std::move(message));
     case ControlType::leader_answer: return leader_requests_.take_answer(message);
     default: return false;
     }
 }
 
-void ClusterSeat::on_watchdog_gone() {
-    agreement_.on_watchdog_gone();
+void WatchdogClient::on_watchdog_gone() {
+    stop_leading();
+    reported_ = {}; // the next watchdog process must be sent the progress again
+    adopt_all(false);
     leader_requests_.on_watchdog_gone();
 }
 
-bool ClusterSeat::tell_watchdog(ControlType type, std::span<const std::byte> body, const std::string &text) {
-    if (text.empty()) {
-        return parts_.host.tell_watchdog(type, body, -1);
-    }
-    const auto sealed = seal_text(text);
-    return sealed && parts_.host.tell_watchdog(type, body, sealed->get());
-}
-
-void ClusterSeat::look() {
+void WatchdogClient::after_turn() {
     parameters_.look();
-    tell_gap();
-    agreement_.look();
+    publish_gap();
+    synchronize();
     leader_requests_.tidy();
-    if (agreement_.leads() && !leader_timer_.pending()) {
-        leader_timer_.arm<&ClusterSeat::look_as_leader>(parts_.loop, kLeaderLook, this);
+    if (leads_ && !leader_timer_.pending()) {
+        leader_timer_.arm<&WatchdogClient::poll_as_leader>(parts_.loop, kLeaderPollInterval, this);
     }
 }
 
-void ClusterSeat::look_as_leader() {
-    if (agreement_.leads()) {
-        watch_hold();
-        parts_.host.look_at_nodes();
-    }
-}
-
-void ClusterSeat::on_configured() {
+void WatchdogClient::on_configured() {
     read_parameters();
-    if (!agreement_.leads() && agreement_.agreed().has("nodes")) {
-        adopt_nodes(agreement_.agreed().state.nodes); // a weight in the file applies only once the leader has it too
+    if (!leads_ && agreed_.has("nodes")) {
+        adopt_nodes(agreed_.state.nodes); // a weight in the file applies only once the leader has it too
     }
 }
 
-void ClusterSeat::read_parameters() {
+void WatchdogClient::read_parameters() {
     const auto text = read_file_text(overrides_path(parts_.config.work_dir));
     parameters_.note(text && *text ? **text : std::string());
 }
 
-// Publishes what this instance could not apply. This must precede the report of the applied revision, so that the peers
-// never see the revision without the gap.
-void ClusterSeat::tell_gap() {
-    std::string gap = parameters_.refusal();
-    if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
-        gap += (gap.empty() ? "" : "; ") + ("the previous configuration is still in use in " + outdated);
-    }
-    if (!misnumbered_.empty()) {
-        gap += (gap.empty() ? "" : "; ") + misnumbered_;
-    }
-    if (gap != told_gap_) {
-        FixedText<200> text;
-        text.set(shortened(gap, text.kMost));
-        shared_.watchdog().gap.write(text);
-        told_gap_ = std::move(gap);
-    }
+// ---- For requests and operations ----
+
+bool WatchdogClient::leads() const {
+    return leads_ && monotonic_now_us() < shared_.watchdog().leads_until_us.load(std::memory_order_acquire);
 }
 
-// ---- Council ----
-
-bool ClusterSeat::leads() const {
-    return agreement_.leads() && monotonic_now_us() < shared_.watchdog().leads_until_us.load(std::memory_order_acquire);
-}
-
-bool ClusterSeat::finds_lost(int node) const {
+bool WatchdogClient::majority_finds_lost(int node) const {
     WatchdogView view;
     if (!shared_.watchdog().view.read(view)) {
         return false; // the watchdog is writing the view right now
@@ -168,42 +145,255 @@ bool ClusterSeat::finds_lost(int node) const {
     return is_lost_to_all(votes, parts_.config.failover_require_consensus);
 }
 
-std::string ClusterSeat::gaps() const {
+std::string WatchdogClient::gaps() const {
     std::string text;
     for (const PeerReport &peer : read_watchdog(shared_, true).peers) {
         if (peer.alive() && peer.number != self() && !peer.view.gap.view().empty()) {
-            text += (text.empty() ? "" : "; ") + ("pgbalancer " + std::to_string(peer.number) + " (") +
-                    std::string(peer.view.hostname.view()) +
-                    ") has not applied the change: " + std::string(peer.view.gap.view());
+            text += fmt::format("{}pgbalancer {} ({}) has not applied the change: {}", text.empty() ? "" : "; ",
+                                peer.number, peer.view.hostname.view(), peer.view.gap.view());
         }
     }
     return text;
 }
 
-void ClusterSeat::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }
+void WatchdogClient::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }
 
-// Tells the watchdog whether the hold is for a failover. If nothing is held, clears the revision that the peers must
-// comply with; on_agreement() sets it once a hold is agreed.
-void ClusterSeat::watch_hold() {
-    WatchdogShm &watchdog = shared_.watchdog();
-    const uint64_t held = parts_.operations.record().hold;
-    watchdog.hold_is_final.store((held & kHoldFailover) != 0, std::memory_order_release);
-    if (held == 0 && !parts_.requests.awaits_others()) {
-        watchdog.hold_revision.store(0, std::memory_order_release);
+WatchdogClient::ChangeStatus WatchdogClient::status_of(uint64_t change) const {
+    using enum ChangeStatus;
+    return change <= last_in_force_ ? in_force : change <= last_lost_ ? lost : pending;
+}
+
+// ---- Adopting the agreed state ----
+
+void WatchdogClient::on_agreed(const AgreedBody &body, std::string_view text) {
+    auto read = read_agreed(text);
+    if (!read) {
+        log_at(LogLevel::error, "could not read the state that the pgbalancers agreed on: {}", read.error().message);
+        return;
+    }
+    const uint64_t before = agreed_.revision;
+    agreed_ = std::move(*read);
+    poll_delay_ = kFirstPollDelay;
+    if (agreed_.revision > before) {
+        retry_timer_.disarm();
+        uncommitted_.reset(); // committed, or another leader's revision came first: either way, stop waiting
+    }
+    if (!body.leads) {
+        stop_leading();
+        adopt_all(false);
+    } else if (!leads_ || term_ != body.term) {
+        stop_leading();
+        adopt_all(true);
+        leads_ = true;
+        term_ = body.term;
+        first_revision_ = agreed_.revision + 1;
+        agreed_event_ = shared_.last_event();
+    } else {
+        for (const AgreedEvent &event : agreed_.events) {
+            if (event.revision >= first_revision_ && event.event.peer == self()) {
+                agreed_event_ = std::max(agreed_event_, event.event.number);
+            }
+        }
+        adopt_decisions();
+    }
+    synchronize();
+}
+
+void WatchdogClient::stop_leading() {
+    uncommitted_.reset();
+    proposals_.clear();
+    if (std::exchange(leads_, false) && last_change_ > last_in_force_) {
+        last_lost_ = last_change_;
+        parts_.requests.on_settled();
     }
 }
 
-void ClusterSeat::on_agreement() {
-    WatchdogShm &watchdog = shared_.watchdog();
-    if (watchdog.hold_revision.load(std::memory_order_relaxed) == kNotAgreedYet) {
-        watchdog.hold_revision.store(agreement_.agreed().revision, std::memory_order_release);
+// Adopts the whole agreed state. This instance follows, or has just become the leader.
+void WatchdogClient::adopt_all(bool leads) {
+    const ClusterState &state = agreed_.state;
+    parts_.nodes.take_part(NodeTable::Say::follows);
+    if (agreed_.has("nodes") && agreed_.has("cluster")) {
+        adopt_nodes(state.nodes);
+        parts_.requests.adopt(state.paused_since_us, state.maintenance_since_us);
+        adopt_schedules(state);
+        parameters_.adopt(state.parameters);
+        adopt_events(agreed_.events);
+        adopted_ = true;
+    }
+    parts_.operations.take_over(agreed_operation(), leads);
+    if (leads) {
+        parts_.nodes.take_part(NodeTable::Say::leads);
+    }
+    finish_adoption(leads);
+}
+
+// An established leader adopts only the decisions that must be agreed before they take effect.
+void WatchdogClient::adopt_decisions() {
+    const RememberedNodes &cluster = agreed_.state.nodes;
+    const auto primary = std::ranges::find(cluster.nodes, cluster.primary, &RememberedNode::id);
+    parts_.nodes.agree(primary == cluster.nodes.end() ? -1 : parts_.nodes.find(*primary));
+    parts_.operations.on_verdict(agreed_operation());
+    finish_adoption(true);
+}
+
+void WatchdogClient::finish_adoption(bool leads) {
+    if (leads) {
+        publish_hold();
+    } else {
+        shared_.watchdog().hold_revision.store(0, std::memory_order_release);
+        shared_.watchdog().hold_is_final.store(false, std::memory_order_release);
+    }
+    publish_gap();
+    parts_.host.on_nodes_changed();
+}
+
+void WatchdogClient::adopt_nodes(const RememberedNodes &agreed) {
+    NodeTable::Adoption adoption = parts_.nodes.adopt(agreed);
+    if (!adoption.misnumbered.empty() && adoption.misnumbered != misnumbered_) {
+        log_at(LogLevel::error,
+               "{}: requests that name a node are not forwarded to the leader; use the same node numbers everywhere",
+               adoption.misnumbered);
+    }
+    misnumbered_ = std::move(adoption.misnumbered);
+    leader_requests_.note_misnumbered(misnumbered_);
+    if (!adopted_) {
+        for (const std::string &change : adoption.changes) {
+            log_at(LogLevel::notice, "applying the state that the other pgbalancers agreed on: {}", change);
+        }
+    }
+    for (const std::string &node : adoption.unknown_nodes) {
+        if (unknown_nodes_.insert(node).second) {
+            log_at(LogLevel::warning, "the other pgbalancers use {}, which is missing from this configuration", node);
+        }
     }
 }
 
-// ---- The state to propose ----
+void WatchdogClient::adopt_schedules(const ClusterState &agreed) {
+    parts_.scheduler.note_last(agreed.last_schedule);
+    std::vector<Schedule> wanted = agreed.schedules;
+    std::erase_if(wanted, [this](Schedule &schedule) {
+        const bool any = schedule.candidate < 0;
+        schedule.node = parts_.nodes.find_id(schedule.node);
+        schedule.candidate = any ? -1 : parts_.nodes.find_id(schedule.candidate);
+        return schedule.id == 0 || schedule.node < 0 || (!any && schedule.candidate < 0);
+    });
+    for (const Schedule &present : shared_.schedules()) {
+        if (std::ranges::find(wanted, present.id, &Schedule::id) == wanted.end()) {
+            shared_.withdraw_schedule(present);
+        }
+    }
+    for (const Schedule &schedule : wanted) {
+        shared_.publish_schedule(schedule);
+    }
+}
 
-ClusterState ClusterSeat::present() const {
-    const ClusterState &agreed = agreement_.agreed().state;
+// Adds the agreed events that the history lacks, except those so old that a full history has already dropped them.
+void WatchdogClient::adopt_events(const std::vector<AgreedEvent> &events) {
+    std::vector<Event> present;
+    if (std::ranges::any_of(events, [this](const AgreedEvent &event) { return event.revision > seen_events_; })) {
+        shared_.for_each_event([&present](const Event &event) { present.push_back(event); });
+    }
+    const int64_t oldest_us = present.size() < kEventEntries ? 0 : present.front().time_us;
+    for (const AgreedEvent &agreed : events) {
+        if (agreed.revision <= seen_events_) {
+            continue;
+        }
+        Event event = agreed.event;
+        event.peer = event.peer == self() ? -1 : event.peer;
+        event.node = parts_.nodes.find_id(event.node);
+        event.old_primary = parts_.nodes.find_id(event.old_primary);
+        const bool known = std::ranges::any_of(present, [&event](const Event &other) {
+            return other.peer == event.peer && other.time_us == event.time_us && other.type == event.type;
+        });
+        if (!known && event.time_us >= oldest_us) {
+            shared_.append_event(event);
+        }
+    }
+    seen_events_ = events.empty() ? seen_events_ : std::max(seen_events_, events.back().revision);
+}
+
+// Returns the agreed operation, with indexes in the node table instead of node numbers.
+AgreedOperation WatchdogClient::agreed_operation() const {
+    AgreedOperation operation = agreed_.state.operation;
+    for (int *node : {&operation.shown.node, &operation.shown.old_primary, &operation.promised}) {
+        *node = parts_.nodes.find_id(*node);
+    }
+    return operation;
+}
+
+// ---- Proposing changes ----
+
+void WatchdogClient::synchronize() {
+    if (leads_) {
+        propose();
+    }
+    report_progress();
+}
+
+void WatchdogClient::propose() {
+    if (uncommitted_) {
+        return;
+    }
+    const NamedTexts parts = differences(local_state(), agreed_);
+    const std::vector<Event> events = unproposed_events();
+    if (events.empty()) {
+        agreed_event_ = shared_.last_event();
+    }
+    if (parts.empty() && events.empty()) {
+        on_all_agreed();
+        return;
+    }
+    // Expect only the revisions of the changed parts. A decision may rest on others, but only the leader changes those.
+    Revisions expected;
+    for (const auto &[name, text] : parts) {
+        expected[name] = agreed_.has(name) ? agreed_.revisions.at(name) : 0;
+    }
+    const Proposal proposal{.tag = ++last_tag_, .covers = last_change_};
+    const auto command = seal_text(write_command(parts, expected, events, self()));
+    if (command && parts_.host.tell_watchdog(ControlType::propose, bytes_of(TagBody{proposal.tag}), command->get())) {
+        uncommitted_ = proposal;
+        proposals_.push_back(proposal);
+    }
+}
+
+// Called whenever the whole local state is agreed, so the agreed revision includes any hold that has begun here. The
+// local changes count as in force once the last proposal is in effect everywhere.
+void WatchdogClient::on_all_agreed() {
+    if (shared_.watchdog().hold_revision.load(std::memory_order_relaxed) == kNotAgreedYet) {
+        shared_.watchdog().hold_revision.store(agreed_.revision, std::memory_order_release);
+    }
+    if (!proposals_.empty()) {
+        proposals_.back().covers = last_change_;
+    } else if (last_in_force_ < last_change_) {
+        last_in_force_ = last_change_;
+        parts_.requests.on_settled();
+    }
+}
+
+void WatchdogClient::on_proposed(const ProposedBody &body) {
+    const auto found = std::ranges::find(proposals_, body.tag, &Proposal::tag);
+    if (found == proposals_.end()) {
+        return; // the proposal is from an earlier term of this instance
+    }
+    const Proposal proposal = *found;
+    proposals_.erase(found);
+    if (body.outcome == ProposalOutcome::in_force) {
+        last_in_force_ = std::max(last_in_force_, proposal.covers);
+        parts_.requests.on_settled();
+    } else if (uncommitted_ && uncommitted_->tag == proposal.tag) {
+        // The proposal failed. A new agreed state normally follows and shows why; if none comes, propose again.
+        retry_timer_.arm<&WatchdogClient::propose_again>(parts_.loop, kProposalRetry, this);
+    }
+}
+
+void WatchdogClient::propose_again() {
+    uncommitted_.reset();
+    synchronize();
+}
+
+// Returns the state that this instance proposes while it is the leader.
+ClusterState WatchdogClient::local_state() const {
+    const ClusterState &agreed = agreed_.state;
     const NodeTable &nodes = parts_.nodes;
     ClusterState state{.nodes = nodes.remember(),
                        .operation = parts_.operations.record(),
@@ -225,7 +415,7 @@ ClusterState ClusterSeat::present() const {
 }
 
 // Returns the primary to propose. Keeps the agreed primary if it may be lost to this instance alone.
-int ClusterSeat::primary_to_agree() const {
+int WatchdogClient::primary_to_agree() const {
     const int nominee = parts_.nodes.nominee();
     const int agreed = parts_.nodes.agreed_primary();
     NodeSnapshot now;
@@ -233,13 +423,15 @@ int ClusterSeat::primary_to_agree() const {
     const bool promoted = operation.promoted && operation.shown.node == nominee;
     const bool answers = agreed >= 0 && shared_.read_node(agreed, now) &&
                          (now.status == NodeStatus::up || now.status == NodeStatus::quarantined);
-    return agreed < 0 || promoted || answers || finds_lost(agreed) ? nominee : agreed;
+    return agreed < 0 || promoted || answers || majority_finds_lost(agreed) ? nominee : agreed;
 }
 
-std::vector<Event> ClusterSeat::events_after(uint64_t number) const {
+// Returns the local events that concern the peers and are not agreed yet.
+std::vector<Event> WatchdogClient::unproposed_events() const {
     std::vector<Event> events;
-    for (number = std::max(number, shared_.last_event() - std::min(shared_.last_event(), kEventEntries)) + 1;
-         number <= shared_.last_event(); number++) {
+    const uint64_t last = shared_.last_event();
+    for (uint64_t number = std::max(agreed_event_, last - std::min(last, kEventEntries)) + 1; number <= last;
+         number++) {
         Event event;
         if (shared_.read_event(number, event) && concerns_all(event)) {
             event.node = parts_.nodes.id(event.node);
@@ -250,9 +442,45 @@ std::vector<Event> ClusterSeat::events_after(uint64_t number) const {
     return events;
 }
 
-// ---- What is applied here ----
+void WatchdogClient::poll_as_leader() {
+    if (leads_) {
+        publish_hold();
+        parts_.host.look_at_nodes();
+    }
+}
 
-bool ClusterSeat::in_force() const {
+// Tells the watchdog whether the hold is for a failover. If nothing is held, clears the revision that the peers must
+// comply with; on_all_agreed() sets it once a hold is agreed.
+void WatchdogClient::publish_hold() {
+    WatchdogShm &watchdog = shared_.watchdog();
+    const uint64_t held = parts_.operations.record().hold;
+    watchdog.hold_is_final.store((held & kHoldFailover) != 0, std::memory_order_release);
+    if (held == 0 && !parts_.requests.awaits_others()) {
+        watchdog.hold_revision.store(0, std::memory_order_release);
+    }
+}
+
+// ---- Reporting ----
+
+// Tells the watchdog which revision this instance has applied, and which revision's hold it complies with.
+void WatchdogClient::report_progress() {
+    InForceBody now = reported_;
+    if (is_in_force()) {
+        now.revision = agreed_.revision;
+        now.complied = complies() ? agreed_.revision : now.complied;
+    }
+    if ((now.revision != reported_.revision || now.complied != reported_.complied) &&
+        parts_.host.tell_watchdog(ControlType::in_force, bytes_of(now), -1)) {
+        reported_ = now;
+    }
+    if (now.complied < agreed_.revision && !poll_timer_.pending()) {
+        poll_timer_.arm<&WatchdogClient::synchronize>(parts_.loop, poll_delay_, this);
+        poll_delay_ = std::min(2 * poll_delay_, kMaxPollDelay);
+    }
+}
+
+// Returns true if every local process has applied the adopted state.
+bool WatchdogClient::is_in_force() {
     if (!parts_.host.is_reloading()) {
         reloading_since_us_ = 0;
         return true;
@@ -262,7 +490,8 @@ bool ClusterSeat::in_force() const {
     return now_us - reloading_since_us_ >= kReloadPatienceUs;
 }
 
-bool ClusterSeat::complies() const {
+// Returns true if no local work that the adopted state holds back is still running.
+bool WatchdogClient::complies() const {
     const AgreedOperation &operation = parts_.operations.record();
     const bool restarts = operation.shown.kind == OperationKind::restart && operation.hold != 0 &&
                           operation.shown.node != operation.shown.old_primary;
@@ -273,267 +502,49 @@ bool ClusterSeat::complies() const {
            (!restarts || shared_.leases(operation.shown.node).active == 0);
 }
 
-using namespace std::chrono_literals;
-
-namespace {
-
-// Polling for compliance starts fast, because all pgbalancers wait for it, and slows down if it takes long.
-constexpr std::chrono::microseconds kFirstLook = 1ms;
-constexpr std::chrono::microseconds kLongestLook = 50ms;
-constexpr auto kProposalRetry = 50ms;
-
-template <class Body> std::span<const std::byte> bytes_of(const Body &body) {
-    return std::as_bytes(std::span(&body, 1));
+// Publishes what this instance could not apply. This must precede the report of the applied revision, so that the peers
+// never see the revision without the gap.
+void WatchdogClient::publish_gap() {
+    std::string gap = parameters_.refusal();
+    if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
+        gap += (gap.empty() ? "" : "; ") + ("the previous configuration is still in use in " + outdated);
+    }
+    if (!misnumbered_.empty()) {
+        gap += (gap.empty() ? "" : "; ") + misnumbered_;
+    }
+    if (gap != published_gap_) {
+        FixedText<200> text;
+        text.set(shortened(gap, text.kMost));
+        shared_.watchdog().gap.write(text);
+        published_gap_ = std::move(gap);
+    }
 }
 
-} // namespace
-
-// ---- What was agreed ----
-
-void Agreement::on_agreed(const AgreedBody &body, std::string_view text) {
-    auto read = read_agreed(text);
-    if (!read) {
-        log_at(LogLevel::error, "could not read the state that the pgbalancers agreed on: {}", read.error().message);
-        return;
+// Adds an event to the history when the leader of the pgbalancers changes.
+void WatchdogClient::record_leader_change() {
+    if (const auto text = leader_change_.next(read_watchdog(shared_, true), monotonic_now_us())) {
+        shared_.append_event(new_event(EventType::leader_changed, *text));
     }
-    const uint64_t before = agreed_.revision;
-    agreed_ = std::move(*read);
-    look_delay_ = kFirstLook;
-    if (agreed_.revision > before) {
-        retry_timer_.disarm();
-        uncommitted_.reset(); // committed, or another leader's revision came first: either way, stop waiting
-    }
-    if (!body.leads) {
-        cease_to_lead();
-        site_.adopt(agreed_, Share::all, false);
-    } else if (!leads_ || term_ != body.term) {
-        begin_to_lead(body.term);
-    } else {
-        for (const AgreedEvent &event : agreed_.events) {
-            if (event.revision >= first_revision_ && event.event.peer == self_) {
-                told_event_ = std::max(told_event_, event.event.number);
-            }
+}
+
+std::optional<std::string> LeadershipChange::next(const WatchdogReport &report, int64_t now_us) {
+    const PeerReport *leader = report.leader();
+    if (leader != nullptr) {
+        vacant_since_us_.reset();
+        if (leader->number == told_) {
+            return std::nullopt;
         }
-        site_.adopt(agreed_, Share::verdict, true);
+        told_ = leader->number;
+        const std::string who = leader->number == report.self ? "this pgbalancer" : "pgbalancer";
+        return fmt::format("{} {} ({}) is the leader, term {}", who, leader->number, leader->view.hostname.view(),
+                           report.term);
     }
-    look();
-}
-
-void Agreement::begin_to_lead(uint64_t term) {
-    cease_to_lead();
-    site_.adopt(agreed_, Share::all, true);
-    leads_ = true;
-    term_ = term;
-    first_revision_ = agreed_.revision + 1;
-    told_event_ = site_.last_event();
-}
-
-void Agreement::cease_to_lead() {
-    uncommitted_.reset();
-    proposals_.clear();
-    if (std::exchange(leads_, false) && asked_ > settled_) {
-        lost_ = asked_;
-        site_.on_settled();
+    vacant_since_us_ = vacant_since_us_.value_or(now_us);
+    if (told_ < 0 || now_us - *vacant_since_us_ < kPatience.count()) {
+        return std::nullopt;
     }
-}
-
-void Agreement::on_watchdog_gone() {
-    cease_to_lead();
-    told_ = {}; // the next watchdog process must be sent the progress again
-    site_.adopt(agreed_, Share::all, false);
-}
-
-// ---- Proposing changes ----
-
-void Agreement::look() {
-    if (leads_) {
-        propose();
-    }
-    tell_progress();
-}
-
-void Agreement::propose() {
-    if (uncommitted_) {
-        return;
-    }
-    const NamedTexts parts = differences(site_.present(), agreed_);
-    const std::vector<Event> events = site_.events_after(told_event_);
-    if (events.empty()) {
-        told_event_ = site_.last_event();
-    }
-    if (parts.empty() && events.empty()) {
-        site_.on_agreement();
-        settle();
-        return;
-    }
-    // Expect only the revisions of the changed parts. A decision may rest on others, but only the leader changes those.
-    Revisions expected;
-    for (const auto &[name, text] : parts) {
-        expected[name] = agreed_.has(name) ? agreed_.revisions.at(name) : 0;
-    }
-    const Proposal proposal{.tag = ++last_tag_, .covers = asked_};
-    if (site_.tell_watchdog(ControlType::propose, bytes_of(TagBody{.tag = proposal.tag}),
-                            write_command(parts, expected, events, self_))) {
-        uncommitted_ = proposal;
-        proposals_.push_back(proposal);
-    }
-}
-
-// Called when all local changes are agreed. They count as settled once the last proposal is in effect everywhere.
-void Agreement::settle() {
-    if (!proposals_.empty()) {
-        proposals_.back().covers = asked_;
-    } else if (settled_ < asked_) {
-        settled_ = asked_;
-        site_.on_settled();
-    }
-}
-
-void Agreement::on_proposed(const ProposedBody &body) {
-    const auto found = std::ranges::find(proposals_, body.tag, &Proposal::tag);
-    if (found == proposals_.end()) {
-        return; // the proposal is from an earlier term of this instance
-    }
-    const Proposal proposal = *found;
-    proposals_.erase(found);
-    if (body.outcome == ProposalOutcome::in_force) {
-        settled_ = std::max(settled_, proposal.covers);
-        site_.on_settled();
-    } else if (uncommitted_ && uncommitted_->tag == proposal.tag) {
-        // The proposal failed. A new agreed state normally follows and shows why; if none comes, propose again.
-        retry_timer_.arm<&Agreement::propose_again>(loop_, kProposalRetry, this);
-    }
-}
-
-void Agreement::propose_again() {
-    uncommitted_.reset();
-    look();
-}
-
-Agreement::Fate Agreement::fate(uint64_t change) const {
-    return change <= settled_ ? Fate::in_force : change <= lost_ ? Fate::lost : Fate::open;
-}
-
-// ---- Reporting what is applied ----
-
-void Agreement::tell_progress() {
-    InForceBody now = told_;
-    if (site_.in_force()) {
-        now.revision = agreed_.revision;
-        now.complied = site_.complies() ? agreed_.revision : now.complied;
-    }
-    if ((now.revision != told_.revision || now.complied != told_.complied) &&
-        site_.tell_watchdog(ControlType::in_force, bytes_of(now), {})) {
-        told_ = now;
-    }
-    if (now.complied < agreed_.revision && !look_timer_.pending()) {
-        look_timer_.arm<&Agreement::look>(loop_, look_delay_, this);
-        look_delay_ = std::min(2 * look_delay_, kLongestLook);
-    }
-}
-
-void ClusterSeat::adopt(const AgreedText &agreed, Agreement::Share share, bool leads) {
-    const ClusterState &state = agreed.state;
-    if (share == Agreement::Share::verdict) {
-        const auto primary = std::ranges::find(state.nodes.nodes, state.nodes.primary, &RememberedNode::id);
-        parts_.nodes.agree(primary == state.nodes.nodes.end() ? -1 : parts_.nodes.find(*primary));
-        parts_.operations.on_verdict(at_places(state.operation));
-    } else {
-        parts_.nodes.take_part(NodeTable::Say::follows);
-        if (agreed.has("nodes") && agreed.has("cluster")) {
-            adopt_nodes(state.nodes);
-            parts_.requests.take_over(state.paused_since_us, state.maintenance_since_us);
-            adopt_schedules(state);
-            parameters_.adopt(state.parameters);
-            adopt_events(agreed.events);
-            adopted_ = true;
-        }
-        parts_.operations.take_over(at_places(state.operation), leads);
-        if (leads) {
-            parts_.nodes.take_part(NodeTable::Say::leads);
-        }
-    }
-    if (leads) {
-        watch_hold();
-    } else {
-        shared_.watchdog().hold_revision.store(0, std::memory_order_release);
-        shared_.watchdog().hold_is_final.store(false, std::memory_order_release);
-    }
-    tell_gap();
-    parts_.host.on_nodes_changed();
-}
-
-void ClusterSeat::adopt_nodes(const RememberedNodes &agreed) {
-    NodeTable::Adoption adoption = parts_.nodes.adopt(agreed);
-    if (!adoption.misnumbered.empty() && adoption.misnumbered != misnumbered_) {
-        log_at(LogLevel::error,
-               "{}: requests that name a node are not forwarded to the leader; use the same node numbers everywhere",
-               adoption.misnumbered);
-    }
-    misnumbered_ = std::move(adoption.misnumbered);
-    leader_requests_.note_misnumbered(misnumbered_);
-    if (!adopted_) {
-        for (const std::string &change : adoption.changes) {
-            log_at(LogLevel::notice, "applying the state that the other pgbalancers agreed on: {}", change);
-        }
-    }
-    for (const std::string &stranger : adoption.strangers) {
-        if (strangers_.insert(stranger).second) {
-            log_at(LogLevel::warning, "the other pgbalancers use {}, which is missing from this configuration",
-                   stranger);
-        }
-    }
-}
-
-void ClusterSeat::adopt_schedules(const ClusterState &agreed) {
-    parts_.scheduler.note_last(agreed.last_schedule);
-    std::vector<Schedule> wanted = agreed.schedules;
-    std::erase_if(wanted, [this](Schedule &schedule) {
-        const bool any = schedule.candidate < 0;
-        schedule.node = parts_.nodes.find_id(schedule.node);
-        schedule.candidate = any ? -1 : parts_.nodes.find_id(schedule.candidate);
-        return schedule.id == 0 || schedule.node < 0 || (!any && schedule.candidate < 0);
-    });
-    for (const Schedule &present : shared_.schedules()) {
-        if (std::ranges::find(wanted, present.id, &Schedule::id) == wanted.end()) {
-            shared_.withdraw_schedule(present);
-        }
-    }
-    for (const Schedule &schedule : wanted) {
-        shared_.publish_schedule(schedule);
-    }
-}
-
-// Adds the agreed events that the history lacks, except those so old that a full history has already dropped them.
-void ClusterSeat::adopt_events(const std::vector<AgreedEvent> &events) {
-    std::vector<Event> present;
-    if (std::ranges::any_of(events, [this](const AgreedEvent &event) { return event.revision > seen_events_; })) {
-        shared_.for_each_event([&present](const Event &event) { present.push_back(event); });
-    }
-    const int64_t oldest_us = present.size() < kEventEntries ? 0 : present.front().time_us;
-    for (const AgreedEvent &told : events) {
-        if (told.revision <= seen_events_) {
-            continue;
-        }
-        Event event = told.event;
-        event.peer = event.peer == self() ? -1 : event.peer;
-        event.node = parts_.nodes.find_id(event.node);
-        event.old_primary = parts_.nodes.find_id(event.old_primary);
-        const bool known = std::ranges::any_of(present, [&event](const Event &other) {
-            return other.peer == event.peer && other.time_us == event.time_us && other.type == event.type;
-        });
-        if (!known && event.time_us >= oldest_us) {
-            shared_.append_event(event);
-        }
-    }
-    seen_events_ = events.empty() ? seen_events_ : std::max(seen_events_, events.back().revision);
-}
-
-AgreedOperation ClusterSeat::at_places(AgreedOperation operation) const {
-    for (int *node : {&operation.shown.node, &operation.shown.old_primary, &operation.promised}) {
-        *node = parts_.nodes.find_id(*node);
-    }
-    return operation;
+    told_ = -1;
+    return "the watchdog has no leader: " + report.reason;
 }
 
 // ---- Parameters ----
@@ -579,7 +590,7 @@ void AgreedParameters::take(const std::string &changes) {
     log_at(LogLevel::error, "could not apply the parameter changes that the pgbalancers agreed on: {}", why_);
 }
 
-void AgreedParameters::settle(const std::string &changes) {
+void AgreedParameters::forget_refused(const std::string &changes) {
     std::string left;
     for (std::string_view rest = refused_; !rest.empty();) {
         const std::string line = std::string(take_until(rest, '\n')) + "\n";
@@ -598,20 +609,7 @@ std::string AgreedParameters::agreed() const {
     return refused_.empty() ? present_ : merge_overrides(present_, refused_);
 }
 
-namespace {
-
-constexpr std::chrono::microseconds kEarlyLook = std::chrono::milliseconds(10);
-constexpr std::chrono::nanoseconds kEarlyPatience = std::chrono::seconds(2);
-
-AnswerBody refusal(uint64_t tag, std::string_view why) {
-    AnswerBody answer{};
-    answer.tag = tag;
-    answer.code = AnswerCode::unavailable;
-    shortened(why, sizeof answer.message - 1).copy(answer.message, sizeof answer.message - 1);
-    return answer;
-}
-
-} // namespace
+// ---- Requests for the leader ----
 
 // The Requester for one request that another pgbalancer has forwarded. Sends the answer back through the watchdog.
 class LeaderRequests::Peer final : public Requester {
@@ -621,7 +619,7 @@ class LeaderRequests::Peer final : public Requester {
     bool take_answer(const AnswerBody &answer, int text) override {
         answered_ = true;
         const PeerAnswerBody body{.ticket = ticket_, .peer = peer_, .answer = answer};
-        return tell_(ControlType::leader_answer, std::as_bytes(std::span(&body, 1)), text);
+        return tell_(ControlType::leader_answer, bytes_of(body), text);
     }
     bool answered() const { return answered_; }
 
@@ -636,8 +634,6 @@ LeaderRequests::LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestH
                                std::function<bool()> leads, Tell tell)
     : loop_(loop), nodes_(nodes), requests_(requests), leads_(std::move(leads)), tell_(std::move(tell)) {}
 LeaderRequests::~LeaderRequests() = default;
-
-// ---- Requests made here, for the leader ----
 
 void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Requester &from) {
     PeerRequestBody body{.ticket = ++last_ticket_, .peer = -1, .request = request};
@@ -656,7 +652,7 @@ void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Reque
             *node = *node == -1 ? -1 : nodes_.id(*node);
         }
     }
-    if (!tell_(ControlType::ask_leader, std::as_bytes(std::span(&body, 1)), text.get())) {
+    if (!tell_(ControlType::ask_leader, bytes_of(body), text.get())) {
         (void)from.take_answer(refusal(request.tag, "the watchdog process is restarting; try again"), -1);
         return;
     }
@@ -737,43 +733,6 @@ void LeaderRequests::carry_out(const PeerRequestBody &question, const UniqueFd &
 
 void LeaderRequests::tidy() {
     std::erase_if(peers_, [](const auto &peer) { return peer->answered(); });
-}
-
-// ---- Changes of leader ----
-
-std::optional<std::string> LeadershipChange::next(const WatchdogReport &report, int64_t now_us) {
-    const PeerReport *leader = report.leader();
-    if (leader != nullptr) {
-        vacant_since_us_.reset();
-        if (leader->number == told_) {
-            return std::nullopt;
-        }
-        told_ = leader->number;
-        const std::string who = leader->number == report.self ? "this pgbalancer" : "pgbalancer";
-        return who + " " + std::to_string(leader->number) + " (" + std::string(leader->view.hostname.view()) +
-               ") is the leader, term " + std::to_string(report.term);
-    }
-    vacant_since_us_ = vacant_since_us_.value_or(now_us);
-    if (told_ < 0 || now_us - *vacant_since_us_ < kPatience.count()) {
-        return std::nullopt;
-    }
-    told_ = -1;
-    return "the watchdog has no leader: " + report.reason;
-}
-
-void LeadershipNews::begin() {
-    constexpr std::chrono::milliseconds kPeriod{200};
-    timer_.arm<&LeadershipNews::look>(loop_, kPeriod, this, true);
-}
-
-void LeadershipNews::look() {
-    if (const auto text = change_.next(read_watchdog(shared_, true), monotonic_now_us())) {
-        Event event;
-        event.type = EventType::leader_changed;
-        event.time_us = wall_now_us();
-        event.text.set(*text);
-        shared_.append_event(event);
-    }
 }
 
 } // namespace pgbalancer

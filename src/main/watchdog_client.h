@@ -50,7 +50,7 @@ class AgreedParameters {
     void note(std::string_view text);
     void adopt(const std::string &agreed);
     // Called when a request has applied `changes` here. Forgets earlier refused changes of the same parameters.
-    void settle(const std::string &changes);
+    void forget_refused(const std::string &changes);
     // Retries refused changes after a reload. Call it after every turn of the event loop.
     void look();
 
@@ -86,6 +86,7 @@ class LeaderRequests {
     ~LeaderRequests();
 
     // ---- Requests made here, for the leader ----
+    // Forwards a request to the leader. `from` may get the answer before this call returns.
     void ask(const RequestBody &request, const UniqueFd &text, Requester &from);
     // `how` describes a node number that differs from the leader's. Unless it is empty, requests naming a node fail.
     void note_misnumbered(std::string how) { misnumbered_ = std::move(how); }
@@ -143,151 +144,18 @@ class LeadershipChange {
     std::optional<int64_t> vacant_since_us_;
 };
 
-class LeadershipNews {
-  public:
-    LeadershipNews(EventLoop &loop, SharedState &shared) : loop_(loop), shared_(shared) {}
-
-    void begin();
-
-  private:
-    void look();
-
-    EventLoop &loop_;
-    SharedState &shared_;
-    LeadershipChange change_;
-    TimerEvent timer_;
-};
-
 // ---- The client ----
 
-class Agreement {
+// Collects the local state to propose, and applies the agreed state to the classes that own it: nodes, operations,
+// requests, schedules and parameters. Requests and operations also consult the other pgbalancers through this class.
+class WatchdogClient {
   public:
-    enum class Share : uint8_t {
-        all,    // adopt the whole agreed state: this instance follows, or has just become the leader
-        verdict // on the leader: adopt only the decisions that must be agreed before they take effect
-    };
-
-    // The interface to this instance's local state.
-    class Site {
-      public:
-        // Returns the local state, which is proposed if this instance is the leader.
-        virtual ClusterState present() const = 0;
-        virtual std::vector<Event> events_after(uint64_t number) const = 0; // only events that concern the peers
-        virtual uint64_t last_event() const = 0;
-        virtual void adopt(const AgreedText &agreed, Share share, bool leads) = 0;
-        // in_force(): every local process has applied the adopted state. complies(): no local work that the adopted
-        // state holds back is still running.
-        virtual bool in_force() const = 0;
-        virtual bool complies() const = 0;
-        // Called when everything in present() is agreed: after each change, and also at other times.
-        virtual void on_agreement() = 0;
-        // Called when a result of fate() has changed.
-        virtual void on_settled() = 0;
-        // Sends a message to the watchdog process, with `text` unless that is empty. Returns false on failure.
-        virtual bool tell_watchdog(ControlType type, std::span<const std::byte> body, const std::string &text) = 0;
-
-      protected:
-        ~Site() = default;
-    };
-
-    // `loop` and `site` must outlive this object. `self` is the number of this pgbalancer.
-    Agreement(EventLoop &loop, Site &site, int self) : loop_(loop), site_(site), self_(self) {}
-
-    // -- Messages from the watchdog process, and its exit.
-    void on_agreed(const AgreedBody &body, std::string_view text);
-    void on_proposed(const ProposedBody &body);
-    void on_watchdog_gone();
-
-    // Proposes local changes, and reports the applied revision to the watchdog. Call it after every turn of the loop.
-    void look();
-
-    // Returns true if this instance is the leader and knows all earlier agreements. Check the lease too before acting.
-    bool leads() const { return leads_; }
-    const AgreedText &agreed() const { return agreed_; }
-
-    // Returns a number that stands for all local changes so far. Pass it to fate() to learn whether they are agreed.
-    uint64_t note_change() { return ++asked_; }
-    enum class Fate : uint8_t {
-        open,
-        in_force, // applied on every pgbalancer that serves clients
-        lost,     // this instance lost the leadership, so the change may or may not be agreed
-    };
-    Fate fate(uint64_t change) const;
-
-  private:
-    // A proposal that is not yet in effect on every pgbalancer.
-    struct Proposal {
-        uint64_t tag;
-        uint64_t covers; // the last note_change() number that the proposal includes
-    };
-
-    void begin_to_lead(uint64_t term);
-    void cease_to_lead();
-    void propose();
-    void settle();
-    void tell_progress();
-    void propose_again();
-
-    EventLoop &loop_;
-    Site &site_;
-    const int self_;
-
-    AgreedText agreed_;
-    bool leads_ = false;
-    uint64_t term_ = 0;           // the latest term in which this instance was the leader
-    uint64_t first_revision_ = 0; // the first revision that this instance can have proposed in its term
-    uint64_t told_event_ = 0;     // the latest local event that was agreed, or does not concern the peers
-
-    std::optional<Proposal> uncommitted_; // the proposal in progress; the next one waits for it
-    std::vector<Proposal> proposals_;
-    uint64_t last_tag_ = 0;
-    uint64_t asked_ = 0;
-    uint64_t settled_ = 0;
-    uint64_t lost_ = 0;
-
-    InForceBody told_{};
-    std::chrono::microseconds look_delay_{0};
-    TimerEvent look_timer_; // polls, because no message announces that the workers comply
-    TimerEvent retry_timer_;
-};
-
-class Council {
-  public:
-    virtual int self() const = 0; // number of this pgbalancer
-    // Returns true if this instance is the leader and its lease is valid, so that no other can be the leader now.
-    virtual bool leads() const = 0;
-    // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
-    // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
-    virtual bool finds_lost(int node) const = 0;
-
-    // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
-    virtual std::string gaps() const = 0;
-
-    // Call this before holding transactions here. From then on, all_held() covers every pgbalancer.
-    virtual void begin_hold() = 0;
-
-    // note_change() numbers the local changes so far, and fate() says whether they are agreed; see Agreement.
-    virtual uint64_t note_change() = 0;
-    virtual Agreement::Fate fate(uint64_t change) const = 0;
-
-    // Forwards a request to the leader. `from` may get the answer before this call returns.
-    virtual void ask_leader(const RequestBody &request, const UniqueFd &text, Requester &from) = 0;
-    // Drops the pending requests of a requester that has gone, so that no answer is sent to it.
-    virtual void forget(const Requester &gone) = 0;
-
-  protected:
-    ~Council() = default;
-};
-
-class ClusterSeat final : public Council, private Agreement::Site {
-  public:
-    // What the ClusterSeat needs from the supervisor.
+    // What the client needs from the supervisor.
     class Host {
       public:
         // Sends a message to the watchdog process. Returns false if that is not running or not reading.
         virtual bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) = 0;
-        // As RequestHandler::Service::reload().
-        virtual Status change_parameters(const std::string &changes) = 0;
+        virtual Status reload(const std::string &changes) = 0; // as RequestHandler::Service::reload()
         virtual bool is_reloading() const = 0;    // some process has not applied the latest configuration yet
         virtual std::string outdated() const = 0; // names the processes that could not apply it
         virtual void on_nodes_changed() = 0;
@@ -296,8 +164,7 @@ class ClusterSeat final : public Council, private Agreement::Site {
       protected:
         ~Host() = default;
     };
-
-    // All parts must outlive the ClusterSeat.
+    // All parts must outlive the client.
     struct Parts {
         EventLoop &loop;
         SharedState &shared;
@@ -308,65 +175,108 @@ class ClusterSeat final : public Council, private Agreement::Site {
         RequestHandler &requests;
         Host &host;
     };
-    explicit ClusterSeat(Parts parts);
+    explicit WatchdogClient(Parts parts);
 
-    // Handles a message from the watchdog process. Returns false if the message is invalid.
-    bool take(ControlMessage &message);
+    // -- For the supervisor. handle() takes a message from the watchdog process, and returns false if it is invalid.
+    bool handle(ControlMessage &message);
     void on_watchdog_gone();
-    // Call this after every turn of the event loop.
-    void look();
+    // Proposes local changes, and reports the applied revision to the watchdog. Call it after every turn of the loop.
+    void after_turn();
     // Called after the configuration has been reloaded.
     void on_configured();
     // Called when a request has changed these parameters on this instance.
-    void on_changed(const std::string &changes) { parameters_.settle(changes); }
+    void on_changed(const std::string &changes) { parameters_.forget_refused(changes); }
 
-    // Council
-    int self() const override { return parts_.config.pgbalancer_node_id; }
-    bool leads() const override;
-    bool finds_lost(int node) const override;
-    std::string gaps() const override;
-    void begin_hold() override;
-    uint64_t note_change() override { return agreement_.note_change(); }
-    Agreement::Fate fate(uint64_t change) const override { return agreement_.fate(change); }
-    void ask_leader(const RequestBody &request, const UniqueFd &text, Requester &from) override {
-        leader_requests_.ask(request, text, from);
-    }
-    void forget(const Requester &gone) override { leader_requests_.forget(gone); }
+    // -- For requests and operations.
+    int self() const { return parts_.config.pgbalancer_node_id; } // number of this pgbalancer
+    // Returns true if this instance is the leader and its lease is valid, so that no other can be the leader now.
+    bool leads() const;
+    // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
+    // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
+    bool majority_finds_lost(int node) const;
+    // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
+    std::string gaps() const;
+    // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
+    void begin_hold();
+    // Returns a number that stands for all local changes so far. Pass it to status_of() to learn if they are agreed.
+    uint64_t note_change() { return ++last_change_; }
+    enum class ChangeStatus : uint8_t {
+        pending,
+        in_force, // applied on every pgbalancer that serves clients
+        lost,     // this instance lost the leadership, so the change may or may not be agreed
+    };
+    ChangeStatus status_of(uint64_t change) const;
+    LeaderRequests &leader_requests() { return leader_requests_; }
 
   private:
-    // Agreement::Site
-    ClusterState present() const override;
-    std::vector<Event> events_after(uint64_t number) const override;
-    uint64_t last_event() const override { return shared_.last_event(); }
-    void adopt(const AgreedText &agreed, Agreement::Share share, bool leads) override;
-    bool in_force() const override;
-    bool complies() const override;
-    void on_agreement() override;
-    void on_settled() override { parts_.requests.on_settled(); }
-    bool tell_watchdog(ControlType type, std::span<const std::byte> body, const std::string &text) override;
+    // A proposal that is not yet in effect on every pgbalancer.
+    struct Proposal {
+        uint64_t tag;
+        uint64_t covers; // the last note_change() number that the proposal includes
+    };
 
-    int primary_to_agree() const;
+    // Adopting the agreed state
+    void on_agreed(const AgreedBody &body, std::string_view text);
+    void stop_leading();
+    void adopt_all(bool leads);
+    void adopt_decisions();
+    void finish_adoption(bool leads);
     void adopt_nodes(const RememberedNodes &agreed);
     void adopt_schedules(const ClusterState &agreed);
     void adopt_events(const std::vector<AgreedEvent> &events);
-    AgreedOperation at_places(AgreedOperation operation) const;
-    void watch_hold();
-    void look_as_leader();
+    AgreedOperation agreed_operation() const;
     void read_parameters();
-    void tell_gap();
+
+    // Proposing changes
+    void synchronize();
+    void propose();
+    void on_all_agreed();
+    void on_proposed(const ProposedBody &body);
+    void propose_again();
+    ClusterState local_state() const;
+    int primary_to_agree() const;
+    std::vector<Event> unproposed_events() const;
+    void poll_as_leader();
+    void publish_hold();
+
+    // Reporting
+    void report_progress();
+    bool is_in_force();
+    bool complies() const;
+    void publish_gap();
+    void record_leader_change();
 
     Parts parts_;
     SharedState &shared_;
     LeaderRequests leader_requests_;
-    Agreement agreement_;
-    bool adopted_ = false;            // an agreed state has been adopted since the start
-    std::set<std::string> strangers_; // agreed nodes that this configuration lacks, already logged
     AgreedParameters parameters_;
-    std::string misnumbered_; // see NodeTable::Adoption
-    std::string told_gap_;
-    uint64_t seen_events_ = 0; // agreed events up to this revision are in the history
-    mutable int64_t reloading_since_us_ = 0;
+
+    AgreedText agreed_;
+    bool adopted_ = false;                // an agreed state has been adopted since the start
+    std::set<std::string> unknown_nodes_; // agreed nodes that this configuration lacks, already logged
+    std::string misnumbered_;             // see NodeTable::Adoption
+    uint64_t seen_events_ = 0;            // agreed events up to this revision are in the history
+
+    bool leads_ = false;          // this instance is the leader and knows all earlier agreements; see also leads()
+    uint64_t term_ = 0;           // the latest term in which this instance was the leader
+    uint64_t first_revision_ = 0; // the first revision that this instance can have proposed in its term
+    uint64_t agreed_event_ = 0;   // the latest local event that was agreed, or does not concern the peers
+    std::optional<Proposal> uncommitted_; // the proposal in progress; the next one waits for it
+    std::vector<Proposal> proposals_;
+    uint64_t last_tag_ = 0;
+    uint64_t last_change_ = 0; // of note_change(); the next two fields say how far these changes are in force or lost
+    uint64_t last_in_force_ = 0;
+    uint64_t last_lost_ = 0;
+    TimerEvent retry_timer_;
     TimerEvent leader_timer_; // polls: no message announces that a peer has lost a node, or that the lease has ended
+
+    InForceBody reported_{};
+    std::string published_gap_;
+    int64_t reloading_since_us_ = 0;
+    std::chrono::microseconds poll_delay_{0};
+    TimerEvent poll_timer_; // polls, because no message announces that the workers comply
+    LeadershipChange leader_change_;
+    TimerEvent leader_change_timer_;
 };
 
 } // namespace pgbalancer

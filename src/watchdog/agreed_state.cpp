@@ -4,19 +4,18 @@
 #include "watchdog/peer_protocol.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
 
-// ---- The state machine ----
-
 namespace {
 
-void append_item(std::string &list, uint64_t revision, std::string_view json) {
-    list.append(R"({"revision":)").append(std::to_string(revision)).append(R"(,"value":)").append(json).append("}");
-}
+constexpr std::string_view kAgreedLine = "pgbalancer agreed 1";
 
 } // namespace
+
+// ---- The state machine ----
 
 bool AgreedState::apply(uint64_t index, std::string_view text) {
     const auto command = Json::parse(text, DuplicateKeys::last_wins);
@@ -58,21 +57,17 @@ bool AgreedState::is_expected(const Json &revisions) const {
 }
 
 std::string AgreedState::text() const {
-    std::string text = R"({"revision":)" + std::to_string(revision_) + R"(,"values":{)";
-    const char *separator = "";
+    std::string values;
     for (const auto &[name, value] : values_) {
-        text.append(separator).append(Json(name).dump()).append(":");
-        append_item(text, value.revision, value.json);
-        separator = ",";
+        values += fmt::format(R"({}{}:{{"revision":{},"value":{}}})", values.empty() ? "" : ",", Json(name).dump(),
+                              value.revision, value.json);
     }
-    text += R"(},"events":[)";
-    separator = "";
-    for (const Event &event : events_) {
-        text += separator;
-        append_item(text, event.revision, event.json);
-        separator = ",";
+    std::string events;
+    for (const Value &event : events_) {
+        events +=
+            fmt::format(R"({}{{"revision":{},"value":{}}})", events.empty() ? "" : ",", event.revision, event.json);
     }
-    return text + "]}";
+    return fmt::format(R"({{"revision":{},"values":{{{}}},"events":[{}]}})", revision_, values, events);
 }
 
 // ---- Proposals ----
@@ -132,17 +127,11 @@ void Accord::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force
 
 // ---- The copy on disk ----
 
-namespace {
-
-constexpr std::string_view kAgreedLine = "pgbalancer agreed 1";
-
-} // namespace
-
 std::string AgreedMemory::text() const {
     return PeerMessageWriter(kAgreedLine)
         .put("revision", revision)
         .put("command", command)
-        .put("founded", founded ? 1 : 0)
+        .put("founded", founded)
         .put("voters", planned)
         .take_with(state);
 }

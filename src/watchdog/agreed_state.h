@@ -25,7 +25,7 @@ namespace pgbalancer {
 // This is the state machine behind the consensus engine. It is pure and deterministic: the same commands in the same
 // order give the same state in every version. A command therefore says what to store, never what follows from it. A
 // command names the revisions it is based on; if one of them has changed, the whole command has no effect. Only the
-// supervisor interprets the values (main/agreement/agreed_text.h).
+// supervisor interprets the values (main/nodes/stored_state.h).
 //
 // A command is a JSON object: {"expect": {name: revision}, "set": {name: value or null}, "events": [value]}. Each key
 // is optional. Revision 0 expects that the value does not exist; null removes a value. Unknown keys are ignored.
@@ -52,16 +52,11 @@ class AgreedState {
     std::string text() const;
 
   private:
-    struct Event {
-        uint64_t revision = 0;
-        std::string json;
-    };
-
     bool is_expected(const Json &revisions) const;
 
     uint64_t revision_ = 0;
     std::map<std::string, Value, std::less<>> values_;
-    std::deque<Event> events_; // the latest kMostEvents events
+    std::deque<Value> events_; // the latest kMostEvents events
 };
 
 // ---- Proposals ----

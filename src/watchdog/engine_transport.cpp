@@ -5,11 +5,23 @@
 #include "watchdog/raft_engine.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <functional>
 #include <string_view>
 #include <sys/socket.h>
 
 namespace pgbalancer {
+
+namespace {
+
+constexpr size_t kMostEngineWaitingBytes = 262144; // in each direction
+
+// C-Raft uses one stream per peer and direction. The others may be dead connections that are not yet detected.
+constexpr long kMostStreamsOfPeer = 4;
+
+EngineTransport *transport_of(raft_uv_transport *transport) { return static_cast<EngineTransport *>(transport->impl); }
+
+} // namespace
 
 // ---- One connection ----
 //
@@ -27,17 +39,16 @@ class EngineStream final : private TlsLink::Owner {
     EngineStream &operator=(const EngineStream &) = delete;
 
     // Returns the engine's end, from raft_malloc(); the engine closes and frees it. Null if no descriptors are left.
-    uv_stream_t *take_engine_end();
+    uv_stream_t *take_engine_end() { return std::exchange(engine_end_, nullptr); }
     const TlsSession &session() const { return link_->session(); }
 
   private:
-    void on_open() override {}
     void on_bytes(std::string_view text) override;
-    void on_room() override;
-    void on_end(const Error &why) override;
+    void on_room() override { read_engine(); }
+    void on_end(const Error &) override { end(); }
     void read_engine();
     void on_engine_read(ssize_t size, const char *bytes);
-    void to_engine(std::string_view text);
+    void on_written(int status);
     void end();
 
     TlsLinkPtr link_;
@@ -46,17 +57,6 @@ class EngineStream final : private TlsLink::Owner {
     uv_stream_t *engine_end_ = nullptr;
     bool link_paused_ = false;
 };
-
-namespace {
-
-constexpr size_t kMostEngineWaitingBytes = 262144; // in each direction
-
-struct EngineWrite {
-    uv_write_t request{};
-    std::string bytes;
-};
-
-} // namespace
 
 EngineStream::EngineStream(TlsLinkPtr link, std::string_view early, std::function<void()> on_end)
     : link_(std::move(link)), on_end_(std::move(on_end)) {
@@ -67,10 +67,7 @@ EngineStream::EngineStream(TlsLinkPtr link, std::string_view early, std::functio
     }
     UniqueFd ours(ends[0]);
     UniqueFd engines(ends[1]);
-    auto pipe = std::make_unique<uv_pipe_t>();
-    uv_pipe_init(link_->loop(), pipe.get(), 0);
-    pipe_.reset(pipe.release());
-    pipe_->data = this;
+    pipe_ = open_handle(uv_pipe_init, link_->loop(), this, 0);
     auto *engine_end = static_cast<uv_pipe_t *>(raft_malloc(sizeof(uv_pipe_t)));
     if (engine_end == nullptr) {
         return;
@@ -83,7 +80,7 @@ EngineStream::EngineStream(TlsLinkPtr link, std::string_view early, std::functio
     if (uv_pipe_open(engine_end, engines.get()) == 0) {
         engines.release();
     }
-    to_engine(early);
+    on_bytes(early);
     read_engine();
 }
 
@@ -93,32 +90,22 @@ EngineStream::~EngineStream() {
     }
 }
 
-uv_stream_t *EngineStream::take_engine_end() { return std::exchange(engine_end_, nullptr); }
-
-void EngineStream::on_bytes(std::string_view text) { to_engine(text); }
-
-void EngineStream::to_engine(std::string_view text) {
+void EngineStream::on_bytes(std::string_view text) {
     if (text.empty()) {
         return;
     }
-    auto write = std::make_unique<EngineWrite>();
-    write->bytes = text;
-    write->request.data = write.get();
-    const uv_buf_t buffer = uv_buf_init(write->bytes.data(), static_cast<unsigned>(write->bytes.size()));
     auto *stream = reinterpret_cast<uv_stream_t *>(pipe_.get());
-    if (uv_write(&write->request, stream, &buffer, 1, [](uv_write_t *request, int status) noexcept {
-            const std::unique_ptr<EngineWrite> done(static_cast<EngineWrite *>(request->data));
-            auto *self = static_cast<EngineStream *>(request->handle->data);
-            if (self != nullptr && status == 0 && self->link_paused_ && request->handle->write_queue_size == 0) {
-                self->link_paused_ = false;
-                self->link_->resume();
-            }
-        }) == 0) {
-        (void)write.release(); // the callback frees the request
-    }
+    start_write<&EngineStream::on_written, EngineStream>(stream, std::string(text));
     if (stream->write_queue_size > kMostEngineWaitingBytes && !link_paused_) {
         link_paused_ = true;
         link_->pause();
+    }
+}
+
+void EngineStream::on_written(int status) {
+    if (status == 0 && link_paused_ && pipe_->write_queue_size == 0) {
+        link_paused_ = false;
+        link_->resume();
     }
 }
 
@@ -147,10 +134,6 @@ void EngineStream::on_engine_read(ssize_t size, const char *bytes) {
     }
 }
 
-void EngineStream::on_room() { read_engine(); }
-
-void EngineStream::on_end(const Error &) { end(); }
-
 void EngineStream::end() {
     pipe_.reset(); // the engine then reads end-of-file
     const std::function<void()> on_end = std::move(on_end_);
@@ -158,15 +141,6 @@ void EngineStream::end() {
 }
 
 // ---- The transport ----
-
-namespace {
-
-// C-Raft uses one stream per peer and direction. The others may be dead connections that are not yet detected.
-constexpr long kMostStreamsOfPeer = 4;
-
-EngineTransport *transport_of(raft_uv_transport *transport) { return static_cast<EngineTransport *>(transport->impl); }
-
-} // namespace
 
 EngineTransport::EngineTransport(uv_loop_t *loop, Call call) : loop_(loop), call_(std::move(call)) {
     transport_.version = 1;
@@ -226,13 +200,11 @@ std::string EngineTransport::judge(const Hello &hello) const {
     }
     return hello.to_address == address_
                ? ""
-               : "the called peer's consensus engine is member " + address_ + ", not " + hello.to_address;
+               : fmt::format("the called peer's consensus engine is member {}, not {}", address_, hello.to_address);
 }
 
 void EngineTransport::on_visitor(PeerDoor::Visitor visitor) {
-    std::string welcome;
-    append_frame(welcome, Welcome{}.text());
-    visitor.link->write(welcome);
+    visitor.link->write_frame(Welcome{}.text());
     const Hello &hello = visitor.hello;
     uv_stream_t *stream = add_stream(hello.from, true, std::move(visitor.link), visitor.early);
     if (stream != nullptr) {

@@ -7,6 +7,44 @@
 
 namespace pgbalancer {
 
+namespace {
+
+constexpr int64_t kUnfitUs = 200'000;
+constexpr int64_t kBlindUs = 1'000'000; // the leader's health check may just be slower than those of its peers
+
+// Returns the able peer with the highest priority that `qualifies` accepts, or -1 if there is none.
+template <class Qualifies> int best_of(int self, const PerPeer<LeadContender> &peers, Qualifies qualifies) {
+    int best = -1;
+    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+        const LeadContender &peer = peers[static_cast<size_t>(i)];
+        if (i != self && peer.able && qualifies(peer) &&
+            (best < 0 || peer.priority > peers[static_cast<size_t>(best)].priority)) {
+            best = i;
+        }
+    }
+    return best;
+}
+
+constexpr int64_t kAddressPatienceUs = 500'000;
+// A requested handover waits at most this long for an operation: a stuck operation may be the reason for the request.
+constexpr int64_t kOperationPatienceUs = 30'000'000;
+constexpr int64_t kLongestCalmUs = 3'600'000'000;
+
+const char *text_of(ResignReason reason) {
+    switch (reason) {
+    case ResignReason::none: return "by request";
+    case ResignReason::leaving: return "this pgbalancer is shutting down";
+    case ResignReason::unfit:
+        return "this pgbalancer is a witness, cannot hold the virtual address, reaches none of trusted_servers, or has "
+               "a stalled supervisor";
+    case ResignReason::sees_more: return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
+    case ResignReason::priority: return "that pgbalancer has a higher priority";
+    }
+    return "";
+}
+
+} // namespace
+
 // ---- The rules ----
 
 int64_t leads_until(Voters voters, int self, const PerPeer<int64_t> &bound_until) {
@@ -128,26 +166,6 @@ bool Lead::is_settled(uint64_t revision, bool held, const PeerTable &peers, cons
 
 // ---- Giving up the lease ----
 
-namespace {
-
-constexpr int64_t kUnfitUs = 200'000;
-constexpr int64_t kBlindUs = 1'000'000; // the leader's health check may just be slower than those of its peers
-
-// Returns the able peer with the highest priority that `qualifies` accepts, or -1 if there is none.
-template <class Qualifies> int best_of(int self, const PerPeer<LeadContender> &peers, Qualifies qualifies) {
-    int best = -1;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const LeadContender &peer = peers[static_cast<size_t>(i)];
-        if (i != self && peer.able && qualifies(peer) &&
-            (best < 0 || peer.priority > peers[static_cast<size_t>(best)].priority)) {
-            best = i;
-        }
-    }
-    return best;
-}
-
-} // namespace
-
 Successor choose_successor(int self, Voters voters, const PerPeer<LeadContender> &peers, bool needs_consensus) {
     const LeadContender &own = peers[static_cast<size_t>(self)];
     const auto is_fit = [](const LeadContender &peer) { return !peer.unfit; };
@@ -187,35 +205,9 @@ int64_t patience_us(ResignReason reason, int64_t confirm_us, int64_t calm_us) {
     return 0;
 }
 
-namespace {
-
-constexpr int64_t kAddressPatienceUs = 500'000;
-// A requested handover waits at most this long for an operation: a stuck operation may be the reason for the request.
-constexpr int64_t kOperationPatienceUs = 30'000'000;
-constexpr int64_t kLongestCalmUs = 3'600'000'000;
-
-const char *text_of(ResignReason reason) {
-    switch (reason) {
-    case ResignReason::none: return "by request";
-    case ResignReason::leaving: return "this pgbalancer is shutting down";
-    case ResignReason::unfit:
-        return "this pgbalancer is a witness, cannot hold the virtual address, reaches none of trusted_servers, or has "
-               "a stalled supervisor";
-    case ResignReason::sees_more: return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
-    case ResignReason::priority: return "that pgbalancer has a higher priority";
-    }
-    return "";
-}
-
-} // namespace
-
 bool Resignation::request(int successor, const View &view) {
     if (successor < 0) {
-        for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-            const LeadContender &peer = view.peers[static_cast<size_t>(i)];
-            const bool better = successor < 0 || peer.priority > view.peers[static_cast<size_t>(successor)].priority;
-            successor = i != view.self && peer.able && !peer.unfit && better ? i : successor;
-        }
+        successor = best_of(view.self, view.peers, [](const LeadContender &peer) { return !peer.unfit; });
     }
     if (resigns() || successor < 0 || successor == view.self || !view.peers[static_cast<size_t>(successor)].able) {
         return false;

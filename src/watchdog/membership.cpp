@@ -6,23 +6,43 @@
 #include "watchdog/peer_protocol.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 
 namespace pgbalancer {
-
-// ---- The record on disk ----
 
 namespace {
 
 constexpr std::string_view kMemberLine = "pgbalancer member 1";
 
+// A joining peer starts over if it has not been admitted within this time and sees no leader.
+constexpr int64_t kJoinPatienceUs = 5'000'000;
+constexpr int64_t kChoiceUs = 1'000'000;
+constexpr int64_t kDiskRetryUs = 10'000'000;
+// In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
+constexpr int64_t kSurvivorUs = 2'000'000;
+
+constexpr int64_t kRosterRetryUs = 200'000;
+
+const char *verb_of(MemberStep step) {
+    switch (step) {
+    case MemberStep::none: break;
+    case MemberStep::add: return "joins";
+    case MemberStep::retire: return "has shut down and left the watchdog cluster";
+    case MemberStep::remove: return "is removed";
+    }
+    return "";
+}
+
 } // namespace
+
+// ---- The record on disk ----
 
 std::string MemberRecord::text() const {
     return PeerMessageWriter(kMemberLine)
         .put("cluster", cluster)
         .put("member", member)
-        .put("left", left ? 1 : 0)
-        .put("outlives", outlives ? 1 : 0)
+        .put("left", left)
+        .put("outlives", outlives)
         .put("promise_us", promise_us)
         .take();
 }
@@ -145,23 +165,6 @@ bool can_join_anew(int self, Voters voters, Voters current) {
 
 // ---- Joining ----
 
-namespace {
-
-// A joining peer starts over if it has not been admitted within this time and sees no leader.
-constexpr int64_t kJoinPatienceUs = 5'000'000;
-constexpr int64_t kChoiceUs = 1'000'000;
-constexpr int64_t kDiskRetryUs = 10'000'000;
-// In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
-constexpr int64_t kSurvivorUs = 2'000'000;
-
-std::string new_cluster() {
-    char text[17];
-    snprintf(text, sizeof text, "%016llx", static_cast<unsigned long long>(random_u64()));
-    return text;
-}
-
-} // namespace
-
 Enrolment::Enrolment(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us)
     : parts_(parts), record_(record.value_or(MemberRecord())), started_us_(parts.outside.now_us()),
       unbound_from_us_(started_us_ + record_.promise_us), promise_us_(promise_us) {}
@@ -205,8 +208,8 @@ void Enrolment::form(int64_t now_us) {
     }
     if (known_by >= 0) {
         founder_ = -1;
-        obstacle_ = "pgbalancer " + std::to_string(known_by) +
-                    " belongs to a watchdog cluster that has no leader at the moment";
+        obstacle_ =
+            fmt::format("pgbalancer {} belongs to a watchdog cluster that has no leader at the moment", known_by);
         return;
     }
     // Keep the choice for a while: a vote that moved quickly between peers could found two clusters.
@@ -216,15 +219,15 @@ void Enrolment::form(int64_t now_us) {
     }
     founders[static_cast<size_t>(peers.self())].chosen = founder_;
     if (founder_ < 0) {
-        obstacle_ = "a new watchdog cluster needs " + std::to_string(majority_of(peers.configured())) + " of the " +
-                    std::to_string(std::popcount(peers.configured())) + " configured pgbalancers, and " +
-                    std::to_string(std::popcount(peers.alive(now_us))) + " can be reached";
+        obstacle_ = fmt::format(
+            "a new watchdog cluster needs {} of the {} configured pgbalancers, and {} can be reached",
+            majority_of(peers.configured()), std::popcount(peers.configured()), std::popcount(peers.alive(now_us)));
         return;
     }
-    obstacle_ = "waiting for pgbalancer " + std::to_string(founder_) + " to create the watchdog cluster";
+    obstacle_ = fmt::format("waiting for pgbalancer {} to create the watchdog cluster", founder_);
     if (is_chosen(peers.self(), peers.configured(), founders)) {
         log_at(LogLevel::notice, "creating a new watchdog cluster");
-        begin({.cluster = new_cluster(), .member = new_member(peers.self())}, true, now_us);
+        begin({.cluster = fmt::format("{:016x}", random_u64()), .member = new_member(peers.self())}, true, now_us);
     }
 }
 
@@ -338,13 +341,8 @@ void Enrolment::remember() {
     }
 }
 
-void Enrolment::note_left() {
-    record_.left = true;
-    remember();
-}
-
-void Enrolment::note_back() {
-    record_.left = false;
+void Enrolment::set_left(bool left) {
+    record_.left = left;
     remember();
 }
 
@@ -355,22 +353,6 @@ void Enrolment::outlive() {
 }
 
 // ---- Managing the members ----
-
-namespace {
-
-constexpr int64_t kRosterRetryUs = 200'000;
-
-const char *verb_of(MemberStep step) {
-    switch (step) {
-    case MemberStep::none: break;
-    case MemberStep::add: return "joins";
-    case MemberStep::retire: return "has shut down and left the watchdog cluster";
-    case MemberStep::remove: return "is removed";
-    }
-    return "";
-}
-
-} // namespace
 
 void Roster::turn(Consensus &engine, const std::string &cluster, int64_t now_us) {
     if (busy_ || now_us < not_before_us_) {
@@ -437,7 +419,7 @@ bool Roster::is_announced(std::span<const Consensus::Member> members, const PerP
 
 void Roster::propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us) {
     busy_ = true;
-    engine.propose(R"({"set":{")" + name + R"(":)" + std::to_string(value) + "}}", done(now_us));
+    engine.propose(fmt::format(R"({{"set":{{"{}":{}}}}})", name, value), done(now_us));
 }
 
 Consensus::Done Roster::done(int64_t now_us) {

@@ -176,10 +176,8 @@ class Enrolment {
     // The engine could not be started on this disk; obstacle() says why.
     bool has_failed() const { return failed_us_ != 0; }
 
-    // Records on disk that this pgbalancer no longer votes and is shutting down.
-    void note_left();
-    // Records on disk that this pgbalancer votes again, as reported by the leader.
-    void note_back();
+    // Records on disk that this pgbalancer no longer votes and is shutting down, or that the leader has readmitted it.
+    void set_left(bool left);
     // Restarts the process to continue without the other voters, which are lost permanently.
     void outlive();
 

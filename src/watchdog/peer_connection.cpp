@@ -7,6 +7,7 @@
 #include <array>
 #include <cerrno>
 #include <cstring>
+#include <fmt/core.h>
 #include <map>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -14,19 +15,12 @@
 
 namespace pgbalancer {
 
-// ---- An open connection ----
-
 namespace {
 
 constexpr size_t kEncryptAtOnceBytes = 65536;
 constexpr size_t kRecordBytes = 16384;
 constexpr size_t kStrangerReadBytes = 4096;
 constexpr uint64_t kMostHandshakeBytes = 40960; // with certificates; a few hundred without
-
-struct LinkWrite {
-    uv_write_t request{};
-    std::string bytes;
-};
 
 // A reset counts as a normal close, because closing a connection with unread data resets it.
 Error network_error(int status) {
@@ -44,15 +38,31 @@ std::string other_address(uv_tcp_t *socket) {
     return read ? read->text() : "?";
 }
 
+constexpr size_t kMostAddresses = 8;
+
+// The minimum retransmission timeout. It allows several retries within a lease of half a second. By default the kernel
+// would wait 200 ms, then 400 ms, and so on.
+constexpr int kRepeatUs = 20'000;
+constexpr int kRtoMinUs = 45; // TCP_RTO_MIN_US, since Linux 6.15
+// With other algorithms, such as bbr, the kernel never treats the stream as thin, and doubles each retransmit delay.
+constexpr std::string_view kCongestionControl = "reno";
+
+bool read_numeric(const PeerHost &host, sockaddr_storage &address) {
+    return uv_ip4_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in *>(&address)) == 0 ||
+           uv_ip6_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in6 *>(&address)) == 0;
+}
+
+constexpr int kMostAcceptsPerTurn = 8; // lets other events run in between
+
 } // namespace
+
+// ---- An open connection ----
 
 TlsLink::TlsLink(UvHandle<uv_tcp_t> socket, TlsSession session, Owner &owner)
     : loop_(socket->loop), socket_(std::move(socket)), session_(std::move(session)), owner_(&owner),
       address_(other_address(socket_.get())), heard_at_ms_(uv_now(loop_)) {
     socket_->data = this;
 }
-
-void TlsLink::start() { resume(); } // on the calling side, this sends the first handshake message
 
 void TlsLink::pause() {
     paused_ = true;
@@ -130,6 +140,12 @@ void TlsLink::write(std::string_view text) {
     flush();
 }
 
+void TlsLink::write_frame(std::string_view payload) {
+    std::string frame;
+    append_frame(frame, payload);
+    write(frame);
+}
+
 void TlsLink::flush() {
     if (!socket_ || writing_) {
         return;
@@ -141,22 +157,9 @@ void TlsLink::flush() {
         }
         sent_ += piece.size();
     }
-    auto write = std::make_unique<LinkWrite>();
-    write->bytes = session_.take_outgoing();
-    if (write->bytes.empty()) {
-        return;
-    }
-    const uv_buf_t buffer = uv_buf_init(write->bytes.data(), static_cast<unsigned>(write->bytes.size()));
-    write->request.data = write.get();
-    writing_ = uv_write(&write->request, reinterpret_cast<uv_stream_t *>(socket_.get()), &buffer, 1,
-                        [](uv_write_t *request, int status) noexcept {
-                            const std::unique_ptr<LinkWrite> done(static_cast<LinkWrite *>(request->data));
-                            if (auto *link = static_cast<TlsLink *>(request->handle->data); link != nullptr) {
-                                link->on_written(status);
-                            }
-                        }) == 0;
-    if (writing_) {
-        (void)write.release(); // the callback frees the request
+    if (std::string bytes = session_.take_outgoing(); !bytes.empty()) {
+        writing_ = start_write<&TlsLink::on_written, TlsLink>(reinterpret_cast<uv_stream_t *>(socket_.get()),
+                                                              std::move(bytes));
     }
 }
 
@@ -183,8 +186,6 @@ void TlsLink::finish() {
     }
 }
 
-void TlsLink::retire() { socket_.reset(); }
-
 void TlsLink::end(const Error &why) {
     if (socket_) {
         retire();
@@ -195,24 +196,6 @@ void TlsLink::end(const Error &why) {
 }
 
 // ---- Connecting by TCP ----
-
-namespace {
-
-constexpr size_t kMostAddresses = 8;
-
-// The minimum retransmission timeout. It allows several retries within a lease of half a second. By default the kernel
-// would wait 200 ms, then 400 ms, and so on.
-constexpr int kRepeatUs = 20'000;
-constexpr int kRtoMinUs = 45; // TCP_RTO_MIN_US, since Linux 6.15
-// With other algorithms, such as bbr, the kernel never treats the stream as thin, and doubles each retransmit delay.
-constexpr std::string_view kCongestionControl = "reno";
-
-bool read_numeric(const PeerHost &host, sockaddr_storage &address) {
-    return uv_ip4_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in *>(&address)) == 0 ||
-           uv_ip6_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in6 *>(&address)) == 0;
-}
-
-} // namespace
 
 // The connect timeout is short: the kernel resends a lost first packet only after a second, so a new attempt is faster.
 PeerPatience PeerPatience::within(std::chrono::milliseconds election_timeout) {
@@ -299,7 +282,7 @@ void PeerDial::on_found(int status, const addrinfo *found) {
             memcpy(&host_.known.emplace_back(), found->ai_addr, found->ai_addrlen);
         }
     } else {
-        why_ = "could not resolve \"" + host_.name + "\": " + uv_strerror(status);
+        why_ = fmt::format("could not resolve \"{}\": {}", host_.name, uv_strerror(status));
     }
     addresses_ = host_.known;
     try_next();
@@ -354,7 +337,7 @@ void PeerDial::on_connected(int status) {
 
 void PeerDial::on_time_out() {
     if (next_ == 0) { // the lookup hangs
-        why_ = "looking up \"" + host_.name + "\" timed out";
+        why_ = fmt::format("looking up \"{}\" timed out", host_.name);
         addresses_ = host_.known;
     } else {
         why_ = "no answer";
@@ -397,9 +380,7 @@ void PeerCall::on_open() {
         fail(known.error().message, true);
         return;
     }
-    std::string frame;
-    append_frame(frame, hello_.text());
-    link_->write(frame);
+    link_->write_frame(hello_.text());
 }
 
 void PeerCall::on_bytes(std::string_view bytes) {
@@ -431,7 +412,7 @@ void PeerCall::on_end(const Error &why) {
     }
     const bool refused = why.message.find("alert") != std::string::npos; // as in OpenSSL's alert messages
     fail((refused ? credentials_.refused_text() : "the peer closed the connection during the handshake") +
-             (why.message.empty() ? "" : " (" + why.message + ")"),
+             (why.message.empty() ? "" : fmt::format(" ({})", why.message)),
          refused);
 }
 
@@ -446,12 +427,6 @@ void PeerCall::fail(const std::string &problem, bool refused) {
 
 // ---- Accepting callers ----
 
-namespace {
-
-constexpr int kMostAcceptsPerTurn = 8; // lets other events run in between
-
-} // namespace
-
 class PeerDoor::Stranger final : private TlsLink::Owner {
   public:
     Stranger(PeerDoor &door, UvHandle<uv_tcp_t> socket)
@@ -463,7 +438,6 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
     const std::string &address() const { return address_; }
 
   private:
-    void on_open() override {}
     void on_bytes(std::string_view bytes) override {
         frames_.add(bytes);
         std::string_view frame;
@@ -485,9 +459,7 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
     }
     // Sends the reason to the caller, which has until the greeting timeout to read it.
     void refuse(const std::string &why) {
-        std::string frame;
-        append_frame(frame, Welcome{.refusal = why}.text());
-        link_->write(frame);
+        link_->write_frame(Welcome{.refusal = why}.text());
         link_->finish();
         refused_ = true;
         door_.owner_.on_refused(address_, why, true);

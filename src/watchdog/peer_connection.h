@@ -36,16 +36,46 @@ template <class T> struct CloseUv {
 // Owns an initialised handle. Until initialisation, use a plain unique_ptr.
 template <class T> using UvHandle = std::unique_ptr<T, CloseUv<T>>;
 
+// Returns a new handle whose `data` is `owner`. `init` is the handle's uv_…_init(), which gets the further arguments.
+template <class T, class... Args>
+UvHandle<T> open_handle(int (*init)(uv_loop_t *, T *, Args...), uv_loop_t *loop, void *owner, Args... args) {
+    auto handle = std::make_unique<T>();
+    if (init(loop, handle.get(), args...) != 0) {
+        abort();
+    }
+    handle->data = owner;
+    return UvHandle<T>(handle.release());
+}
+
+// Starts to write `bytes`, and calls owner->*Written(status) afterwards. The owner is the stream's `data`, and is not
+// called if it has released the stream. Returns false if the write could not be started.
+template <auto Written, class Owner> bool start_write(uv_stream_t *stream, std::string bytes) {
+    struct Write {
+        uv_write_t request{};
+        std::string bytes;
+    };
+    auto write = std::make_unique<Write>(Write{.bytes = std::move(bytes)});
+    write->request.data = write.get();
+    const uv_buf_t buffer = uv_buf_init(write->bytes.data(), static_cast<unsigned>(write->bytes.size()));
+    const auto on_end = [](uv_write_t *request, int status) noexcept {
+        const std::unique_ptr<Write> done(static_cast<Write *>(request->data));
+        if (auto *owner = static_cast<Owner *>(request->handle->data); owner != nullptr) {
+            (owner->*Written)(status);
+        }
+    };
+    if (uv_write(&write->request, stream, &buffer, 1, on_end) != 0) {
+        return false;
+    }
+    (void)write.release(); // the callback frees the request
+    return true;
+}
+
 // Deleter for an object that may be calling its owner right now. retire() stops the object's callbacks at once, and the
 // object is deleted at the end of the loop's turn.
 template <class T> struct RetireInLoop {
     void operator()(T *object) const {
-        auto end_of_turn = std::make_unique<uv_timer_t>();
-        if (uv_timer_init(object->loop(), end_of_turn.get()) != 0) {
-            abort();
-        }
+        auto end_of_turn = open_handle(uv_timer_init, object->loop(), object);
         object->retire();
-        end_of_turn->data = object;
         uv_close(reinterpret_cast<uv_handle_t *>(end_of_turn.release()), [](uv_handle_t *closed) {
             delete static_cast<T *>(closed->data);
             delete reinterpret_cast<uv_timer_t *>(closed);
@@ -60,11 +90,7 @@ class UvTimer {
     template <auto Method, class Owner>
     void arm(uv_loop_t *loop, std::chrono::milliseconds after, Owner *owner, bool repeat = false) {
         if (!timer_) {
-            auto timer = std::make_unique<uv_timer_t>();
-            if (uv_timer_init(loop, timer.get()) != 0) {
-                abort();
-            }
-            timer_.reset(timer.release());
+            timer_ = open_handle(uv_timer_init, loop, owner);
         }
         timer_->data = owner;
         const auto ms = static_cast<uint64_t>(after.count());
@@ -78,7 +104,6 @@ class UvTimer {
             ms, repeat ? ms : 0);
     }
     void disarm() { timer_.reset(); }
-    bool armed() const { return timer_ != nullptr && uv_is_active(reinterpret_cast<uv_handle_t *>(timer_.get())) != 0; }
 
   private:
     UvHandle<uv_timer_t> timer_;
@@ -95,7 +120,7 @@ class TlsLink {
   public:
     class Owner {
       public:
-        virtual void on_open() = 0; // the handshake is complete; PeerCredentials checks the identity
+        virtual void on_open() {} // the handshake is complete; PeerCredentials checks the identity
         virtual void on_bytes(std::string_view text) = 0;
         virtual void on_room() {} // all pending output was handed to the network
         // The connection has ended; no further call follows. An empty message means that the other side closed it.
@@ -109,15 +134,16 @@ class TlsLink {
     TlsLink(const TlsLink &) = delete;
     TlsLink &operator=(const TlsLink &) = delete;
 
-    void start();
+    void start() { resume(); } // on the calling side, this sends the first handshake message
     void set_owner(Owner &owner) { owner_ = &owner; }
     void write(std::string_view text);
+    void write_frame(std::string_view payload);
     size_t waiting_bytes() const { return text_.size() - sent_; }
     void pause();
     void resume();
     // Sends the pending output and then closes the connection. The owner gets no further calls.
     void finish();
-    void retire();
+    void retire() { socket_.reset(); }
 
     uv_loop_t *loop() const { return loop_; }
     const TlsSession &session() const { return session_; }

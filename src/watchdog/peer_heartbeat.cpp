@@ -4,10 +4,9 @@
 #include "watchdog/peer_protocol.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 
 namespace pgbalancer {
-
-// ---- The message ----
 
 namespace {
 
@@ -50,25 +49,17 @@ template <class Each> void for_each_field(Each each, auto &pulse) {
     each("known_1", pulse.known[1]);
 }
 
-void write_field(PeerMessageWriter &writer, const char *name, const std::string &value) { writer.put(name, value); }
-void write_field(PeerMessageWriter &writer, const char *name, bool value) { writer.put(name, value ? 1 : 0); }
-template <class Number> void write_field(PeerMessageWriter &writer, const char *name, Number value) {
-    writer.put(name, value);
-}
-
-void read_field(const PeerMessageReader &reader, const char *name, std::string &value) { value = reader.text(name); }
-void read_field(const PeerMessageReader &reader, const char *name, bool &value) {
-    value = reader.number<int>(name) == 1;
-}
-template <class Number> void read_field(const PeerMessageReader &reader, const char *name, Number &value) {
-    value = reader.number<Number>(name, value);
-}
+// No peer makes a longer promise. A longer reported promise is cut to this length.
+constexpr int64_t kLongestPromiseUs = 60'000'000;
+constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
 
 } // namespace
 
+// ---- The message ----
+
 std::string Pulse::text() const {
     PeerMessageWriter writer(kPulseKind);
-    for_each_field([&writer](const char *name, const auto &value) { write_field(writer, name, value); }, *this);
+    for_each_field([&writer](const char *name, const auto &value) { writer.put(name, value); }, *this);
     return writer.take();
 }
 
@@ -78,25 +69,15 @@ std::optional<Pulse> Pulse::from_text(std::string_view text) {
         return std::nullopt;
     }
     Pulse pulse;
-    for_each_field([&reader](const char *name, auto &value) { read_field(reader, name, value); }, pulse);
+    for_each_field([&reader](const char *name, auto &value) { reader.read(name, value); }, pulse);
     return pulse;
 }
 
 // ---- The peers ----
 
-namespace {
-
-// No peer makes a longer promise. A longer reported promise is cut to this length.
-constexpr int64_t kLongestPromiseUs = 60'000'000;
-constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
-
-} // namespace
-
 uint64_t new_member(int peer) { return static_cast<uint64_t>(peer) + 1 + 256 * (random_u64() & kRandomPart); }
 
-std::string member_address(uint64_t member) {
-    return std::to_string(peer_of(member)) + "/" + std::to_string(member / 256);
-}
+std::string member_address(uint64_t member) { return fmt::format("{}/{}", peer_of(member), member / 256); }
 
 PeerTable::PeerTable(const Config &config, uint64_t process, int64_t now_us)
     : self_(config.pgbalancer_node_id), process_(process), started_us_(now_us) {

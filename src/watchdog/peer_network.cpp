@@ -8,86 +8,11 @@
 #include "watchdog/peer_protocol.h"
 
 #include <algorithm>
+#include <fmt/core.h>
+#include <functional>
 #include <map>
 
 namespace pgbalancer {
-
-// ---- The connection for messages ----
-
-class MessageLink final : private TlsLink::Owner {
-  public:
-    class Owner {
-      public:
-        virtual void on_frame(const MessageLink &link, std::string_view message) = 0;
-        virtual void on_broken(const MessageLink &link, const std::string &why) = 0; // no further call follows
-
-      protected:
-        ~Owner() = default;
-    };
-
-    // `process` identifies the peer's process; 0 if the peer did not send it.
-    MessageLink(int peer, uint64_t process, TlsLinkPtr link, size_t most_bytes, Owner &owner);
-
-    // `early` is the data that arrived before this object existed. The owner may be called at once.
-    void start(std::string_view early) { on_bytes(early); }
-    // Returns false if the link is closed, the message is too long, or the peer has too much unread data.
-    bool send(std::string_view message);
-
-    int peer() const { return peer_; }
-    uint64_t process() const { return process_; }
-    const TlsLink &link() const { return *link_; }
-    uv_loop_t *loop() const { return loop_; }
-    void retire() { link_.reset(); }
-
-  private:
-    void on_open() override {}
-    void on_bytes(std::string_view text) override;
-    void on_end(const Error &why) override { owner_.on_broken(*this, why.message); }
-
-    uv_loop_t *loop_;
-    int peer_;
-    uint64_t process_;
-    TlsLinkPtr link_; // null once the link is closed
-    size_t most_bytes_;
-    Owner &owner_;
-    FrameReader frames_;
-};
-using MessageLinkPtr = RetiredPtr<MessageLink>;
-
-MessageLink::MessageLink(int peer, uint64_t process, TlsLinkPtr link, size_t most_bytes, Owner &owner)
-    : loop_(link->loop()), peer_(peer), process_(process), link_(std::move(link)), most_bytes_(most_bytes),
-      owner_(owner) {
-    link_->set_owner(*this);
-}
-
-bool MessageLink::send(std::string_view message) {
-    if (!link_ || message.size() > most_bytes_ || link_->waiting_bytes() > most_bytes_) {
-        return false;
-    }
-    std::string frame;
-    frame.reserve(message.size() + 4);
-    append_frame(frame, message);
-    link_->write(frame);
-    return true;
-}
-
-void MessageLink::on_bytes(std::string_view text) {
-    frames_.add(text);
-    std::string_view frame;
-    while (link_) { // the owner may close the link at any message
-        const FrameReader::Found found = frames_.next(most_bytes_, frame);
-        if (found == FrameReader::Found::too_long) {
-            link_.reset();
-            owner_.on_broken(*this, "the peer sent a message that is too long");
-        }
-        if (found != FrameReader::Found::frame) {
-            return;
-        }
-        owner_.on_frame(*this, frame);
-    }
-}
-
-// ---- The network ----
 
 namespace {
 
@@ -100,7 +25,64 @@ constexpr milliseconds kCountsPeriod{60000};
 constexpr uint64_t kSuccessMs = 1000;
 constexpr const char *kItself = "this pgbalancer has connected to itself";
 
-class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner, private MessageLink::Owner {
+// The connection that carries messages to and from one peer. The observer gets the messages.
+class MessageLink final : private TlsLink::Owner {
+  public:
+    using Broken = std::function<void(int peer, const std::string &why)>; // no further call follows
+
+    // `process` identifies the peer's process; 0 if the peer did not send it.
+    MessageLink(int peer, uint64_t process, TlsLinkPtr link, PeerNetwork::Observer &observer, Broken on_broken)
+        : loop_(link->loop()), peer_(peer), process_(process), link_(std::move(link)), observer_(observer),
+          on_broken_(std::move(on_broken)) {
+        link_->set_owner(*this);
+    }
+    // `early` is the data that arrived before this object existed. The callbacks may be called at once.
+    void start(std::string_view early) { on_bytes(early); }
+
+    // Returns false if the link is closed, the message is too long, or the peer has too much unread data.
+    bool send(std::string_view message) {
+        if (!link_ || std::max(message.size(), link_->waiting_bytes()) > PeerNetwork::kMostMessageBytes) {
+            return false;
+        }
+        link_->write_frame(message);
+        return true;
+    }
+
+    uint64_t process() const { return process_; }
+    const TlsLink &link() const { return *link_; }
+    uv_loop_t *loop() const { return loop_; }
+    void retire() { link_.reset(); }
+
+  private:
+    void on_bytes(std::string_view text) override {
+        frames_.add(text);
+        std::string_view frame;
+        while (link_) { // the observer may close the link at any message
+            const FrameReader::Found found = frames_.next(PeerNetwork::kMostMessageBytes, frame);
+            if (found == FrameReader::Found::too_long) {
+                link_.reset();
+                on_broken_(peer_, "the peer sent a message that is too long");
+            }
+            if (found != FrameReader::Found::frame) {
+                return;
+            }
+            observer_.on_message(peer_, frame);
+        }
+    }
+    void on_end(const Error &why) override { on_broken_(peer_, why.message); }
+
+    uv_loop_t *loop_;
+    int peer_;
+    uint64_t process_;
+    TlsLinkPtr link_; // null once the link is closed
+    PeerNetwork::Observer &observer_;
+    Broken on_broken_;
+    FrameReader frames_;
+};
+
+using MessageLinkPtr = RetiredPtr<MessageLink>;
+
+class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner {
   public:
     TlsPeerNetwork(uv_loop_t *loop, const Config &config, std::unique_ptr<PeerCredentials> credentials,
                    const std::vector<int> &listeners, Observer &observer);
@@ -127,7 +109,6 @@ class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner, privat
         void on_retry() { network.call(*this); }
     };
 
-    Hello hello(int to) const;
     bool is_caller(int peer) const { return self_ < peer || (self_ == peer && !met_itself_); }
     void set_partners(const std::vector<PeerConfig> &peers);
     void call(Partner &partner);
@@ -135,13 +116,12 @@ class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner, privat
     void retry(Partner &partner);
     void connect(int peer, uint64_t process, TlsLinkPtr link, std::string_view early);
     void lose(int peer);
-    std::unique_ptr<PeerCall> call_engine(int peer, Hello hello, PeerCall::Done done);
+    std::unique_ptr<PeerCall> new_call(int peer, Hello hello, PeerCall::Done done);
 
     std::string judge(const Hello &hello, const TlsLink &link) override;
     void on_visitor(PeerDoor::Visitor visitor) override;
     void on_refused(const std::string &address, const std::string &why, bool is_peer) override;
-    void on_frame(const MessageLink &link, std::string_view message) override;
-    void on_broken(const MessageLink &link, const std::string &why) override;
+    void on_broken(int peer, const std::string &why);
     void tell_counts();
 
     uv_loop_t *loop_;
@@ -163,9 +143,7 @@ TlsPeerNetwork::TlsPeerNetwork(uv_loop_t *loop, const Config &config, std::uniqu
                                const std::vector<int> &listeners, Observer &observer)
     : loop_(loop), observer_(observer), self_(config.pgbalancer_node_id),
       patience_(PeerPatience::within(config.wd_election_timeout)), credentials_(std::move(credentials)),
-      engines_(loop, [this](int peer, Hello hello,
-                            PeerCall::Done done) { return call_engine(peer, std::move(hello), std::move(done)); }),
-      door_(new PeerDoor(loop, listeners, *this)) {
+      engines_(loop, std::bind_front(&TlsPeerNetwork::new_call, this)), door_(new PeerDoor(loop, listeners, *this)) {
     counts_.arm<&TlsPeerNetwork::tell_counts>(loop_, kCountsPeriod, this, true);
     door_->use(*credentials_, patience_);
     set_partners(config.peers);
@@ -186,19 +164,10 @@ void TlsPeerNetwork::set_partners(const std::vector<PeerConfig> &peers) {
     }
 }
 
-Hello TlsPeerNetwork::hello(int to) const {
-    Hello hello;
-    hello.from = self_;
-    hello.to = to;
-    hello.process = process_;
-    return hello;
-}
-
 void TlsPeerNetwork::call(Partner &partner) {
     partner.called_ms = uv_now(loop_);
-    partner.call = std::make_unique<PeerCall>(
-        loop_, *credentials_, partner.contact, hello(partner.contact.config.id), patience_,
-        [this, &partner](PeerCall::Outcome outcome) { on_called(partner, std::move(outcome)); });
+    partner.call = new_call(partner.contact.config.id, Hello(),
+                            [this, &partner](PeerCall::Outcome outcome) { on_called(partner, std::move(outcome)); });
 }
 
 void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
@@ -212,7 +181,7 @@ void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
         return;
     }
     const std::string whom =
-        "no connection to peer " + std::to_string(peer.id) + " at " + host_and_port(peer.hostname, peer.wd_port);
+        fmt::format("no connection to peer {} at {}", peer.id, host_and_port(peer.hostname, peer.wd_port));
     if (outcome.link) {
         refusals_.forget(whom);
         connect(peer.id, 0, std::move(outcome.link), outcome.early);
@@ -223,7 +192,7 @@ void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
     }
     retry(partner);
     if (outcome.refused) {
-        observer_.on_refusal(whom + ": " + outcome.problem);
+        observer_.on_refusal(fmt::format("{}: {}", whom, outcome.problem));
     }
 }
 
@@ -243,7 +212,8 @@ void TlsPeerNetwork::connect(int peer, uint64_t process, TlsLinkPtr link, std::s
     if (found == partners_.end()) {
         return;
     }
-    auto *messages = new MessageLink(peer, process, std::move(link), kMostMessageBytes, *this);
+    auto *messages =
+        new MessageLink(peer, process, std::move(link), observer_, std::bind_front(&TlsPeerNetwork::on_broken, this));
     found->second.messages.reset(messages);
     found->second.connected_ms = uv_now(loop_);
     observer_.on_connected(peer);
@@ -258,7 +228,7 @@ void TlsPeerNetwork::lose(int peer) {
     }
 }
 
-std::unique_ptr<PeerCall> TlsPeerNetwork::call_engine(int peer, Hello hello, PeerCall::Done done) {
+std::unique_ptr<PeerCall> TlsPeerNetwork::new_call(int peer, Hello hello, PeerCall::Done done) {
     const auto found = partners_.find(peer);
     if (found == partners_.end()) {
         return nullptr;
@@ -275,8 +245,8 @@ std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
         met_itself_ = met_itself_ || hello.to == self_;
         return hello.to == self_
                    ? kItself
-                   : "another peer's hostnameN and wd_portN lead back to this pgbalancer, which is peer " +
-                         std::to_string(self_);
+                   : fmt::format("another peer's hostnameN and wd_portN lead back to this pgbalancer, which is peer {}",
+                                 self_);
     }
     if (std::string refusal = judge_hello(hello, self_, peers_); !refusal.empty()) {
         return refusal;
@@ -291,8 +261,9 @@ std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
     const auto &present = partners_.at(hello.from).messages;
     const auto silence = present ? milliseconds(uv_now(loop_) - present->link().heard_at_ms()) : patience_.silence;
     if (silence < patience_.silence && present->process() != hello.process) {
-        return "another peer " + std::to_string(hello.from) + " is already connected, from " +
-               present->link().address() + "; check that each pgbalancer_node_id is unique";
+        return fmt::format(
+            "another peer {} is already connected, from {}; check that each pgbalancer_node_id is unique", hello.from,
+            present->link().address());
     }
     return {};
 }
@@ -302,9 +273,7 @@ void TlsPeerNetwork::on_visitor(PeerDoor::Visitor visitor) {
         engines_.on_visitor(std::move(visitor));
         return;
     }
-    std::string welcome;
-    append_frame(welcome, Welcome{}.text());
-    visitor.link->write(welcome);
+    visitor.link->write_frame(Welcome{}.text());
     connect(visitor.hello.from, visitor.hello.process, std::move(visitor.link), visitor.early);
 }
 
@@ -317,7 +286,7 @@ void TlsPeerNetwork::on_refused(const std::string &address, const std::string &w
         log_at(LogLevel::warning, "{}", text);
     }
     if (is_peer) {
-        observer_.on_refusal(address + " was refused: " + why);
+        observer_.on_refusal(fmt::format("{} was refused: {}", address, why));
     }
 }
 
@@ -327,20 +296,16 @@ void TlsPeerNetwork::tell_counts() {
     }
 }
 
-void TlsPeerNetwork::on_frame(const MessageLink &link, std::string_view message) {
-    observer_.on_message(link.peer(), message);
-}
-
-void TlsPeerNetwork::on_broken(const MessageLink &link, const std::string &why) {
-    Partner &partner = partners_.at(link.peer());
-    log_at(LogLevel::notice, "connection to peer {} lost{}{}", link.peer(), why.empty() ? "" : ": ", why);
+void TlsPeerNetwork::on_broken(int peer, const std::string &why) {
+    Partner &partner = partners_.at(peer);
+    log_at(LogLevel::notice, "connection to peer {} lost{}{}", peer, why.empty() ? "" : ": ", why);
     if (uv_now(loop_) - partner.connected_ms >= kSuccessMs) {
         partner.retry_delay = milliseconds(0);
     }
-    if (self_ < link.peer()) {
+    if (self_ < peer) {
         retry(partner);
     }
-    lose(link.peer());
+    lose(peer);
 }
 
 bool TlsPeerNetwork::is_connected(int peer) const {
@@ -393,9 +358,7 @@ void TlsPeerNetwork::close(std::function<void()> done) {
     engines_.end_calls(RAFT_CANCELED);
     engines_.close_unless([](int, const TlsSession &) { return false; });
     partners_.clear();
-    auto last = std::make_unique<uv_timer_t>();
-    uv_timer_init(loop_, last.get());
-    last->data = new std::function<void()>(std::move(done));
+    auto last = open_handle(uv_timer_init, loop_, new std::function<void()>(std::move(done)));
     uv_timer_start(
         last.release(),
         [](uv_timer_t *timer) noexcept {
@@ -413,8 +376,7 @@ void TlsPeerNetwork::close(std::function<void()> done) {
 Result<std::unique_ptr<PeerNetwork>> PeerNetwork::create(uv_loop_t *loop, const Config &config,
                                                          const std::vector<int> &listeners, Observer &observer) {
     if (find_peer(config.peers, config.pgbalancer_node_id) == nullptr) {
-        return Error{"pgbalancer_node_id is " + std::to_string(config.pgbalancer_node_id) +
-                     ", but no hostnameN has that number"};
+        return make_error("pgbalancer_node_id is {}, but no hostnameN has that number", config.pgbalancer_node_id);
     }
     auto credentials = PeerCredentials::create(config);
     if (!credentials) {
@@ -426,7 +388,7 @@ Result<std::unique_ptr<PeerNetwork>> PeerNetwork::create(uv_loop_t *loop, const 
 // ---- Refused connections ----
 
 std::string RefusalLog::note(uint64_t now_ms, const std::string &whom, const std::string &why) {
-    std::string text = whom + ": " + why;
+    std::string text = fmt::format("{}: {}", whom, why);
     auto found = kinds_.find(text);
     if (found == kinds_.end() && kinds_.size() >= kMostKinds) {
         text = "further watchdog connections were refused for other reasons";
@@ -448,7 +410,7 @@ std::string RefusalLog::due(uint64_t now_ms) {
         } else if (kind.since == 0) {
             at = kinds_.erase(at);
         } else {
-            std::string again = text + " (" + std::to_string(kind.since) + " more times)";
+            std::string again = fmt::format("{} ({} more times)", text, kind.since);
             kind = Kind{.said_ms = now_ms};
             return again;
         }

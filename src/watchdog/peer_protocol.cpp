@@ -6,11 +6,10 @@
 #include <algorithm>
 #include <array>
 #include <charconv>
+#include <fmt/core.h>
 #include <iterator>
 
 namespace pgbalancer {
-
-// ---- Frames, Hello and Welcome ----
 
 namespace {
 
@@ -19,17 +18,18 @@ constexpr std::string_view kProduct = "pgbalancer";
 constexpr int kMostMemberNumbers = 255; // the number must fit into one byte of an identity
 constexpr uint64_t kMostIncarnations = uint64_t{1} << 48;
 
-std::string frame_line(std::string_view name, std::string_view value) {
-    return std::string(name) + " " + std::string(value) + "\n";
-}
-
 // Removes the first line and returns its protocol version, or nullopt if the line is not a pgbalancer greeting.
 std::optional<uint16_t> take_protocol(std::string_view &text) {
     std::string_view line = take_until(text, '\n');
     return take_until(line, ' ') == kProduct ? parse_number<uint16_t>(line) : std::nullopt;
 }
 
+// The reader stops after this many fields; no valid message has more.
+constexpr size_t kMostFields = 256;
+
 } // namespace
+
+// ---- Frames, Hello and Welcome ----
 
 void append_frame(std::string &out, std::string_view payload) {
     const auto size = static_cast<uint32_t>(payload.size());
@@ -73,11 +73,9 @@ std::string FrameReader::take_rest() {
 }
 
 std::string Hello::text() const {
-    return frame_line(kProduct, std::to_string(protocol)) +
-           frame_line("purpose", purpose == Purpose::engine ? "engine" : "messages") +
-           frame_line("from", std::to_string(from)) + frame_line("to", std::to_string(to)) +
-           frame_line("process", std::to_string(process)) + frame_line("from_address", from_address) +
-           frame_line("to_address", to_address);
+    return fmt::format("{} {}\npurpose {}\nfrom {}\nto {}\nprocess {}\nfrom_address {}\nto_address {}\n", kProduct,
+                       protocol, purpose == Purpose::engine ? "engine" : "messages", from, to, process, from_address,
+                       to_address);
 }
 
 std::optional<Hello> Hello::from_text(std::string_view text) {
@@ -113,7 +111,7 @@ std::optional<Hello> Hello::from_text(std::string_view text) {
 }
 
 std::string Welcome::text() const {
-    return frame_line(kProduct, std::to_string(protocol)) + (refusal.empty() ? "" : frame_line("refusal", refusal));
+    return fmt::format("{} {}\n{}", kProduct, protocol, refusal.empty() ? "" : "refusal " + refusal + "\n");
 }
 
 std::optional<Welcome> Welcome::from_text(std::string_view text) {
@@ -149,46 +147,32 @@ const PeerConfig *find_peer(const std::vector<PeerConfig> &peers, int number) {
 }
 
 std::string judge_hello(const Hello &hello, int self, const std::vector<PeerConfig> &peers) {
-    const std::string from = std::to_string(hello.from);
+    const int from = hello.from;
     if (hello.protocol != kPeerProtocol) {
-        return "the caller uses version " + std::to_string(hello.protocol) + " of the watchdog protocol, but peer " +
-               std::to_string(self) + " uses version " + std::to_string(kPeerProtocol);
+        return fmt::format("the caller uses version {} of the watchdog protocol, but peer {} uses version {}",
+                           hello.protocol, self, kPeerProtocol);
     }
     if (hello.from == self) {
-        return "both sides claim to be peer " + from + "; check that each pgbalancer_node_id is unique";
+        return fmt::format("both sides claim to be peer {}; check that each pgbalancer_node_id is unique", from);
     }
     if (hello.to != self) {
-        return "the caller wants peer " + std::to_string(hello.to) + ", but reached peer " + std::to_string(self) +
-               "; check hostnameN and wd_portN";
+        return fmt::format("the caller wants peer {}, but reached peer {}; check hostnameN and wd_portN", hello.to,
+                           self);
     }
     if (find_peer(peers, hello.from) == nullptr) {
-        return "the caller claims to be peer " + from + ", but the configuration of peer " + std::to_string(self) +
-               " has no hostname" + from;
+        return fmt::format("the caller claims to be peer {}, but the configuration of peer {} has no hostname{}", from,
+                           self, from);
     }
     if (hello.purpose == Hello::Purpose::engine) {
         const auto member = MemberAddress::from_text(hello.from_address);
         if (!member || member->number != hello.from) {
-            return "the caller's consensus engine does not belong to peer " + from;
+            return fmt::format("the caller's consensus engine does not belong to peer {}", from);
         }
     }
     return {};
 }
 
 // ---- Messages ----
-
-namespace {
-
-// The reader stops after this many fields; no valid message has more.
-constexpr size_t kMostFields = 256;
-
-std::string_view take_line(std::string_view &text) {
-    const size_t end = text.find('\n');
-    const std::string_view line = text.substr(0, end);
-    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
-    return line;
-}
-
-} // namespace
 
 PeerMessageWriter &PeerMessageWriter::put(std::string_view name, std::string_view value) {
     text_.append(name).append(1, ' ');
@@ -210,13 +194,13 @@ PeerMessageWriter &PeerMessageWriter::put(std::string_view name, double value) {
     return put(name, std::string_view(digits, std::to_chars(digits, std::end(digits), value).ptr));
 }
 
-PeerMessageReader::PeerMessageReader(std::string_view text) : kind_(take_line(text)) {
+PeerMessageReader::PeerMessageReader(std::string_view text) : kind_(take_until(text, '\n')) {
     while (!text.empty() && fields_.size() < kMostFields) {
         if (text.front() == '\n') {
             enclosed_ = text.substr(1);
             return;
         }
-        const std::string_view line = take_line(text);
+        const std::string_view line = take_until(text, '\n');
         if (const size_t blank = line.find(' '); blank != std::string_view::npos) {
             fields_.emplace_back(line.substr(0, blank), line.substr(blank + 1));
         }

@@ -20,7 +20,7 @@ namespace pgbalancer {
 
 // ---- Frames, Hello and Welcome ----
 //
-// This is the framing inside an encrypted connection between peers. A frame is a four-byte length (big-endian) followed
+// A frame is a four-byte length (big-endian) followed
 // by that many bytes. Pure.
 //
 // The caller's first frame is a Hello, and the other side answers with a Welcome. On a connection for messages, each
@@ -96,8 +96,6 @@ std::string judge_hello(const Hello &hello, int self, const std::vector<PeerConf
 
 // ---- Messages ----
 //
-// This is the format of messages between watchdog processes, which different releases can read. Pure.
-//
 // The first line is the kind of the message. Each further line is "NAME VALUE", in any order. A reader ignores unknown
 // names and tolerates missing names. An empty line may be followed by a text, which is passed on unchanged.
 
@@ -106,7 +104,7 @@ class PeerMessageWriter {
     explicit PeerMessageWriter(std::string_view kind) : text_(kind) { text_ += '\n'; }
 
     PeerMessageWriter &put(std::string_view name, std::string_view value);
-    template <std::integral Number> PeerMessageWriter &put(std::string_view name, Number value) {
+    template <std::integral Number> PeerMessageWriter &put(std::string_view name, Number value) { // a bool as 0 or 1
         return put(name, std::string_view(std::to_string(value)));
     }
 
@@ -130,7 +128,10 @@ class PeerMessageReader {
     template <class Number> Number number(std::string_view name, Number otherwise = {}) const {
         return parse_number<Number>(raw(name)).value_or(otherwise);
     }
-    bool has(std::string_view name) const { return raw(name).data() != nullptr; }
+    // Reads a field into `value`. If the message lacks the field, a number keeps its value.
+    void read(std::string_view name, std::string &value) const { value = text(name); }
+    void read(std::string_view name, bool &value) const { value = number<int>(name) == 1; }
+    template <class Number> void read(std::string_view name, Number &value) const { value = number(name, value); }
     // Returns the text after the empty line. Its data() is null if the message has no such text.
     std::string_view enclosed() const { return enclosed_; }
 

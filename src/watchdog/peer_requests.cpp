@@ -9,8 +9,6 @@
 
 namespace pgbalancer {
 
-// ---- The format ----
-
 namespace {
 
 template <class Choice> struct Name {
@@ -87,12 +85,33 @@ template <class Each> void for_each_request_field(Each each, auto &request) {
 constexpr ShutDownMode last_known(ShutDownMode) { return ShutDownMode::immediate; }
 constexpr NodeRole last_known(NodeRole) { return NodeRole::standby; }
 
+constexpr std::string_view kAsk = "ask";
+constexpr std::string_view kAnswer = "answer";
+constexpr std::string_view kCancel = "cancel";
+
+std::string with_text(PeerMessageWriter &writer, std::string_view text) {
+    return text.empty() ? writer.take() : writer.take_with(text);
+}
+
+std::optional<std::string_view> optional_text(std::string_view text) {
+    return text.empty() ? std::nullopt : std::optional(text);
+}
+
+AnswerBody unavailable(std::string_view why) {
+    AnswerBody answer{};
+    answer.code = AnswerCode::unavailable;
+    set_message(answer, why);
+    return answer;
+}
+
 } // namespace
+
+// ---- The format ----
 
 void put_request(PeerMessageWriter &writer, const RequestBody &request) {
     writer.put("request", name_in(kKinds, request.kind));
     const auto put_field = [&writer]<class T>(const char *name, T value) {
-        if constexpr (std::is_enum_v<T> || std::is_same_v<T, bool>) {
+        if constexpr (std::is_enum_v<T>) {
             writer.put(name, static_cast<int>(value));
         } else {
             writer.put(name, value);
@@ -112,10 +131,8 @@ std::optional<RequestBody> request_of(const PeerMessageReader &message) {
     const auto read_field = [&message]<class T>(const char *name, T &value) {
         if constexpr (std::is_enum_v<T>) {
             value = std::min(static_cast<T>(message.number<uint8_t>(name)), last_known(value));
-        } else if constexpr (std::is_same_v<T, bool>) {
-            value = message.number<int>(name) == 1;
         } else {
-            value = message.number<T>(name, value);
+            message.read(name, value);
         }
     };
     for_each_request_field(read_field, request);
@@ -146,29 +163,6 @@ void set_message(AnswerBody &answer, std::string_view text) {
 }
 
 // ---- Forwarding ----
-
-namespace {
-
-constexpr std::string_view kAsk = "ask";
-constexpr std::string_view kAnswer = "answer";
-constexpr std::string_view kCancel = "cancel";
-
-std::string with_text(PeerMessageWriter &writer, std::string_view text) {
-    return text.empty() ? writer.take() : writer.take_with(text);
-}
-
-std::optional<std::string_view> optional_text(std::string_view text) {
-    return text.empty() ? std::nullopt : std::optional(text);
-}
-
-AnswerBody unavailable(std::string_view why) {
-    AnswerBody answer{};
-    answer.code = AnswerCode::unavailable;
-    set_message(answer, why);
-    return answer;
-}
-
-} // namespace
 
 void PeerRequests::ask(const PeerRequestBody &request, std::string_view text) {
     if (waiting_.size() >= kMostWaiting || text.size() > kMostTextBytes) {

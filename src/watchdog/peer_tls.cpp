@@ -5,8 +5,10 @@
 #include "common/unique_fd.h"
 #include "common/words.h"
 
+#include <algorithm>
 #include <cstring>
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <openssl/bio.h>
 #include <openssl/err.h>
 #include <openssl/x509v3.h>
@@ -14,8 +16,6 @@
 #include <utility>
 
 namespace pgbalancer {
-
-// ---- Keys ----
 
 namespace {
 
@@ -27,20 +27,105 @@ constexpr size_t kKeyNameDigits = 8;
 // HKDF-Expand for a single block.
 Key expand_peer_key(const Key &root, std::string_view info) { return hmac_sha256(root.view(), {info, "\x01"}); }
 
-std::string hex_digits(const Key &key, size_t digits) {
-    std::string out;
-    for (size_t i = 0; i < digits / 2; i++) {
-        out += "0123456789abcdef"[key.bytes[i] >> 4];
-        out += "0123456789abcdef"[key.bytes[i] & 15];
+// Renew the key after this many writes: it is safe for 24 million records (RFC 8446, 5.5), and connections last months.
+constexpr uint64_t kWritesPerKey = 1 << 20;
+
+constexpr char kCipher[] = "TLS_AES_128_GCM_SHA256"; // its digest must match the digest of the keys
+constexpr unsigned char kCipherCode[] = {0x13, 0x01};
+constexpr unsigned char kSessionContext[] = "pgbalancer";
+constexpr long kMostCertificateBytes = 16384;
+
+Error credentials_error(const std::string &what) { return make_error("{} ({})", what, tls_problem()); }
+
+// OpenSSL takes an external pre-shared key in the form of an artificial session.
+std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
+    std::unique_ptr<SSL_SESSION, FreeSsl> session(SSL_SESSION_new());
+    if (!session || SSL_SESSION_set1_master_key(session.get(), secret.bytes.data(), secret.bytes.size()) != 1 ||
+        SSL_SESSION_set_cipher(session.get(), SSL_CIPHER_find(ssl, kCipherCode)) != 1 ||
+        SSL_SESSION_set1_id_context(session.get(), kSessionContext, sizeof kSessionContext) != 1 ||
+        SSL_SESSION_set_protocol_version(session.get(), TLS1_3_VERSION) != 1) {
+        return nullptr;
     }
-    return out;
+    return session;
+}
+
+// OpenSSL callback on the calling side: supplies the key to use. Returning 0 aborts the handshake.
+int offer_key(SSL *ssl, const EVP_MD *, const unsigned char **id, size_t *size, SSL_SESSION **session) noexcept {
+    const auto *introduction = static_cast<const TlsIntroduction *>(SSL_get_app_data(ssl));
+    if (!introduction->name) {
+        return 1; // only certificates
+    }
+    const auto secret = introduction->keys->secret(*introduction->name);
+    *session = secret ? key_session(ssl, *secret).release() : nullptr;
+    *id = reinterpret_cast<const unsigned char *>(introduction->name_text.data());
+    *size = introduction->name_text.size();
+    return *session != nullptr ? 1 : 0;
+}
+
+// OpenSSL callback on the answering side: finds the key that the caller named. Without it, certificates may still work.
+int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **session) noexcept {
+    auto *introduction = static_cast<TlsIntroduction *>(SSL_get_app_data(ssl));
+    const auto name = PeerKeyName::from_text({reinterpret_cast<const char *>(id), size});
+    *session = nullptr;
+    if (!name) {
+        introduction->problem = "the peer is another program or an incompatible pgbalancer version";
+        return 1;
+    }
+    const auto secret = introduction->keys->secret(*name);
+    if (!secret) {
+        introduction->problem = "the peer has a different wd_authkey";
+        return 1;
+    }
+    introduction->problem.clear();
+    introduction->name = name;
+    *session = key_session(ssl, *secret).release();
+    return *session != nullptr ? 1 : 0;
+}
+
+// Requires a readable regular file, because OpenSSL would block on a FIFO.
+Status check_readable(const std::string &parameter, const std::string &path) {
+    if (path.empty()) {
+        return make_error("wd_ssl needs {}", parameter);
+    }
+    const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
+    struct stat status {};
+    if (!fd || fstat(fd.get(), &status) != 0) {
+        return system_error((parameter + ": could not read").c_str(), path);
+    }
+    return S_ISREG(status.st_mode) ? Status(Ok{}) : make_error("{}: \"{}\" is not a regular file", parameter, path);
+}
+
+Status load_certificates(SSL_CTX *context, const Config &config) {
+    for (const auto &[parameter, path] :
+         {std::pair{"wd_ssl_cert", &config.wd_ssl_cert}, {"wd_ssl_ca_cert", &config.wd_ssl_ca_cert}}) {
+        if (Status readable = check_readable(parameter, *path); !readable) {
+            return readable;
+        }
+    }
+    if (config.wd_ssl_key.empty()) {
+        return Error{"wd_ssl needs wd_ssl_key"};
+    }
+    if (const Status own = use_identity(*context, {.certificate = config.wd_ssl_cert, .key = config.wd_ssl_key});
+        !own) {
+        return make_error("wd_ssl_cert and wd_ssl_key: {}", own.error().message);
+    }
+    if (SSL_CTX_load_verify_file(context, config.wd_ssl_ca_cert.c_str()) != 1) {
+        return credentials_error(fmt::format("wd_ssl_ca_cert: no certificates in \"{}\"", config.wd_ssl_ca_cert));
+    }
+    return Ok{};
+}
+
+bool certificate_names(X509 *certificate, const std::string &host) {
+    const int address = X509_check_ip_asc(certificate, host.c_str(), 0); // -2 if `host` is not an IP address
+    return address == 1 || (address == -2 && X509_check_host(certificate, host.data(), host.size(),
+                                                             X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, nullptr) == 1);
 }
 
 } // namespace
 
-std::string PeerKeyName::text() const {
-    return std::string(kKeyScheme) + " " + key + " " + std::to_string(from) + " " + std::to_string(to);
-}
+// ---- Keys ----
+
+std::string PeerKeyName::text() const { return fmt::format("{} {} {} {}", kKeyScheme, key, from, to); }
 
 std::optional<PeerKeyName> PeerKeyName::from_text(std::string_view text) {
     if (take_until(text, ' ') != kKeyScheme) {
@@ -59,18 +144,16 @@ PeerKeys::PeerKeys(std::initializer_list<std::string_view> texts) {
     for (const std::string_view text : texts) {
         if (!text.empty()) {
             const Key root = pbkdf2_sha256(text, kSalt, kStretching);
-            keys_.push_back({root, hex_digits(expand_peer_key(root, "name"), kKeyNameDigits)});
+            const Key name = expand_peer_key(root, "name");
+            keys_.push_back(
+                {root, fmt::format("{:02x}", fmt::join(std::span(name.bytes).first(kKeyNameDigits / 2), ""))});
         }
     }
 }
 
 const PeerKeys::Root *PeerKeys::find(std::string_view key) const {
-    for (const Root &root : keys_) {
-        if (root.name == key) {
-            return &root;
-        }
-    }
-    return nullptr;
+    const auto found = std::ranges::find(keys_, key, &Root::name);
+    return found == keys_.end() ? nullptr : &*found;
 }
 
 std::optional<Key> PeerKeys::secret(const PeerKeyName &name) const {
@@ -79,13 +162,6 @@ std::optional<Key> PeerKeys::secret(const PeerKeyName &name) const {
 }
 
 // ---- Sessions ----
-
-namespace {
-
-// Renew the key after this many writes: it is safe for 24 million records (RFC 8446, 5.5), and connections last months.
-constexpr uint64_t kWritesPerKey = 1 << 20;
-
-} // namespace
 
 TlsSession::TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsIntroduction> introduction)
     : introduction_(std::move(introduction)), ssl_(std::move(ssl)) {
@@ -144,101 +220,6 @@ std::string TlsSession::take_outgoing() {
 
 // ---- Credentials ----
 
-namespace {
-
-constexpr char kCipher[] = "TLS_AES_128_GCM_SHA256"; // its digest must match the digest of the keys
-constexpr unsigned char kCipherCode[] = {0x13, 0x01};
-constexpr unsigned char kSessionContext[] = "pgbalancer";
-constexpr long kMostCertificateBytes = 16384;
-
-Error credentials_error(const std::string &what) { return Error{what + " (" + tls_problem() + ")"}; }
-
-// OpenSSL takes an external pre-shared key in the form of an artificial session.
-std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
-    std::unique_ptr<SSL_SESSION, FreeSsl> session(SSL_SESSION_new());
-    if (!session || SSL_SESSION_set1_master_key(session.get(), secret.bytes.data(), secret.bytes.size()) != 1 ||
-        SSL_SESSION_set_cipher(session.get(), SSL_CIPHER_find(ssl, kCipherCode)) != 1 ||
-        SSL_SESSION_set1_id_context(session.get(), kSessionContext, sizeof kSessionContext) != 1 ||
-        SSL_SESSION_set_protocol_version(session.get(), TLS1_3_VERSION) != 1) {
-        return nullptr;
-    }
-    return session;
-}
-
-// OpenSSL callback on the calling side: supplies the key to use. Returning 0 aborts the handshake.
-int offer_key(SSL *ssl, const EVP_MD *, const unsigned char **id, size_t *size, SSL_SESSION **session) noexcept {
-    const auto *introduction = static_cast<const TlsIntroduction *>(SSL_get_app_data(ssl));
-    if (!introduction->name) {
-        return 1; // only certificates
-    }
-    const auto secret = introduction->keys->secret(*introduction->name);
-    *session = secret ? key_session(ssl, *secret).release() : nullptr;
-    *id = reinterpret_cast<const unsigned char *>(introduction->name_text.data());
-    *size = introduction->name_text.size();
-    return *session != nullptr ? 1 : 0;
-}
-
-// OpenSSL callback on the answering side: finds the key that the caller named. Without it, certificates may still work.
-int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **session) noexcept {
-    auto *introduction = static_cast<TlsIntroduction *>(SSL_get_app_data(ssl));
-    const auto name = PeerKeyName::from_text({reinterpret_cast<const char *>(id), size});
-    *session = nullptr;
-    if (!name) {
-        introduction->problem = "the peer is another program or an incompatible pgbalancer version";
-        return 1;
-    }
-    const auto secret = introduction->keys->secret(*name);
-    if (!secret) {
-        introduction->problem = "the peer has a different wd_authkey";
-        return 1;
-    }
-    introduction->problem.clear();
-    introduction->name = name;
-    *session = key_session(ssl, *secret).release();
-    return *session != nullptr ? 1 : 0;
-}
-
-// Requires a readable regular file, because OpenSSL would block on a FIFO.
-Status check_readable(const std::string &parameter, const std::string &path) {
-    if (path.empty()) {
-        return Error{"wd_ssl needs " + parameter};
-    }
-    const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
-    struct stat status {};
-    if (!fd || fstat(fd.get(), &status) != 0) {
-        return system_error((parameter + ": could not read").c_str(), path);
-    }
-    return S_ISREG(status.st_mode) ? Status(Ok{}) : Error{parameter + ": \"" + path + "\" is not a regular file"};
-}
-
-Status load_certificates(SSL_CTX *context, const Config &config) {
-    for (const auto &[parameter, path] :
-         {std::pair{"wd_ssl_cert", &config.wd_ssl_cert}, {"wd_ssl_ca_cert", &config.wd_ssl_ca_cert}}) {
-        if (Status readable = check_readable(parameter, *path); !readable) {
-            return readable;
-        }
-    }
-    if (config.wd_ssl_key.empty()) {
-        return Error{"wd_ssl needs wd_ssl_key"};
-    }
-    if (const Status own = use_identity(*context, {.certificate = config.wd_ssl_cert, .key = config.wd_ssl_key});
-        !own) {
-        return Error{"wd_ssl_cert and wd_ssl_key: " + own.error().message};
-    }
-    if (SSL_CTX_load_verify_file(context, config.wd_ssl_ca_cert.c_str()) != 1) {
-        return credentials_error("wd_ssl_ca_cert: no certificates in \"" + config.wd_ssl_ca_cert + "\"");
-    }
-    return Ok{};
-}
-
-bool certificate_names(X509 *certificate, const std::string &host) {
-    const int address = X509_check_ip_asc(certificate, host.c_str(), 0); // -2 if `host` is not an IP address
-    return address == 1 || (address == -2 && X509_check_host(certificate, host.data(), host.size(),
-                                                             X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, nullptr) == 1);
-}
-
-} // namespace
-
 Result<std::unique_ptr<PeerCredentials>> PeerCredentials::create(const Config &config) {
     PeerKeys keys{config.wd_authkey, config.wd_former_authkey};
     if (keys.count() == 0 && !config.wd_ssl) {
@@ -280,7 +261,6 @@ TlsSession PeerCredentials::session(std::unique_ptr<TlsIntroduction> introductio
         abort(); // out of memory
     }
     introduction->keys = &keys_;
-    introduction->self = self_;
     return {std::move(ssl), std::move(introduction)};
 }
 
@@ -320,7 +300,7 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
     const bool answers = SSL_is_server(session.raw()) == 1;
     const int other = answers ? name->from : name->to;
     if (other != peer.id || (answers ? name->to : name->from) != self_) {
-        return Error{"the key presented belongs to peer " + std::to_string(other)};
+        return make_error("the key presented belongs to peer {}", other);
     }
     return Ok{};
 }
@@ -341,8 +321,7 @@ Status PeerCredentials::check_certificate(const TlsSession &session, const PeerC
                      X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get()))};
     }
     if (!certificate_names(certificate, peer.hostname)) {
-        return Error{"the peer's certificate does not name \"" + peer.hostname + "\" (hostname" +
-                     std::to_string(peer.id) + ")"};
+        return make_error("the peer's certificate does not name \"{}\" (hostname{})", peer.hostname, peer.id);
     }
     return Ok{};
 }

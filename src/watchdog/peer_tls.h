@@ -74,8 +74,7 @@ struct FreeSsl {
 
 // Input and results of the handshake's callbacks.
 struct TlsIntroduction {
-    const PeerKeys *keys = nullptr; // valid until the handshake is over
-    int self = -1;
+    const PeerKeys *keys = nullptr;  // valid until the handshake is over
     std::optional<PeerKeyName> name; // the key in use, as chosen by the caller
     std::string name_text;           // as sent
     std::string problem;             // why the caller's key was rejected

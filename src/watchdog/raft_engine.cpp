@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <fcntl.h>
 #include <filesystem>
+#include <fmt/core.h>
 #include <limits>
 #include <memory>
 #include <span>
@@ -43,14 +44,43 @@ std::string_view without_padding(const raft_buffer &entry) {
 // Replaces C-Raft's clock, which stands still during a turn of the event loop and would start elections too early.
 raft_time milliseconds_now(raft_io *) { return static_cast<raft_time>(monotonic_now_us() / 1000); }
 
-template <class Handle, auto Init> UvHandle<Handle> open_handle(uv_loop_t *loop, void *owner) {
-    auto handle = std::make_unique<Handle>();
-    if (Init(loop, handle.get()) != 0) {
-        abort();
+// The disk counts as failed if no write finishes for this many heartbeat intervals. The limit is high because a
+// checkpoint of a server on the same machine may keep the disk busy for seconds.
+constexpr unsigned kMostTicksForWrite = 300;
+
+const struct raft *engine_of(const raft_io *io) { return static_cast<const struct raft *>(io->data); }
+
+unsigned count_before_change(const raft_append_entries &message) {
+    unsigned count = std::min(message.n_entries, 1U);
+    while (count < message.n_entries && message.entries[count].type != RAFT_CHANGE) {
+        count++;
     }
-    handle->data = owner;
-    return UvHandle<Handle>(handle.release());
+    return count;
 }
+
+// With `may`, C-Raft treats this member as a voter while this object exists, even if its own log says otherwise.
+class MayVote {
+  public:
+    MayVote(struct raft &engine, bool may) {
+        const std::span members(engine.configuration.servers, engine.configuration.n);
+        const auto own = std::ranges::find(members, engine.id, &raft_server::id);
+        if (may && own != members.end()) {
+            role_ = &own->role;
+            former_ = std::exchange(own->role, RAFT_VOTER);
+        }
+    }
+    MayVote(const MayVote &) = delete;
+    MayVote &operator=(const MayVote &) = delete;
+    ~MayVote() {
+        if (role_ != nullptr) {
+            *role_ = former_;
+        }
+    }
+
+  private:
+    int *role_ = nullptr;
+    int former_ = 0;
+};
 
 } // namespace
 
@@ -83,15 +113,10 @@ Result<std::unique_ptr<RaftEngine>> RaftEngine::create(const Options &options, O
     return engine;
 }
 
-Error RaftEngine::error(const std::string &what) const {
-    return {.message = "directory \"" + directory_ + "\": " + what};
-}
+Error RaftEngine::error(const std::string &what) const { return make_error("directory \"{}\": {}", directory_, what); }
 
 Status RaftEngine::check(int status) const {
-    if (status == 0) {
-        return Ok{};
-    }
-    return error(*io_.errmsg != '\0' ? io_.errmsg : raft_strerror(status));
+    return status == 0 ? Status(Ok{}) : error(*io_.errmsg != '\0' ? io_.errmsg : raft_strerror(status));
 }
 
 Status RaftEngine::open(const Options &options) {
@@ -140,8 +165,8 @@ Status RaftEngine::open(const Options &options) {
     // A member notices by itself that its disk is full.
     raft_set_capacity_threshold(&raft_, 0);
 
-    turn_ = open_handle<uv_prepare_t, uv_prepare_init>(loop_, this);
-    calling_ = open_handle<uv_idle_t, uv_idle_init>(loop_, this);
+    turn_ = open_handle(uv_prepare_init, loop_, this);
+    calling_ = open_handle(uv_idle_init, loop_, this);
     return Ok{};
 }
 
@@ -189,8 +214,8 @@ Status RaftEngine::start() {
     std::error_code failure;
     const uintmax_t free_bytes = std::filesystem::space(directory_, failure).available;
     if (!failure && free_bytes < kFreeBytesToStart) {
-        return error("needs " + std::to_string(kFreeBytesToStart >> 20) + " MB of free disk space, and has " +
-                     std::to_string(free_bytes >> 20));
+        return error(
+            fmt::format("needs {} MB of free disk space, and has {}", kFreeBytesToStart >> 20, free_bytes >> 20));
     }
     const BlockingCall reading_the_log;
     if (Status started = check(raft_start(&raft_)); !started) {
@@ -494,48 +519,6 @@ void RaftEngine::on_transferred() {
 }
 
 // ---- Workarounds for C-Raft's faults ----
-
-namespace {
-
-// The disk counts as failed if no write finishes for this many heartbeat intervals. The limit is high because a
-// checkpoint of a server on the same machine may keep the disk busy for seconds.
-constexpr unsigned kMostTicksForWrite = 300;
-
-const struct raft *engine_of(const raft_io *io) { return static_cast<const struct raft *>(io->data); }
-
-unsigned count_before_change(const raft_append_entries &message) {
-    unsigned count = std::min(message.n_entries, 1U);
-    while (count < message.n_entries && message.entries[count].type != RAFT_CHANGE) {
-        count++;
-    }
-    return count;
-}
-
-// With `may`, C-Raft treats this member as a voter while this object exists, even if its own log says otherwise.
-class MayVote {
-  public:
-    MayVote(struct raft &engine, bool may) {
-        const std::span members(engine.configuration.servers, engine.configuration.n);
-        const auto own = std::ranges::find(members, engine.id, &raft_server::id);
-        if (may && own != members.end()) {
-            role_ = &own->role;
-            former_ = std::exchange(own->role, RAFT_VOTER);
-        }
-    }
-    MayVote(const MayVote &) = delete;
-    MayVote &operator=(const MayVote &) = delete;
-    ~MayVote() {
-        if (role_ != nullptr) {
-            *role_ = former_;
-        }
-    }
-
-  private:
-    int *role_ = nullptr;
-    int former_ = 0;
-};
-
-} // namespace
 
 struct RaftIoGuard::Write {
     raft_io_append request;

@@ -14,6 +14,7 @@
 
 #include <csignal>
 #include <filesystem>
+#include <fmt/core.h>
 #include <optional>
 
 namespace pgbalancer {
@@ -63,31 +64,19 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     // ---- The loop ----
 
     void watch() {
-        auto poll = std::make_unique<uv_poll_t>();
-        auto prepare = std::make_unique<uv_prepare_t>();
-        if (uv_poll_init(&loop_, poll.get(), control_.fd()) != 0 || uv_prepare_init(&loop_, prepare.get()) != 0) {
-            abort();
-        }
-        control_event_.reset(poll.release());
-        control_event_->data = this;
+        control_event_ = open_handle(uv_poll_init, &loop_, this, control_.fd());
         uv_poll_start(control_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_control();
         });
         if (bell_ >= 0) {
-            auto rings = std::make_unique<uv_poll_t>();
-            if (uv_poll_init(&loop_, rings.get(), bell_) != 0) {
-                abort();
-            }
-            bell_event_.reset(rings.release());
-            bell_event_->data = this;
+            bell_event_ = open_handle(uv_poll_init, &loop_, this, bell_);
             uv_poll_start(bell_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
                 static_cast<WatchdogProcess *>(event->data)->on_bell();
             });
         }
         // The engine's own prepare handle, which reports the engine's changes, is started later and therefore runs
         // first.
-        before_waiting_.reset(prepare.release());
-        before_waiting_->data = this;
+        before_waiting_ = open_handle(uv_prepare_init, &loop_, this);
         uv_prepare_start(before_waiting_.get(), [](uv_prepare_t *event) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_turn_end();
         });
@@ -212,7 +201,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     // ---- The disk ----
 
     std::string read(const char *name) const {
-        auto text = read_file_text(directory_ + "/" + name);
+        auto text = read_file_text(fmt::format("{}/{}", directory_, name));
         if (!text) {
             log_at(LogLevel::error, "{}", text.error().message);
         }
@@ -237,7 +226,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     void forget() {
         std::error_code failure;
         for (const char *name : {"member", "agreed", "log"}) {
-            std::filesystem::remove_all(directory_ + "/" + name, failure);
+            std::filesystem::remove_all(fmt::format("{}/{}", directory_, name), failure);
         }
         std::filesystem::create_directories(directory_ + "/log", failure);
     }

@@ -6,6 +6,7 @@
 #include "watchdog/peer_requests.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -134,10 +135,10 @@ void Participant::hear(int number, Pulse pulse) {
     if (said.leads && said.voters != 0) {
         const bool votes = (said.voters & voter(peers_.self())) != 0;
         if (leaving_ && !votes) {
-            enrolment_.note_left();
+            enrolment_.set_left(true);
             outside_.end(Surroundings::End::ordered);
         } else if (enrolment_.has_left() && votes && (voters() & voter(peers_.self())) != 0 && !leaving_) {
-            enrolment_.note_back();
+            enrolment_.set_left(false);
         }
     }
     if (leads()) {
@@ -201,14 +202,7 @@ bool Participant::is_about_peers(RequestKind kind) {
 // Returns true if the peer is configured or is a member. A peer that was deleted from the configuration stays a member
 // until it is removed.
 bool Participant::knows(int peer) const {
-    if (peer < 0 || peer >= static_cast<int>(kPeerPlaces)) {
-        return false;
-    }
-    const Consensus *engine = enrolment_.engine();
-    return (peers_.configured() & voter(peer)) != 0 ||
-           (engine != nullptr && std::ranges::any_of(engine->members(), [peer](const Consensus::Member &member) {
-                return peer_of(member.id) == peer;
-            }));
+    return peer >= 0 && peer < static_cast<int>(kPeerPlaces) && (peers_[peer].configured || is_member(peer));
 }
 
 AnswerBody Participant::carry_out(const RequestBody &request) {
@@ -218,7 +212,7 @@ AnswerBody Participant::carry_out(const RequestBody &request) {
         set_message(answer, text);
         return answer;
     };
-    const std::string name = "pgbalancer " + std::to_string(request.node);
+    const std::string name = fmt::format("pgbalancer {}", request.node);
     const bool any = request.kind == RequestKind::transfer_lead && request.node < 0;
     if (!any && !knows(request.node)) {
         return say(AnswerCode::invalid, "there is no " + name);

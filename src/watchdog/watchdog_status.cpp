@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <bit>
 #include <cstdlib>
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -38,17 +39,15 @@ std::string Participant::why_nobody_leads() const {
     }
     const int there = std::popcount(voters() & peers_.alive(now_us_));
     if (there < majority_of(voters())) {
-        return "a quorum needs " + std::to_string(majority_of(voters())) + " of the " +
-               std::to_string(std::popcount(voters())) + " voting pgbalancers, and " + std::to_string(there) +
-               " can be reached";
+        return fmt::format("a quorum needs {} of the {} voting pgbalancers, and {} can be reached",
+                           majority_of(voters()), std::popcount(voters()), there);
     }
     // The link may be broken only between this pgbalancer and the leader.
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
         const uint64_t leader = peers_.is_alive(i, now_us_) ? peers_[i].said.leader : 0;
         for (int other = 0; leader != 0 && other < static_cast<int>(kPeerPlaces); other++) {
             if (other != peers_.self() && peers_[other].said.member == leader && !peers_.is_alive(other, now_us_)) {
-                return "pgbalancer " + std::to_string(i) + " follows pgbalancer " + std::to_string(other) +
-                       ", which this pgbalancer cannot reach";
+                return fmt::format("pgbalancer {} follows pgbalancer {}, which this pgbalancer cannot reach", i, other);
             }
         }
     }
@@ -57,13 +56,13 @@ std::string Participant::why_nobody_leads() const {
 
 // Returns why this member cannot follow a leader, or an empty string if it can.
 std::string Participant::hindrance() const {
-    const std::string name = "pgbalancer " + std::to_string(peers_.self());
+    const std::string name = fmt::format("pgbalancer {}", peers_.self());
     if (old_log_.found()) {
         return name +
                " has an old copy of work_dir/watchdog. It rejoins once the others form a majority that is running "
                "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";
     }
-    return enrolment_.has_failed() ? name + " cannot write its Raft log: " + enrolment_.obstacle() : "";
+    return enrolment_.has_failed() ? fmt::format("{} cannot write its Raft log: {}", name, enrolment_.obstacle()) : "";
 }
 
 void Participant::show() {

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -17,6 +18,22 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr double kMostWeight = 1000000; // the same limit as for backend_weightN
+
+std::string service_text(bool detached) { return detached ? "detached" : "in service"; }
+
+std::string_view role_text(NodeRole role) { return role == NodeRole::unknown ? "role unknown" : name_of(role); }
+
+std::string cause_of(StandbyHindrance hindrance) {
+    switch (hindrance) {
+    case StandbyHindrance::no_source: return "its primary_conninfo is empty";
+    case StandbyHindrance::other_source: return "its primary_conninfo does not point to the primary";
+    case StandbyHindrance::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
+    case StandbyHindrance::replay_waits: return "its replay is paused or delayed on an earlier timeline";
+    case StandbyHindrance::wal_gone:
+    case StandbyHindrance::unknown: break;
+    }
+    return "the cause is unknown; see that server's log";
+}
 
 } // namespace
 
@@ -80,7 +97,7 @@ void NodeTable::end_restart(int index, bool restarted) {
 
 NodeAnswer NodeTable::attach(int index, bool force) {
     Node &node = at(index);
-    const std::string name = "node " + std::to_string(node.shown.id);
+    const std::string name = fmt::format("node {}", node.shown.id);
     if (node.wish == NodeWish::in_service && node.shown.status == NodeStatus::up) {
         return {.code = AnswerCode::done, .message = name + " is in service"};
     }
@@ -92,12 +109,12 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     node.wish = NodeWish::in_service;
     const auto refuse = [&](const std::string &why) {
         node.wish = before;
-        return NodeAnswer{.code = AnswerCode::conflict, .message = name + ": " + why};
+        return NodeAnswer{.code = AnswerCode::conflict, .message = fmt::format("{}: {}", name, why)};
     };
     const bool answers = node.server.status == NodeStatus::up;
     if (!answers && !force) {
         const std::string_view why = node.seen.last_error.view();
-        return refuse("the server does not answer" + (why.empty() ? "" : ": " + std::string(why)));
+        return refuse("the server does not answer" + (why.empty() ? "" : fmt::format(": {}", why)));
     }
     // With force, the operator asserts that the standby was rebuilt. If it still diverges, health finds that again.
     if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
@@ -129,13 +146,12 @@ NodeAnswer NodeTable::enable(int index) {
     at(index).wish = NodeWish::in_service;
     decide_again();
     const NodeSnapshot &shown = at(index).shown;
-    return {.code = AnswerCode::done,
-            .message = "node " + std::to_string(shown.id) + " is " + std::string(name_of(shown.status))};
+    return {.code = AnswerCode::done, .message = fmt::format("node {} is {}", shown.id, name_of(shown.status))};
 }
 
 NodeAnswer NodeTable::detach(int index, std::chrono::seconds patience, bool force) {
     Node &node = at(index);
-    const std::string name = "node " + std::to_string(node.shown.id);
+    const std::string name = fmt::format("node {}", node.shown.id);
     if (index == primary_ && !force) {
         return {.code = AnswerCode::conflict,
                 .message =
@@ -152,7 +168,7 @@ NodeAnswer NodeTable::detach(int index, std::chrono::seconds patience, bool forc
         node.drained_at = patience > 0s ? now + patience : 0ns;
         decide_again();
     }
-    return {.code = AnswerCode::done, .message = name + " is " + std::string(name_of(node.shown.status))};
+    return {.code = AnswerCode::done, .message = fmt::format("{} is {}", name, name_of(node.shown.status))};
 }
 
 void NodeTable::forget_weight(int id) {
@@ -168,7 +184,7 @@ NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
         return {.code = AnswerCode::invalid,
                 .message = "the weight must be a number from 0 to " + weight_text(kMostWeight)};
     }
-    const std::string change = weight_text(former) + " -> " + weight_text(weight);
+    const std::string change = fmt::format("{} -> {}", weight_text(former), weight_text(weight));
     if (weight != former) {
         node.weight = weight;
         node.shown.weight = weight;
@@ -177,18 +193,10 @@ NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
         record(EventType::node_weight, index, change);
         publish();
     }
-    return {.code = AnswerCode::done, .message = "node " + std::to_string(node.shown.id) + ": weight " + change};
+    return {.code = AnswerCode::done, .message = fmt::format("node {}: weight {}", node.shown.id, change)};
 }
 
 // ---- The other pgbalancers ----
-
-using namespace std::chrono_literals;
-
-namespace {
-
-std::string service_text(bool detached) { return detached ? "detached" : "in service"; }
-
-} // namespace
 
 void NodeTable::take_part(Say say) {
     if (say_ == say) {
@@ -227,14 +235,13 @@ NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
     for (const RememberedNode &node : agreed.nodes) {
         const int index = find(node);
         if (index < 0) {
-            adoption.strangers.push_back("node " + std::to_string(node.id) + " (" + node.hostname + ":" +
-                                         std::to_string(node.port) + ")");
+            adoption.unknown_nodes.push_back(fmt::format("node {} ({}:{})", node.id, node.hostname, node.port));
             continue;
         }
         if (const int here = at(index).shown.id; here != node.id && adoption.misnumbered.empty()) {
-            adoption.misnumbered = address_of(at(index).shown) + " is node " + std::to_string(here) +
-                                   " in this configuration, but node " + std::to_string(node.id) +
-                                   " in the leader's configuration";
+            adoption.misnumbered =
+                fmt::format("{} is node {} in this configuration, but node {} in the leader's configuration",
+                            address_of(at(index).shown), here, node.id);
         }
         primary = node.id == agreed.primary ? index : primary;
         adopt(index, node, adoption.changes);
@@ -247,8 +254,8 @@ NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
         shared_.note_num_sync(agreed.num_sync);
     }
     if (primary >= 0 && lineage_.last_primary >= 0 && primary != lineage_.last_primary) {
-        adoption.changes.push_back("the primary is node " + std::to_string(at(primary).shown.id) + ", not node " +
-                                   std::to_string(at(lineage_.last_primary).shown.id));
+        adoption.changes.push_back(fmt::format("the primary is node {}, not node {}", at(primary).shown.id,
+                                               at(lineage_.last_primary).shown.id));
     }
     agree(primary);
     decide_again();
@@ -258,10 +265,10 @@ NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
 
 void NodeTable::adopt(int index, const RememberedNode &agreed, std::vector<std::string> &changes) {
     Node &node = at(index);
-    const std::string name = "node " + std::to_string(node.shown.id) + " (" + address_of(node.shown) + ")";
+    const std::string name = fmt::format("node {} ({})", node.shown.id, address_of(node.shown));
     const bool detached = node.wish == NodeWish::draining || node.wish == NodeWish::detached;
     if (detached != agreed.detached) {
-        changes.push_back(name + " is " + service_text(agreed.detached) + ", not " + service_text(detached));
+        changes.push_back(fmt::format("{} is {}, not {}", name, service_text(agreed.detached), service_text(detached)));
         node.wish = !agreed.detached ? NodeWish::in_service : agreed.at_once ? NodeWish::detached : NodeWish::draining;
         node.wish_reason = "detached by request";
         node.patience = agreed.patience;
@@ -279,8 +286,9 @@ void NodeTable::adopt(int index, const RememberedNode &agreed, std::vector<std::
     node.weight = agreed.weight;
     const double weight = agreed.weight.value_or(node.configured_weight);
     if (node.shown.weight != weight) {
-        const std::string change = weight_text(node.shown.weight) + " -> " + weight_text(weight);
-        changes.push_back(name + " has the weight " + weight_text(weight) + ", not " + weight_text(node.shown.weight));
+        const std::string change = fmt::format("{} -> {}", weight_text(node.shown.weight), weight_text(weight));
+        changes.push_back(
+            fmt::format("{} has the weight {}, not {}", name, weight_text(weight), weight_text(node.shown.weight)));
         log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
         node.shown.weight = weight;
         epoch_++;
@@ -313,24 +321,8 @@ void NodeTable::nominate(int index) {
 
 // ---- Publishing ----
 
-namespace {
-
-std::string cause_of(StandbyHindrance hindrance) {
-    switch (hindrance) {
-    case StandbyHindrance::no_source: return "its primary_conninfo is empty";
-    case StandbyHindrance::other_source: return "its primary_conninfo does not point to the primary";
-    case StandbyHindrance::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
-    case StandbyHindrance::replay_waits: return "its replay is paused or delayed on an earlier timeline";
-    case StandbyHindrance::wal_gone:
-    case StandbyHindrance::unknown: break;
-    }
-    return "the cause is unknown; see that server's log";
-}
-
-} // namespace
-
 std::string NodeTable::address_of(const NodeSnapshot &node) {
-    return std::string(node.hostname.view()) + ":" + std::to_string(node.port);
+    return fmt::format("{}:{}", node.hostname.view(), node.port);
 }
 
 std::string NodeTable::explain(int index, NodeFault fault) const {
@@ -338,11 +330,11 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     switch (fault) {
     case NodeFault::none: return {};
     case NodeFault::other_cluster:
-        return "the server belongs to another cluster: its system identifier is " +
-               std::to_string(node.seen.system_identifier) + ", not " + std::to_string(lineage_.system_identifier);
+        return fmt::format("the server belongs to another cluster: its system identifier is {}, not {}",
+                           node.seen.system_identifier, lineage_.system_identifier);
     case NodeFault::older_timeline:
-        return "the server is on timeline " + std::to_string(node.seen.timeline) + ", but the cluster is on timeline " +
-               std::to_string(lineage_.timeline) + "; the node needs recovery";
+        return fmt::format("the server is on timeline {}, but the cluster is on timeline {}; the node needs recovery",
+                           node.seen.timeline, lineage_.timeline);
     case NodeFault::starved:
         return "the standby has stopped receiving WAL, and its data is getting stale: " +
                cause_of(history_of(node).hindrance);
@@ -355,19 +347,18 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     case NodeFault::wal_gone: return "the primary has removed WAL that this standby lacks; the node needs recovery";
     case NodeFault::second_primary:
         if (leader_ >= 0 && leader_ != primary_) {
-            return "the server runs as a primary, but Patroni's leader is node " + std::to_string(at(leader_).shown.id);
+            return fmt::format("the server runs as a primary, but Patroni's leader is node {}", at(leader_).shown.id);
         }
-        return primary_ < 0 ? "the server runs as a primary, but is not the primary that was lost; recover the node, "
-                              "or attach it with --force"
-                            : "the server runs as a second primary, but writes go to node " +
-                                  std::to_string(at(primary_).shown.id) + "; this node needs recovery";
+        return primary_ < 0
+                   ? "the server runs as a primary, but is not the primary that was lost; recover the node, "
+                     "or attach it with --force"
+                   : fmt::format(
+                         "the server runs as a second primary, but writes go to node {}; this node needs recovery",
+                         at(primary_).shown.id);
     case NodeFault::unsteady:
-        return "the node was lost " + std::to_string(node.losses) +
-               " times recently, and returns to service after it has stayed up for " +
-               std::to_string(
-                   std::chrono::duration_cast<std::chrono::seconds>(probation(node.losses, longest_probation_))
-                       .count()) +
-               " s";
+        return fmt::format(
+            "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
+            probation(node.losses, longest_probation_) / 1s);
     case NodeFault::refuses_logins: return std::string(node.seen.last_error.view());
     }
     return {};
@@ -384,7 +375,7 @@ bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bo
     node.was_used = node.was_used || status == NodeStatus::up;
     if (!reason.empty()) {
         const bool recoverable = reason.ends_with("needs recovery") && primary_ >= 0 && leader_ < 0;
-        const std::string hint = recoverable ? " (pgbalancer ctl recover " + std::to_string(shown.id) + ")" : "";
+        const std::string hint = recoverable ? fmt::format(" (pgbalancer ctl recover {})", shown.id) : "";
         shown.last_error.set(shortened(reason + hint, shown.last_error.kMost));
     } else if (node.seen.outcome != ProbeOutcome::none) {
         shown.last_error = node.seen.last_error;
@@ -405,8 +396,7 @@ bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bo
                : good      ? LogLevel::notice
                            : LogLevel::warning,
                "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", shown.id, address_of(shown),
-               name_of(status).data(), shown.role == NodeRole::unknown ? "role unknown" : name_of(shown.role).data(),
-               good ? "" : ": ", good ? "" : shown.last_error.bytes);
+               name_of(status), role_text(shown.role), good ? "" : ": ", good ? "" : shown.last_error.bytes);
     }
     if (!changed) {
         return true;
@@ -414,12 +404,11 @@ bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bo
     shown.epoch = ++epoch_;
     if (status != before.status) {
         shown.last_status_change_us = wall_now_us();
-        std::string text = std::string(name_of(before.status)) + " -> " + std::string(name_of(status));
-        record(EventType::node_status, index, good ? text : text + ": " + shown.last_error.bytes);
+        std::string text = fmt::format("{} -> {}", name_of(before.status), name_of(status));
+        record(EventType::node_status, index, good ? text : fmt::format("{}: {}", text, shown.last_error.bytes));
     }
     if (shown.role != before.role) {
-        record(EventType::node_role, index,
-               std::string(name_of(before.role)) + " -> " + std::string(name_of(shown.role)));
+        record(EventType::node_role, index, fmt::format("{} -> {}", name_of(before.role), name_of(shown.role)));
     }
     return true;
 }
@@ -433,13 +422,10 @@ void NodeTable::publish() {
 }
 
 void NodeTable::record(EventType type, int index, const std::string &text, int old_primary) {
-    Event event;
-    event.type = type;
+    Event event = new_event(type, shortened(text, decltype(Event::text)::kMost));
     event.node = index;
     event.old_primary = old_primary;
     event.epoch = epoch_;
-    event.time_us = wall_now_us();
-    event.text.set(shortened(text, event.text.kMost));
     shared_.append_event(event);
 }
 
@@ -449,11 +435,10 @@ std::string NodeTable::description() const {
         if (node.removed) {
             continue;
         }
-        text += "node " + std::to_string(node.shown.id) + ": " + address_of(node.shown) + " " +
-                std::string(name_of(node.shown.status)) + ", " +
-                (node.shown.role == NodeRole::unknown ? "role unknown" : std::string(name_of(node.shown.role)));
+        text += fmt::format("node {}: {} {}, {}", node.shown.id, address_of(node.shown), name_of(node.shown.status),
+                            role_text(node.shown.role));
         if ((!node.shown.is_used() || node.shown.refuses_logins) && !node.shown.last_error.view().empty()) {
-            text += ": " + std::string(node.shown.last_error.view());
+            text += fmt::format(": {}", node.shown.last_error.view());
         }
         text += "\n";
     }

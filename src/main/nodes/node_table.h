@@ -18,6 +18,13 @@
 
 namespace pgbalancer {
 
+// Returns an event for the history that happens now. A text that is too long is cut.
+inline Event new_event(EventType type, std::string_view text = {}) {
+    Event event{.type = type, .time_us = wall_now_us(), .text = {}};
+    event.text.set(text);
+    return event;
+}
+
 // The result of a request about a node.
 struct NodeAnswer {
     AnswerCode code = AnswerCode::done;
@@ -112,9 +119,9 @@ class NodeTable {
     void take_part(Say say);
     // The result of adopt(), which applies the agreed nodes. A new agreed primary overrides earlier health checks.
     struct Adoption {
-        std::vector<std::string> changes;   // how the local state differed, for the log
-        std::vector<std::string> strangers; // agreed nodes that this configuration lacks
-        std::string misnumbered;            // describes a server that has another node number here; empty = none
+        std::vector<std::string> changes;       // how the local state differed, for the log
+        std::vector<std::string> unknown_nodes; // agreed nodes that this configuration lacks
+        std::string misnumbered;                // describes a server that has another node number here; empty = none
     };
     Adoption adopt(const RememberedNodes &agreed);
     // Applies only the agreed primary. -1 means that none is agreed yet.

@@ -10,6 +10,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <cstdlib>
+#include <fmt/core.h>
 #include <optional>
 #include <string>
 #include <sys/statvfs.h>
@@ -223,12 +224,9 @@ void restore_schedule(SharedState &shared, const Config &config, Schedule schedu
         shared.publish_schedule(schedule);
         return;
     }
-    Event event;
-    event.type = EventType::schedule;
-    event.time_us = wall_now_us();
-    event.text.set("skipped: schedule " + std::to_string(schedule.id) + ": one of its nodes is no longer configured");
-    log_at(LogLevel::warning, "{}", event.text.bytes);
-    shared.append_event(event);
+    const std::string text = fmt::format("skipped: schedule {}: one of its nodes is no longer configured", schedule.id);
+    log_at(LogLevel::warning, "{}", text);
+    shared.append_event(new_event(EventType::schedule, text));
 }
 
 int number_at(const SharedState &shared, int place) {

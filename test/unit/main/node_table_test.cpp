@@ -1,8 +1,8 @@
-// What becomes of nodes by what health reports, operators want, operations achieve and time brings about.
+// How health checks, operators, operations, time and the other pgbalancers change the state of the nodes.
+#include "main/nodes/cluster_report.h"
 #include "main/nodes/node_table.h"
 
-#include "main/nodes/cluster_report.h"
-
+#include <algorithm>
 #include <cstring>
 
 #include "unit/test.h"
@@ -45,8 +45,12 @@ constexpr Seen kGone{.outcome = ProbeOutcome::failed, .error = "refused"};
 
 struct Fixture {
     Config config;
-    SharedState shared = std::move(
-        *SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 2, .spare_nodes = 1}));
+    SharedState shared =
+        std::move(*SharedState::create({.workers = 1,
+                                        .max_pool = 1,
+                                        .sessions_per_worker = 1,
+                                        .nodes = std::max(2U, static_cast<uint32_t>(config.backends.size())),
+                                        .spare_nodes = 1}));
     NodeTable table;
 
     explicit Fixture(const Config &with = two_nodes(), const RememberedNodes &remembered = {})
@@ -724,4 +728,123 @@ TEST(a_node_of_unknown_role_says_why) {
     assert_non_null(strstr(nodes.c_str(), "Z  password authentication failed\n7 "));
     assert_non_null(strstr(description.c_str(), "up, role unknown: password authentication failed\n"));
     assert_null(strstr(used.c_str(), "failed"));
+}
+
+Config three_nodes() {
+    Config config;
+    config.backends.resize(3);
+    for (int i = 0; i < 3; i++) {
+        BackendConfig &backend = config.backends[static_cast<size_t>(i)];
+        backend.id = i;
+        backend.hostname = "db" + std::to_string(i);
+        backend.weight = 1;
+    }
+    return config;
+}
+
+// Three nodes of a pgbalancer that has peers. The first node runs as the primary.
+struct PeerFixture : Fixture {
+    explicit PeerFixture(NodeTable::Say say, const RememberedNodes &remembered = {})
+        : Fixture(three_nodes(), remembered) {
+        table.take_part(say);
+        begin();
+        see(2, kStandby);
+    }
+};
+
+// What a leader that sees the first as the primary has to say.
+RememberedNodes leaders_view() {
+    PeerFixture leader(NodeTable::Say::leads);
+    leader.table.agree(leader.table.nominee());
+    return leader.table.remember();
+}
+
+TEST(a_leader_waits_until_its_choice_is_agreed) {
+    PeerFixture f(NodeTable::Say::leads);
+    const int before = f.table.primary();
+    const int nominee = f.table.nominee();
+    f.table.agree(nominee);
+    assert_int_equal(before, -1);
+    assert_int_equal(nominee, 0);
+    assert_int_equal(f.table.primary(), 0);
+}
+
+TEST(who_follows_chooses_nobody) {
+    PeerFixture f(NodeTable::Say::follows);
+    const int before = f.table.primary();
+    f.table.adopt(leaders_view());
+    const int agreed = f.table.primary();
+    f.see(0, kGone);
+    f.see(1, {.timeline = 2}); // somebody has promoted it: the leader will say whether it counts
+    const int lost = f.table.primary();
+    assert_int_equal(before, -1);
+    assert_int_equal(agreed, 0);
+    assert_int_equal(lost, -1);
+    assert_int_equal(f.table.agreed_primary(), 0);
+}
+
+TEST(another_primary_takes_writes_at_once) {
+    PeerFixture f(NodeTable::Say::follows);
+    RememberedNodes agreed = leaders_view();
+    f.table.adopt(agreed);
+    agreed.primary = 2;
+    agreed.epoch = 1000;
+    f.table.adopt(agreed);
+    const NodeSnapshot successor = f.snapshot(2);
+    const NodeSnapshot former = f.snapshot(0);
+    assert_int_equal(f.shared.primary_node(), 2);
+    assert_true(successor.status == NodeStatus::up && successor.role == NodeRole::primary);
+    assert_true(successor.epoch > 1000);
+    assert_true(former.status == NodeStatus::down);
+}
+
+TEST(an_operations_choice_stands_until_it_is_agreed) {
+    PeerFixture f(NodeTable::Say::leads);
+    f.table.agree(0);
+    f.table.nominate(1);
+    f.see(2, kStandby);
+    const int nominee = f.table.nominee();
+    const int still = f.table.primary();
+    f.table.agree(1);
+    assert_int_equal(nominee, 1);
+    assert_int_equal(still, 0);
+    assert_int_equal(f.table.primary(), 1);
+    assert_int_equal(f.table.nominee(), 1);
+}
+
+TEST(the_leaders_wishes_are_everybodys) {
+    PeerFixture leader(NodeTable::Say::leads);
+    leader.table.agree(0);
+    double former = 0;
+    leader.table.detach(1, 30s, false);
+    leader.table.set_weight(2, 0.5, former);
+    PeerFixture f(NodeTable::Say::follows);
+    const size_t changes = f.table.adopt(leader.table.remember()).changes.size();
+    const size_t again = f.table.adopt(leader.table.remember()).changes.size();
+    const bool draining = f.snapshot(1).status == NodeStatus::draining;
+    const double weight = f.snapshot(2).weight;
+    leader.table.attach(1, false);
+    f.table.adopt(leader.table.remember());
+    assert_int_equal(changes, 2);
+    assert_int_equal(again, 0);
+    assert_true(draining);
+    assert_true(weight == 0.5);
+    assert_true(f.snapshot(1).status == NodeStatus::up);
+}
+
+TEST(what_is_not_configured_here_does_no_harm) {
+    RememberedNodes agreed = leaders_view();
+    agreed.nodes[0].id = 9; // numbers of discovered nodes may differ
+    agreed.nodes[1].port = 1;
+    agreed.primary = 9;
+    PeerFixture f(NodeTable::Say::follows);
+    const NodeTable::Adoption adoption = f.table.adopt(agreed);
+    assert_int_equal(adoption.unknown_nodes.size(), 1);
+    assert_int_equal(f.table.primary(), 0);
+    assert_true(f.snapshot(1).status == NodeStatus::up);
+}
+
+TEST(a_restart_goes_on_with_what_was_agreed) {
+    PeerFixture f(NodeTable::Say::follows, leaders_view());
+    assert_int_equal(f.table.primary(), 0);
 }

@@ -1,8 +1,9 @@
-// What operators are told who wait for something while others undo it.
-#include "main/request_handler.h"
-
+// The answers to operators' requests, also when another request undoes them, and requests that are forwarded to the
+// leader.
 #include "common/clock.h"
 #include "common/log.h"
+#include "main/request_handler.h"
+#include "main/watchdog_client.h"
 
 #include <cstdlib>
 #include <cstring>
@@ -48,16 +49,17 @@ struct Operator final : Requester {
     }
 };
 
-Config primary_and_standby() {
+Config primary_and_standby(int primary_id, int standby_id) {
     Config config;
     config.backends.resize(2);
-    config.backends[1].id = 1;
+    config.backends[0].id = primary_id;
+    config.backends[1].id = standby_id;
     return config;
 }
 
 // A primary and a standby, and a worker in which a transaction goes on at the standby.
 struct Fixture {
-    Config config = primary_and_standby();
+    Config config;
     SharedState shared = std::move(
         *SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 2, .spare_nodes = 1}));
     NodeTable nodes{shared, config};
@@ -69,10 +71,8 @@ struct Fixture {
     Operator who;
     uint64_t last_tag = 0;
 
-    Fixture() {
-        LogOptions quiet;
-        quiet.level = LogLevel::fatal;
-        (void)log_configure(quiet);
+    explicit Fixture(int primary_id = 0, int standby_id = 1) : config(primary_and_standby(primary_id, standby_id)) {
+        (void)log_configure({.file = {}, .level = LogLevel::fatal});
         (void)shared.begin_worker(0);
         see(0, false);
         see(1, true);
@@ -118,15 +118,10 @@ struct LogLines {
     char path[32] = "/tmp/pgbalancer-log-XXXXXX";
     LogLines() {
         close(mkstemp(path));
-        LogOptions options;
-        options.destination = LogDestination::file;
-        options.file = path;
-        (void)log_configure(options);
+        (void)log_configure({.destination = LogDestination::file, .file = path});
     }
     ~LogLines() {
-        LogOptions quiet;
-        quiet.level = LogLevel::fatal;
-        (void)log_configure(quiet);
+        (void)log_configure({.file = {}, .level = LogLevel::fatal});
         unlink(path);
     }
     int count(const std::string &words) const {
@@ -139,7 +134,7 @@ struct LogLines {
     }
 };
 
-TEST(test_a_pause_that_holds) {
+TEST(a_pause_that_holds) {
     Fixture f;
     const uint64_t pause = f.ask(RequestKind::pause, -1, 3600);
     const bool waited = f.waits(pause);
@@ -150,7 +145,7 @@ TEST(test_a_pause_that_holds) {
     assert_string_equal(told.message.c_str(), "paused: no transaction is running");
 }
 
-TEST(test_a_pause_that_something_outlasts) {
+TEST(a_pause_that_something_outlasts) {
     Fixture f;
     const Told waited = f.answer(f.ask(RequestKind::pause, -1, 1));
     const Told at_once = f.answer(f.ask(RequestKind::pause));
@@ -160,7 +155,7 @@ TEST(test_a_pause_that_something_outlasts) {
 }
 
 // Workers comply with that there is nothing to hold.
-TEST(test_a_pause_that_another_ends) {
+TEST(a_pause_that_another_ends) {
     Fixture f;
     const uint64_t first = f.ask(RequestKind::pause, -1, 3600);
     const uint64_t second = f.ask(RequestKind::pause, -1, 3600);
@@ -174,7 +169,7 @@ TEST(test_a_pause_that_another_ends) {
     }
 }
 
-TEST(test_a_pause_that_a_shutdown_ends) {
+TEST(a_pause_that_a_shutdown_ends) {
     Fixture f;
     const uint64_t pause = f.ask(RequestKind::pause, -1, 3600);
     f.ask(RequestKind::stop);
@@ -188,7 +183,7 @@ TEST(test_a_pause_that_a_shutdown_ends) {
 }
 
 // Two operators, or one who is not sure: what holds already is no error and no event.
-TEST(test_maintenance_is_turned_on_and_off) {
+TEST(maintenance_is_turned_on_and_off) {
     Fixture f;
     const auto events = [&f](EventType type) {
         int count = 0;
@@ -215,7 +210,7 @@ TEST(test_maintenance_is_turned_on_and_off) {
 }
 
 // One that was left on, also over a restart, is brought to mind.
-TEST(test_maintenance_is_brought_to_mind) {
+TEST(maintenance_is_brought_to_mind) {
     Fixture f;
     const LogLines log;
     f.shared.note_maintenance(wall_now_us());
@@ -228,7 +223,7 @@ TEST(test_maintenance_is_brought_to_mind) {
     assert_int_equal(log.count("maintenance: off"), 1);
 }
 
-TEST(test_a_detach_that_another_undoes) {
+TEST(a_detach_that_another_undoes) {
     Fixture f;
     const uint64_t detach = f.ask(RequestKind::detach, 1, 60);
     const bool waited = f.waits(detach);
@@ -240,7 +235,7 @@ TEST(test_a_detach_that_another_undoes) {
     assert_non_null(strstr(told.message.c_str(), "up"));
 }
 
-TEST(test_a_detach_that_takes_long) {
+TEST(a_detach_that_takes_long) {
     Fixture f;
     const Told told = f.answer(f.ask(RequestKind::detach, 1, 60));
     f.shared.connection(0, 0).clear();
@@ -251,7 +246,7 @@ TEST(test_a_detach_that_takes_long) {
     assert_string_equal(again.message.c_str(), "node 1 is detached");
 }
 
-TEST(test_a_detach_that_is_waited_for) {
+TEST(a_detach_that_is_waited_for) {
     Fixture f;
     RequestBody request{};
     request.tag = 77;
@@ -270,7 +265,7 @@ TEST(test_a_detach_that_is_waited_for) {
 }
 
 // Whoever makes another the primary has not seen that this one is back.
-TEST(test_a_primary_does_not_come_back_amid_a_failover) {
+TEST(a_primary_does_not_come_back_amid_a_failover) {
     Fixture f;
     f.nodes.detach(0, 0s, true);
     f.operations.moving = true;
@@ -287,7 +282,7 @@ TEST(test_a_primary_does_not_come_back_amid_a_failover) {
 }
 
 // Unlike attach it does not ask whether the node answers now.
-TEST(test_a_node_is_enabled_whatever_it_answers) {
+TEST(a_node_is_enabled_whatever_it_answers) {
     Fixture f;
     f.nodes.detach(1, 0s, true);
     NodeObservation lost;
@@ -303,7 +298,7 @@ TEST(test_a_node_is_enabled_whatever_it_answers) {
 }
 
 // What is asked for a certain time. `node` and `leader` are as in RequestBody.
-TEST(test_what_is_kept_for_later) {
+TEST(what_is_kept_for_later) {
     Fixture f;
     const int64_t later = wall_now_us() + 3600000000;
     const auto ask = [&](RequestKind kind, int node, int64_t at_us, int leader = -1) {
@@ -343,4 +338,107 @@ TEST(test_what_is_kept_for_later) {
     assert_true(kept[0].kind == OperationKind::restart && kept[0].node == 0);
     assert_true(kept[1].kind == OperationKind::switchover && kept[1].node == 0 && kept[1].candidate == 1);
     assert_true(kept[2].kind == OperationKind::restart && kept[2].node == 1);
+}
+
+struct Asker final : Requester {
+    std::vector<AnswerBody> answers;
+    bool take_answer(const AnswerBody &answer, int) override {
+        answers.push_back(answer);
+        return true;
+    }
+};
+
+// Forwards requests to a watchdog process that is only the other end of a channel.
+struct PeerFixture : Fixture {
+    ControlChannel::Pair ends = std::move(*ControlChannel::make_pair());
+    ControlChannel supervisor{std::move(ends.supervisor_end)};
+    ControlChannel watchdog{std::move(ends.child_end)};
+    bool leads = false;
+    LeaderRequests between{loop, nodes, requests, [this] { return leads; },
+                           [this](ControlType type, std::span<const std::byte> body, int text) {
+                               return supervisor.send(type, body, text);
+                           }};
+    Asker asker;
+
+    PeerFixture() : Fixture(5, 7) {}
+
+    // What the watchdog process is told next.
+    template <class Body> Body heard() {
+        const auto message = watchdog.receive();
+        const auto body = message && *message ? (*message)->body_as<Body>() : std::nullopt;
+        return body.value_or(Body{});
+    }
+    ControlMessage said() { return std::move(**supervisor.receive()); }
+};
+
+RequestBody weight_of(int node) {
+    RequestBody request{};
+    request.tag = 77;
+    request.kind = RequestKind::set_weight;
+    request.node = node;
+    request.weight = 0.5;
+    return request;
+}
+
+TEST(a_request_goes_by_numbers_and_its_answer_comes_back) {
+    PeerFixture f;
+    f.between.ask(weight_of(1), UniqueFd(), f.asker);
+    const auto question = f.heard<PeerRequestBody>();
+    PeerAnswerBody answer{.ticket = question.ticket, .peer = -1, .answer = {}};
+    answer.answer.former_weight = 3;
+    const bool sent = f.watchdog.send_body(ControlType::leader_answer, answer);
+    const bool taken = f.between.take_answer(f.said());
+    const bool late = f.watchdog.send_body(ControlType::leader_answer, answer) && f.between.take_answer(f.said());
+    assert_true(sent && taken && late);
+    assert_int_equal(question.request.node, 7);
+    assert_int_equal(f.asker.answers.size(), 1);
+    assert_true(f.asker.answers[0].tag == 77 && f.asker.answers[0].former_weight == 3);
+}
+
+TEST(what_no_leader_could_do_is_not_asked) {
+    PeerFixture f;
+    f.between.ask(weight_of(2), UniqueFd(), f.asker);
+    assert_int_equal(f.asker.answers.size(), 1);
+    assert_true(f.asker.answers[0].code == AnswerCode::invalid);
+}
+
+TEST(nobody_waits_for_a_watchdog_that_has_gone) {
+    PeerFixture f;
+    Asker gone;
+    f.between.ask(weight_of(0), UniqueFd(), f.asker);
+    f.between.ask(weight_of(0), UniqueFd(), gone);
+    f.between.forget(gone);
+    f.between.on_watchdog_gone();
+    assert_int_equal(f.asker.answers.size(), 1);
+    assert_true(f.asker.answers[0].code == AnswerCode::unavailable && f.asker.answers[0].tag == 77);
+    assert_true(gone.answers.empty());
+}
+
+TEST(a_new_leader_may_be_asked_before_it_knows) {
+    PeerFixture f;
+    const PeerRequestBody question{.ticket = 9, .peer = 2, .request = weight_of(7)};
+    const bool sent = f.watchdog.send_body(ControlType::ask_leader, question);
+    const bool taken = f.between.take_question(f.said());
+    NodeSnapshot before;
+    const bool read = f.shared.read_node(1, before);
+    f.leads = true;
+    const bool turned = f.loop.turn();
+    const auto answer = f.heard<PeerAnswerBody>();
+    NodeSnapshot after;
+    assert_true(sent && taken && read && turned && f.shared.read_node(1, after));
+    assert_true(before.weight != 0.5 && after.weight == 0.5);
+    assert_true(answer.ticket == 9 && answer.peer == 2 && answer.answer.code == AnswerCode::done);
+}
+
+TEST(a_question_that_is_none_is_refused) {
+    PeerFixture f;
+    PeerRequestBody question{.ticket = 9, .peer = 2, .request = weight_of(7)};
+    std::array<std::byte, sizeof question> bytes{};
+    memcpy(bytes.data(), &question, sizeof question);
+    bytes[offsetof(PeerRequestBody, request) + offsetof(RequestBody, force)] = std::byte{5};
+    const bool sent = f.watchdog.send(ControlType::ask_leader, bytes);
+    const bool no_bool = f.between.take_question(f.said());
+    const bool short_one = f.watchdog.send(ControlType::ask_leader) && f.between.take_question(f.said());
+    assert_true(sent);
+    assert_false(no_bool || short_one);
 }

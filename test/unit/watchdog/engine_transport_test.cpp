@@ -1,5 +1,5 @@
 // Consensus engines over the peers' own connections, and what these do when an engine is slow, gone, or another one.
-#include "unit/watchdog/pair.h"
+#include "unit/watchdog/peers.h"
 #include "watchdog/peer_protocol.h"
 #include "watchdog/raft_engine.h"
 

@@ -1,8 +1,10 @@
-// Peers over real sockets: who speaks with whom, and who is kept out.
-#include "unit/watchdog/pair.h"
+// Peers over real sockets: which ones connect, which are refused, and how refusals are reported.
+#include "unit/watchdog/peers.h"
+#include "watchdog/peer_network.h"
 
 #include <csignal>
 #include <cstring>
+#include <string>
 
 #include "unit/test.h"
 
@@ -189,4 +191,24 @@ TEST(the_observer_may_do_anything) {
     assert_true(good);
     assert_true(told == (std::vector<Peer::Told>{{1, "connected"}, {1, "go"}, {1, "lost"}}));
     assert_int_equal(pair.a->told.size(), 5);
+}
+
+constexpr int64_t kSecond = 1'000'000;
+
+TEST(what_is_refused_again_and_again_is_told_until_it_is_over) {
+    const struct {
+        int64_t at;
+        const char *refused; // then; empty: nobody
+        const char *told;
+    } steps[] = {
+        {1, "b", ""},     {2, "b", ""},  {3, "b", "b"}, {4, "a", "b"}, {5, "a", "b"}, {6, "a", "a; b"},
+        {7, "a", "a; b"}, {8, "a", "a"}, {9, "", "a"},  {13, "", ""},  {30, "b", ""}, {32, "b", "b"},
+    };
+    KeptOut kept;
+    for (const auto &[at, refused, told] : steps) {
+        if (*refused != '\0') {
+            kept.note(refused, at * kSecond);
+        }
+        assert_string_equal(std::string(kept.text(at * kSecond)).c_str(), told);
+    }
 }

@@ -2,7 +2,6 @@
 // and a supervisor that fails over. And the servers it looks after.
 #pragma once
 
-#include "unit/watchdog/raft_fixture.h"
 #include "watchdog/agreed_state.h"
 #include "watchdog/leader_lease.h"
 #include "watchdog/raft_engine.h"
@@ -16,6 +15,13 @@
 #include <span>
 #include <string>
 #include <vector>
+
+// See raft_engine.h for this macro.
+#define static_assert(...)
+extern "C" {
+#include <raft/fixture.h>
+}
+#undef static_assert
 
 namespace pgbalancer::test {
 

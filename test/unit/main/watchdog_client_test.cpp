@@ -1,8 +1,7 @@
-// Parameters that were changed by request at another pgbalancer, and what this one cannot take over of them.
-#include "main/watchdog_client.h"
-
+// The helpers of WatchdogClient: agreed parameters that this pgbalancer cannot apply, and events for changes of leader.
 #include "common/log.h"
 #include "config/overrides.h"
+#include "main/watchdog_client.h"
 
 #include "unit/test.h"
 
@@ -24,9 +23,7 @@ struct Instance {
     }};
 
     Instance() {
-        LogOptions quiet;
-        quiet.level = LogLevel::fatal;
-        (void)log_configure(quiet);
+        (void)log_configure({.file = {}, .level = LogLevel::fatal});
         parameters.note("");
     }
     bool has(std::string_view line) const { return file.find(line) != std::string::npos; }
@@ -61,10 +58,10 @@ TEST(who_leads_has_others_agree_on_what_is_changed_here) {
     Instance instance;
     instance.parameters.adopt(kAgreed);
     instance.file = merge_overrides(instance.file, "port = 2\n");
-    instance.parameters.settle("port = 2\n");
+    instance.parameters.forget_refused("port = 2\n");
     instance.parameters.note(instance.file);
     const std::string one = instance.parameters.agreed();
-    instance.parameters.settle("ssl_cert\n");
+    instance.parameters.forget_refused("ssl_cert\n");
     const std::string other = instance.parameters.agreed();
     assert_string_equal(one.c_str(), merge_overrides("", "port = 2\nssl_cert = 'there'\n").c_str());
     assert_string_equal(other.c_str(), merge_overrides("", "port = 2\n").c_str());
@@ -75,4 +72,43 @@ TEST(what_is_agreed_no_longer_is_refused_no_longer) {
     instance.parameters.adopt(kAgreed);
     instance.parameters.adopt(merge_overrides("", "port = 1\n"));
     assert_string_equal(instance.parameters.refusal().c_str(), "");
+}
+
+WatchdogReport led_by(int number, uint64_t term = 1) {
+    WatchdogReport report{.state = WatchdogState::standby, .reason = number < 0 ? "why" : "", .self = 0, .term = term};
+    for (int i = 0; i < 3; i++) {
+        PeerReport peer{.number = i, .status = i == number ? "LEADER" : "STANDBY", .view = {}};
+        peer.view.hostname.set("h" + std::to_string(i));
+        report.peers.push_back(peer);
+    }
+    return report;
+}
+
+TEST(each_change_is_told_once) {
+    constexpr int64_t kSecond = 1000000;
+    const struct {
+        int64_t at_us;
+        int leader;
+        std::string news;
+    } steps[] = {
+        {0 * kSecond, -1, ""}, // nobody has led yet
+        {9 * kSecond, -1, ""},
+        {10 * kSecond, 1, "pgbalancer 1 (h1) is the leader, term 10"},
+        {11 * kSecond, 1, ""},
+        {12 * kSecond, -1, ""}, // an election
+        {13 * kSecond, 0, "this pgbalancer 0 (h0) is the leader, term 13"},
+        {14 * kSecond, -1, ""}, // he is back at once
+        {15 * kSecond, 0, ""},
+        {16 * kSecond, -1, ""},
+        {18 * kSecond, -1, ""},
+        {19 * kSecond, -1, "the watchdog has no leader: why"},
+        {30 * kSecond, -1, ""},
+        {31 * kSecond, 0, "this pgbalancer 0 (h0) is the leader, term 31"},
+    };
+    LeadershipChange change;
+    for (const auto &step : steps) {
+        const auto report = led_by(step.leader, static_cast<uint64_t>(step.at_us / kSecond));
+        const std::string news = change.next(report, step.at_us).value_or("");
+        assert_string_equal(news.c_str(), step.news.c_str());
+    }
 }

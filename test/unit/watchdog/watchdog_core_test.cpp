@@ -1,4 +1,4 @@
-// Clusters of simulated machines: what must never be, whatever happens to them, and what must be in the end.
+// Clusters of simulated machines: what must never happen, whatever fails, and what must hold in the end.
 #include "unit/watchdog/simulation.h"
 
 #include "common/number_text.h"

@@ -1,4 +1,4 @@
-// Who founds a cluster, and which member comes or goes next.
+// Which peer founds a cluster, and which member is added or removed next.
 #include "watchdog/membership.h"
 
 #include "watchdog/peer_heartbeat.h"

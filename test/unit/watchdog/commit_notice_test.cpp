@@ -1,5 +1,5 @@
-// What one instance acknowledges, the others' reads show: with links that fail, messages that are late, and processes
-// that stand still or begin anew.
+// A write that one instance acknowledges is seen by the reads of all others, despite failing links, late messages, and
+// processes that are suspended or restarted.
 #include "common/number_text.h"
 #include "unit/watchdog/simulation.h"
 #include "watchdog/commit_notice.h"

@@ -1,4 +1,4 @@
-// What survives a restart, and files that somebody has edited or that were cut off.
+// What survives a restart, and state files that were edited or cut off.
 #include "main/nodes/stored_state.h"
 
 #include <cstdio>
