@@ -63,9 +63,9 @@ int64_t microseconds(std::chrono::nanoseconds time) {
     return std::chrono::duration_cast<std::chrono::microseconds>(time).count();
 }
 
-Operations::Begun refuse(std::string why) { return {.code = AnswerCode::conflict, .message = std::move(why)}; }
+Operations::StartResult refuse(std::string why) { return {.code = AnswerCode::conflict, .message = std::move(why)}; }
 
-std::string way_to_set(const std::string &command, std::string_view action) {
+std::string command_hint(const std::string &command, std::string_view action) {
     return fmt::format(
         ". Run \"pgbalancer init\", or set {}_command = '{}' and each backend_data_directoryN, and reload", command,
         server_command(server_program_path(), action));
@@ -73,15 +73,16 @@ std::string way_to_set(const std::string &command, std::string_view action) {
 
 constexpr auto kPromotionWait = 2ms; // short, because held sessions are waiting
 constexpr std::chrono::nanoseconds kProgressInterval = 2s;
-constexpr std::chrono::nanoseconds kPromiseRetry = 1s;
+constexpr std::chrono::nanoseconds kPromotionRetry = 1s;
 constexpr HoldReason kOperationHolds[] = {kHoldSwitchover, kHoldFailover, kHoldRestart};
 
-bool is_of_standby(const AgreedOperation &operation) {
-    return operation.shown.kind == OperationKind::restart && operation.shown.node != operation.shown.old_primary;
+bool is_standby_restart(const AgreedOperation &operation) {
+    return operation.published.kind == OperationKind::restart &&
+           operation.published.node != operation.published.old_primary;
 }
 
 bool is_over(const AgreedOperation &operation, OperationKind kind) {
-    return operation.shown.kind == kind && operation.shown.state != OperationState::running;
+    return operation.published.kind == kind && operation.published.state != OperationState::running;
 }
 
 } // namespace
@@ -99,15 +100,13 @@ std::vector<NodeSnapshot> ClusterOperations::snapshots() const {
     return nodes;
 }
 
-bool ClusterOperations::is_taken_out(int node) const {
-    return pgbalancer::is_taken_out(snapshots()[static_cast<size_t>(node)].status);
-}
+bool ClusterOperations::is_taken_out(int node) const { return pgbalancer::is_taken_out(snapshots()[node].status); }
 
 std::string ClusterOperations::forecast() const { return report_forecast(shared_, parts_.config); }
 
 // ---- Starting an operation ----
 
-NextCheck ClusterOperations::look() {
+NextCheck ClusterOperations::check() {
     if (stopped_) {
         return std::nullopt;
     }
@@ -116,12 +115,12 @@ NextCheck ClusterOperations::look() {
         return std::nullopt;
     }
     if (!decides()) {
-        return look_as_follower();
+        return check_as_follower();
     }
     if (leads_since_ == 0ns) {
         leads_since_ = monotonic_now();
     }
-    if (keep_promise()) {
+    if (resume_promotion()) {
         return running() ? std::nullopt : std::optional(promise_due_);
     }
     const bool maintenance = shared_.in_maintenance();
@@ -129,7 +128,7 @@ NextCheck ClusterOperations::look() {
         watch_ = {}; // maintenance has ended, and the primary may just have been started: restart the failover timer
     }
     auto due = failover_due();
-    if (due && council_ != nullptr) {
+    if (due && watchdog_ != nullptr) {
         // A new leader may have been cut off until now, so give the primary time to answer before a failover.
         due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
     }
@@ -141,7 +140,7 @@ NextCheck ClusterOperations::look() {
         if (!std::exchange(withheld_, now) && now) {
             log_at(LogLevel::error, "no failover: the primary is lost, but maintenance mode is on");
         }
-        tell_of_withheld_recovery();
+        log_withheld_recovery();
         return now ? std::nullopt : due;
     }
     withheld_ = false;
@@ -154,19 +153,19 @@ NextCheck ClusterOperations::look() {
             return std::nullopt;
         }
         if (now) {
-            let_go();
+            abandon();
         }
     } else if (now) {
-        begin_unasked(OperationKind::failover, -1, former_primary_);
+        begin_automatic(OperationKind::failover, -1, former_primary_);
     } else if (!due && shared_.primary_node() >= 0) {
-        const auto returned = look_for_returned();
-        const auto straggler = parts_.config.auto_failback && !running() ? look_for_stragglers() : std::nullopt;
+        const auto returned = check_auto_recovery();
+        const auto straggler = parts_.config.auto_failback && !running() ? check_rejoin() : std::nullopt;
         return earliest(returned, straggler);
     }
     return now ? std::nullopt : due;
 }
 
-NextCheck ClusterOperations::look_for_stragglers() {
+NextCheck ClusterOperations::check_rejoin() {
     const int primary = shared_.primary_node();
     const std::vector<NodeSnapshot> nodes = snapshots();
     std::vector<StandbyView> standbys(nodes.size());
@@ -183,14 +182,14 @@ NextCheck ClusterOperations::look_for_stragglers() {
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
         }
     }
-    const RejoinDecision decision = rejoin_.look(standbys, nodes[static_cast<size_t>(primary)].epoch, monotonic_now());
+    const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, monotonic_now());
     if (decision.node >= 0) {
-        begin_unasked(OperationKind::recovery, decision.node, primary);
+        begin_automatic(OperationKind::recovery, decision.node, primary);
     }
-    return decision.look_at;
+    return decision.check_at;
 }
 
-// Returns the nodes as auto_recovery_policy needs them. Empty unless auto_recovery is on and there is a primary.
+// Returns the nodes as AutoRecoveryWatch needs them. Empty unless auto_recovery is on and there is a primary.
 std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
     const int primary = shared_.primary_node();
     if (!parts_.config.auto_recovery || primary < 0) {
@@ -199,32 +198,30 @@ std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
     const Lineage &lineage = parts_.nodes.lineage();
     const std::vector<BackendConfig> &backends = parts_.config.backends;
     std::vector<ReturnedNode> nodes;
-    for (const NodeSnapshot &shown : snapshots()) {
+    for (const NodeSnapshot &published : snapshots()) {
         const size_t index = nodes.size();
-        ReturnedNode &node = nodes.emplace_back(ReturnedNode{.status = shown.status});
+        ReturnedNode &node = nodes.emplace_back(ReturnedNode{.status = published.status});
         NodeObservation seen;
         if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == ProbeOutcome::answered) {
             node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
             node.of_this_cluster = seen.system_identifier != 0 && seen.system_identifier == lineage.system_identifier;
-            node.may_be_changed =
-                backends[index].allow_to_failover && backends[static_cast<size_t>(primary)].allow_to_failover;
+            node.may_be_changed = backends[index].allow_to_failover && backends[primary].allow_to_failover;
             node.newer_timeline = seen.timeline > lineage.timeline;
-            node.has_diverged = shown.fault == NodeFault::diverged;
+            node.has_diverged = published.fault == NodeFault::diverged;
         }
     }
     return nodes;
 }
 
-NextCheck ClusterOperations::look_for_returned() {
+NextCheck ClusterOperations::check_auto_recovery() {
     const std::vector<ReturnedNode> nodes = returned_nodes();
-    const AutoRecoveryDecision decision = auto_recovery_.look(nodes, monotonic_now());
+    const AutoRecoveryDecision decision = auto_recovery_.check(nodes, monotonic_now());
     if (decision.node < 0) {
-        return decision.look_at;
+        return decision.check_at;
     }
     log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
-           parts_.nodes.id(decision.node), decision.attempt,
-           reason_to_recover(nodes[static_cast<size_t>(decision.node)]));
-    const Begun begun = recover(decision.node, false);
+           parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
+    const StartResult begun = recover(decision.node, false);
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // look() runs again when the recovery ends
     }
@@ -232,7 +229,7 @@ NextCheck ClusterOperations::look_for_returned() {
     return monotonic_now(); // look again at once, which starts the pause before the next attempt
 }
 
-void ClusterOperations::tell_of_withheld_recovery() {
+void ClusterOperations::log_withheld_recovery() {
     const std::vector<ReturnedNode> nodes = returned_nodes();
     const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
     if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
@@ -241,8 +238,8 @@ void ClusterOperations::tell_of_withheld_recovery() {
     }
 }
 
-void ClusterOperations::begin_unasked(OperationKind kind, int node, int old_primary) {
-    const Begun begun = begin(kind, node, old_primary, {});
+void ClusterOperations::begin_automatic(OperationKind kind, int node, int old_primary) {
+    const StartResult begun = begin(kind, node, old_primary, {});
     if (begun.code != AnswerCode::begun) {
         log_at(LogLevel::error, "{}: {}", name_of(kind), begun.message);
     }
@@ -262,7 +259,7 @@ NextCheck ClusterOperations::failover_due() {
         view_primary(snapshots(), parts_.config.backends,
                      {.primary = shared_.primary_node(), .former = former_primary_, .left_half_way = left_half_way});
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
-    if (!std::exchange(alone_, alone) && alone && decides()) {
+    if (!std::exchange(no_candidate_, alone) && alone && decides()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
     }
     return watch_.look(
@@ -270,7 +267,7 @@ NextCheck ClusterOperations::failover_due() {
         {.confirm_time = parts_.config.failover_confirm_time, .startup_grace = parts_.config.startup_grace});
 }
 
-std::string ClusterOperations::missing_means(OperationKind kind, bool force) const {
+std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {
     const Config &config = parts_.config;
     if (!config.backend_discovery.empty() && kind != OperationKind::restart) {
         return std::string(kOthersDecide);
@@ -280,27 +277,28 @@ std::string ClusterOperations::missing_means(OperationKind kind, bool force) con
     case OperationKind::switchover:
         return config.demote_command.empty() && !config.switchover_via_sql && !force
                    ? "pgbalancer cannot stop the primary: set demote_command or switchover_via_sql" +
-                         way_to_set("demote", "%a")
+                         command_hint("demote", "%a")
                    : "";
     case OperationKind::recovery:
-        return config.recovery_command.empty() ? "recovery_command is not set" + way_to_set("recovery", "recover") : "";
+        return config.recovery_command.empty() ? "recovery_command is not set" + command_hint("recovery", "recover")
+                                               : "";
     case OperationKind::restart:
-        return config.restart_command.empty() ? "restart_command is not set" + way_to_set("restart", "restart") : "";
+        return config.restart_command.empty() ? "restart_command is not set" + command_hint("restart", "restart") : "";
     }
     return {};
 }
 
-Operations::Begun ClusterOperations::promote(int node, bool force) {
+Operations::StartResult ClusterOperations::promote(int node, bool force) {
     const int primary = shared_.primary_node();
-    if (std::string missing = missing_means(OperationKind::failover, force); !missing.empty()) {
+    if (std::string missing = missing_settings(OperationKind::failover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
     if (node >= 0) {
         if (node == primary) {
             return refuse("the node is already the primary");
         }
-        const NodeSnapshot wanted = snapshots()[static_cast<size_t>(node)];
-        const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[static_cast<size_t>(node)]);
+        const NodeSnapshot wanted = snapshots()[node];
+        const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[node]);
         const std::string bar = why_not_promotable(facts, {.orderly = primary >= 0, .wanted = node, .force = force});
         if (!bar.empty()) {
             const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
@@ -314,15 +312,15 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
         }
         return begin(OperationKind::failover, node, former_primary_, {.force = force});
     }
-    if (std::string missing = missing_means(OperationKind::switchover, force); !missing.empty()) {
+    if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
     return begin(OperationKind::switchover, node, primary, {.force = force});
 }
 
-Operations::Begun ClusterOperations::recover(int node, bool force) {
+Operations::StartResult ClusterOperations::recover(int node, bool force) {
     const int primary = shared_.primary_node();
-    if (std::string missing = missing_means(OperationKind::recovery, force); !missing.empty()) {
+    if (std::string missing = missing_settings(OperationKind::recovery, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
     if (primary < 0 || node == primary) {
@@ -330,15 +328,15 @@ Operations::Begun ClusterOperations::recover(int node, bool force) {
                                   : "cannot recover the node: it is the primary");
     }
     NodeObservation seen;
-    const bool in_use = snapshots()[static_cast<size_t>(node)].status == NodeStatus::up;
+    const bool in_use = snapshots()[node].status == NodeStatus::up;
     if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
         return refuse("the node is in use and is receiving WAL: detach it first, or use --force");
     }
     return begin(OperationKind::recovery, node, primary, {.force = true});
 }
 
-Operations::Begun ClusterOperations::restart(const Restart &asked) {
-    if (std::string missing = missing_means(OperationKind::restart, asked.force); !missing.empty()) {
+Operations::StartResult ClusterOperations::restart(const Restart &asked) {
+    if (std::string missing = missing_settings(OperationKind::restart, asked.force); !missing.empty()) {
         return refuse(std::move(missing));
     }
     int primary = shared_.primary_node();
@@ -352,7 +350,8 @@ Operations::Begun ClusterOperations::restart(const Restart &asked) {
                  {.force = asked.force, .restart = {.conditions = asked.conditions, .patience = patience}});
 }
 
-Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old_primary, const Terms &terms) {
+Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, int old_primary,
+                                                 const Options &options) {
     if (stopped_) {
         return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
     }
@@ -368,10 +367,11 @@ Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old
     operation.phase.set("beginning");
     const Operation before = std::exchange(operation_, operation);
     began_without_primary_ = shared_.primary_node() < 0;
-    if (council_ != nullptr) {
-        awaited_ = terms;
-        record_ = {.shown = operation, .peer = council_->self(), .promised = record_.promised, .asked = terms.force};
-    } else if (Status started = start(terms); !started) {
+    if (watchdog_ != nullptr) {
+        awaited_ = options;
+        record_ = {
+            .published = operation, .peer = watchdog_->self(), .promised = record_.promised, .asked = options.force};
+    } else if (Status started = start(options); !started) {
         operation_ = before;
         return {.code = AnswerCode::unavailable, .message = started.error().message};
     }
@@ -382,8 +382,8 @@ Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old
     return {.code = AnswerCode::begun, .id = operation_.id, .message = fmt::format("{} has started", name_of(kind))};
 }
 
-Status ClusterOperations::start(const Terms &terms) {
-    const Result<pid_t> forked = fork_operation(operation_, terms);
+Status ClusterOperations::start(const Options &options) {
+    const Result<pid_t> forked = fork_operation(operation_, options);
     if (!forked) {
         return forked.error();
     }
@@ -392,7 +392,7 @@ Status ClusterOperations::start(const Terms &terms) {
     return Ok{};
 }
 
-Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, const Terms &terms) {
+Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, const Options &options) {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
         return ends.error();
@@ -409,13 +409,13 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                            .shared = &shared_,
                            .control = std::move(ends->child_end),
                            .operation = operation,
-                           .force = terms.force,
+                           .force = options.force,
                            .commands = commands,
                            .system_identifier = parts_.nodes.lineage().system_identifier,
                            .timeline = parts_.nodes.lineage().timeline,
-                           .restart = terms.restart,
-                           .asks_leave = council_ != nullptr,
-                           .resumes = terms.resumes});
+                           .restart = options.restart,
+                           .asks_leave = watchdog_ != nullptr,
+                           .resumes = options.resumes});
     };
     Result<pid_t> pid = fork_child(parts_.title, spec);
     if (pid) {
@@ -446,25 +446,25 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
             operation_.phase.set(shortened(text, operation_.phase.kMost));
         }
         shared_.publish_operation(operation_);
-        inform(report.step == OperationStep::hold);
+        update_record(report.step == OperationStep::hold);
         break;
     case OperationStep::promoting:
         promotion_ = report.node;
-        look_at_promotion();
+        check_promotion();
         break;
     case OperationStep::promoted:
         // Do not return a restarted primary to service if an operator has detached it meanwhile.
         if (report.node >= 0 && !(operation_.kind == OperationKind::restart && is_taken_out(report.node))) {
             operation_.node = report.node;
             former_primary_ = report.node;
-            if (council_ != nullptr) {
+            if (watchdog_ != nullptr) {
                 parts_.nodes.nominate(report.node);
                 record_.promised = -1;
                 record_.promoted = true;
             }
             // A restarted primary needs no agreement. It must count as up at once: the last health check may have found
             // it down, which would start a failover as soon as the restart ends.
-            if (council_ == nullptr ||
+            if (watchdog_ == nullptr ||
                 (operation_.kind == OperationKind::restart && report.node == parts_.nodes.agreed_primary())) {
                 parts_.nodes.promote(report.node, operation_.old_primary);
             }
@@ -529,27 +529,27 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
     Event event = new_event(event_of(operation_.kind));
     event.node = operation_.node;
     event.old_primary = operation_.old_primary;
-    event.epoch = operation_.node < 0 ? 0 : snapshots()[static_cast<size_t>(operation_.node)].epoch;
+    event.epoch = operation_.node < 0 ? 0 : snapshots()[operation_.node].epoch;
     event.time_us = operation_.ended_us;
     event.duration_us = duration_us;
     event.text.set(shortened(fmt::format("{}: {}", result, message), event.text.kMost));
     shared_.append_event(event);
-    inform(true);
+    update_record(true);
 }
 
 bool ClusterOperations::reap(pid_t pid, int wait_status) {
     if (pid != pid_ || pid == 0) {
         return false;
     }
-    const bool let_go = !link_;
+    const bool abandoned = !link_;
     if (link_) {
         link_->drain();
         link_.reset();
     }
     pid_ = 0;
-    if (std::exchange(given_up_, false)) {
+    if (std::exchange(abandoned_, false)) {
         outcome_.reset();
-        settle_legacy();
+        finish_takeover();
         return true;
     }
     if (const auto outcome = std::exchange(outcome_, std::nullopt)) {
@@ -559,8 +559,8 @@ bool ClusterOperations::reap(pid_t pid, int wait_status) {
         finish(OperationState::failed,
                WIFSIGNALED(wait_status)
                    ? fmt::format("the operation's process was terminated by signal {}", WTERMSIG(wait_status))
-               : let_go ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
-                        : std::string("the operation's process exited without reporting a result"));
+               : abandoned ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
+                           : std::string("the operation's process exited without reporting a result"));
     }
     if (operation_.kind == OperationKind::failover && operation_.state == OperationState::failed) {
         watch_.failed(monotonic_now());
@@ -570,129 +570,130 @@ bool ClusterOperations::reap(pid_t pid, int wait_status) {
 
 // ---- With other pgbalancers ----
 //
-// This part runs operations with several pgbalancers. The leader starts them, every pgbalancer applies their holds, and
+// The leader starts the operations, every pgbalancer applies their holds, and
 // an agreed promotion is completed by the current leader.
 
-bool ClusterOperations::decides() const { return council_ == nullptr || council_->leads(); }
+bool ClusterOperations::decides() const { return watchdog_ == nullptr || watchdog_->leads(); }
 
 // ---- Proposing the operation's state ----
 
 // Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.
-void ClusterOperations::inform(bool at_once) {
+void ClusterOperations::update_record(bool at_once) {
     const auto now = monotonic_now();
-    if (council_ != nullptr && (at_once || now - informed_at_ >= kProgressInterval)) {
-        informed_at_ = now;
-        record_.shown = operation_;
+    if (watchdog_ != nullptr && (at_once || now - record_updated_at_ >= kProgressInterval)) {
+        record_updated_at_ = now;
+        record_.published = operation_;
     }
 }
 
 void ClusterOperations::hold(bool on) {
-    if (council_ == nullptr) {
+    if (watchdog_ == nullptr) {
         apply_hold(on);
         return;
     }
-    // A hold begins here at once, but ends only after agreement (on_verdict), when all pgbalancers know the primary.
+    // A hold begins here at once, but ends only after agreement (on_agreed), when all pgbalancers know the primary.
     if (on) {
-        council_->begin_hold();
+        watchdog_->begin_hold();
         apply_hold(true);
     }
     // Keep the hold while an agreed promotion is unfinished, because there may be two primaries.
     if (on || record_.promised < 0) {
         record_.hold = on ? uint64_t{hold_reason(operation_.kind)} : 0;
     }
-    inform(true);
+    update_record(true);
 }
 
 // ---- On a follower ----
 
 // A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
-NextCheck ClusterOperations::look_as_follower() {
+NextCheck ClusterOperations::check_as_follower() {
     leads_since_ = 0ns;
     (void)failover_due();
     return std::nullopt;
 }
 
 void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
-    const bool ours = operation_.id == agreed.shown.id && (link_ != nullptr || operation_.ended_us != 0);
-    const LegacyDecision legacy = decide_legacy(agreed, {.leads = leads,
-                                                         .self = council_->self(),
-                                                         .primary = shared_.primary_node(),
-                                                         .at_work = ours && !awaited_ && !stopped_});
+    const bool ours = operation_.id == agreed.published.id && (link_ != nullptr || operation_.ended_us != 0);
+    const OperationTakeover takeover =
+        decide_operation_takeover(agreed, {.leads = leads,
+                                           .self = watchdog_->self(),
+                                           .primary = shared_.primary_node(),
+                                           .has_process = ours && !awaited_ && !stopped_});
     const AgreedOperation before = std::exchange(record_, agreed);
-    if (legacy.step == LegacyStep::keep) {
-        record_.shown = operation_;
+    if (takeover.step == TakeoverStep::keep) {
+        record_.published = operation_;
     } else {
-        cease();
+        abandon_as_follower();
     }
     agreed_promise_ = agreed.promised;
-    comply(before);
-    unfinished_ = legacy.step == LegacyStep::anew || legacy.step == LegacyStep::conclude;
-    settle_legacy();
+    apply_agreed(before);
+    unfinished_ = takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail;
+    finish_takeover();
 }
 
-void ClusterOperations::settle_legacy() {
+void ClusterOperations::finish_takeover() {
     if (!unfinished_) {
         return;
     }
-    const LegacyDecision legacy =
-        decide_legacy(record_, {.leads = true, .self = council_->self(), .primary = shared_.primary_node()});
-    const bool anew = legacy.step == LegacyStep::anew;
-    if (anew && (pid_ != 0 || stopped_)) {
+    const OperationTakeover takeover = decide_operation_takeover(
+        record_, {.leads = true, .self = watchdog_->self(), .primary = shared_.primary_node()});
+    const bool start_again = takeover.step == TakeoverStep::start_again;
+    if (start_again && (pid_ != 0 || stopped_)) {
         return; // retried when the old operation's process ends; during a shutdown, left to the next leader
     }
     unfinished_ = false;
-    operation_ = record_.shown;
-    if (!anew) {
-        finish(OperationState::failed, legacy.why);
+    operation_ = record_.published;
+    if (!start_again) {
+        finish(OperationState::failed, takeover.why);
         return;
     }
-    log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, legacy.why);
+    log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, takeover.why);
     operation_.old_primary = shared_.primary_node();
     operation_.percent = 0;
-    operation_.phase.set(shortened(legacy.why, operation_.phase.kMost));
+    operation_.phase.set(shortened(takeover.why, operation_.phase.kMost));
     shared_.publish_operation(operation_);
-    record_.shown = operation_;
-    record_.peer = council_->self();
+    record_.published = operation_;
+    record_.peer = watchdog_->self();
     record_.attempt++;
-    awaited_ = Terms{.force = true};
+    awaited_ = Options{.force = true};
 }
 
 // Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
-void ClusterOperations::cease() {
+void ClusterOperations::abandon_as_follower() {
     if (std::exchange(awaited_, std::nullopt)) {
         log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
     }
     if (link_) {
         log_at(LogLevel::warning, "the running {} is abandoned: this pgbalancer is no longer the leader",
                name_of(operation_.kind));
-        let_go();
+        abandon();
     }
-    given_up_ = pid_ != 0;
+    abandoned_ = pid_ != 0;
     held_since_ = 0ns;
     promotion_ = -1;
     promotion_timer_.disarm();
 }
 
-void ClusterOperations::comply(const AgreedOperation &before) {
-    const Operation &shown = record_.shown;
+void ClusterOperations::apply_agreed(const AgreedOperation &before) {
+    const Operation &published = record_.published;
     Operation known;
-    if (shown.id != 0 && (!shared_.read_operation(shown.id, known) || !(known == shown))) {
-        shared_.publish_operation(shown);
+    if (published.id != 0 && (!shared_.read_operation(published.id, known) || !(known == published))) {
+        shared_.publish_operation(published);
     }
-    const bool same = before.shown.id == shown.id;
-    if (record_.promoted && !(same && before.promoted) && shown.kind == OperationKind::restart && same) {
-        parts_.nodes.promote(shown.node, shown.old_primary); // the restarted primary accepts connections again
+    const bool same = before.published.id == published.id;
+    if (record_.promoted && !(same && before.promoted) && published.kind == OperationKind::restart && same) {
+        parts_.nodes.promote(published.node, published.old_primary); // the restarted primary accepts connections again
     }
     if (is_over(record_, OperationKind::recovery) && same && !is_over(before, OperationKind::recovery) &&
-        shown.state == OperationState::succeeded) {
-        parts_.nodes.recovered(shown.node);
+        published.state == OperationState::succeeded) {
+        parts_.nodes.recovered(published.node);
     }
-    const bool restarts = is_of_standby(record_) && record_.hold != 0;
-    if (is_of_standby(before) && before.hold != 0 && !(same && restarts)) {
-        parts_.nodes.end_restart(before.shown.node, same && shown.state == OperationState::succeeded);
+    const bool restarts = is_standby_restart(record_) && record_.hold != 0;
+    if (is_standby_restart(before) && before.hold != 0 && !(same && restarts)) {
+        parts_.nodes.end_restart(before.published.node, same && published.state == OperationState::succeeded);
     }
     if (restarts) {
-        parts_.nodes.begin_restart(shown.node);
+        parts_.nodes.begin_restart(published.node);
     }
     for (const HoldReason reason : kOperationHolds) {
         const bool on = (record_.hold & reason) != 0 && !restarts;
@@ -704,16 +705,16 @@ void ClusterOperations::comply(const AgreedOperation &before) {
 
 // ---- On the leader ----
 
-void ClusterOperations::on_verdict(const AgreedOperation &agreed) {
-    const bool ours = agreed.peer == council_->self() && agreed.attempt == record_.attempt;
-    if (awaited_ && agreed.shown.id == operation_.id && ours) {
-        const Terms terms = *std::exchange(awaited_, std::nullopt);
-        if (Status started = start(terms); !started) {
+void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
+    const bool ours = agreed.peer == watchdog_->self() && agreed.attempt == record_.attempt;
+    if (awaited_ && agreed.published.id == operation_.id && ours) {
+        const Options options = *std::exchange(awaited_, std::nullopt);
+        if (Status started = start(options); !started) {
             finish(OperationState::failed, started.error().message);
         }
     }
     agreed_promise_ = agreed.promised;
-    look_at_promotion();
+    check_promotion();
     if (agreed.hold != 0 || record_.hold != 0) {
         return;
     }
@@ -727,7 +728,7 @@ void ClusterOperations::on_verdict(const AgreedOperation &agreed) {
 
 // Permits the operation's process to promote a node, once all pgbalancers have stopped writing to the old primary and
 // have agreed on that node. Polls until then.
-void ClusterOperations::look_at_promotion() {
+void ClusterOperations::check_promotion() {
     if (promotion_ < 0 || !link_) {
         return;
     }
@@ -735,20 +736,20 @@ void ClusterOperations::look_at_promotion() {
     if (may_begin) {
         record_.promised = promotion_;
     }
-    if (may_begin && agreed_promise_ == promotion_ && council_->leads()) {
+    if (may_begin && agreed_promise_ == promotion_ && watchdog_->leads()) {
         if (!link_->send(ControlType::proceed)) {
             log_at(LogLevel::error, "could not send a message to the operation's process");
         }
         promotion_ = -1;
         return;
     }
-    promotion_timer_.arm<&ClusterOperations::look_at_promotion>(parts_.loop, kPromotionWait, this);
+    promotion_timer_.arm<&ClusterOperations::check_promotion>(parts_.loop, kPromotionWait, this);
 }
 
 // Resumes an agreed promotion that is unfinished. Returns true while that keeps other operations from starting.
-bool ClusterOperations::keep_promise() {
+bool ClusterOperations::resume_promotion() {
     const int node = record_.promised;
-    if (council_ == nullptr || node < 0 || running()) {
+    if (watchdog_ == nullptr || node < 0 || running()) {
         return false;
     }
     if (shared_.primary_node() == node) {
@@ -756,7 +757,7 @@ bool ClusterOperations::keep_promise() {
         hold(false);
         return false;
     }
-    if (snapshots()[static_cast<size_t>(node)].status == NodeStatus::down && council_->majority_finds_lost(node)) {
+    if (snapshots()[node].status == NodeStatus::down && watchdog_->majority_finds_lost(node)) {
         log_at(LogLevel::warning,
                "the node chosen for promotion is also lost; another standby may be promoted instead");
         record_.promised = -1;
@@ -764,9 +765,9 @@ bool ClusterOperations::keep_promise() {
         return false;
     }
     if (monotonic_now() >= promise_due_) {
-        promise_due_ = monotonic_now() + kPromiseRetry;
+        promise_due_ = monotonic_now() + kPromotionRetry;
         const int old_primary = node == former_primary_ ? -1 : former_primary_;
-        const Begun begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
+        const StartResult begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
         log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: {}", begun.message);
     }
     return true;

@@ -40,7 +40,7 @@ class WatchdogClient;
 class Operations {
   public:
     // The result of a start: the operation's number, to follow it in shared memory, or why it was refused.
-    struct Begun {
+    struct StartResult {
         AnswerCode code = AnswerCode::begun;
         uint64_t id = 0;
         std::string message; // shown to the operator
@@ -48,9 +48,9 @@ class Operations {
 
     // Makes a standby the primary: a switchover, or a failover where there is no primary. `node` is an index in the
     // node table, -1 = the most advanced standby. `force`: writes may be lost.
-    virtual Begun promote(int node, bool force) = 0;
+    virtual StartResult promote(int node, bool force) = 0;
     // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
-    virtual Begun recover(int node, bool force) = 0;
+    virtual StartResult recover(int node, bool force) = 0;
     // Restarts a server if the conditions hold. The server must accept connections again within `patience` (0 =
     // startup_grace). `force` restarts it even if its transactions do not end.
     struct Restart {
@@ -59,14 +59,14 @@ class Operations {
         RestartConditions conditions;
         std::chrono::seconds patience;
     };
-    virtual Begun restart(const Restart &asked) = 0;
+    virtual StartResult restart(const Restart &asked) = 0;
     // Returns true while a failover or switchover is running, so the primary is about to change.
     virtual bool moves_primary() const = 0;
 
     // Returns true while any operation is running. No other can start then.
     virtual bool running() const = 0;
     // Returns a message naming the settings that are missing for this kind of operation, or "" if none are.
-    virtual std::string missing_means(OperationKind kind, bool force) const = 0;
+    virtual std::string missing_settings(OperationKind kind, bool force) const = 0;
 
     // Returns a report of what would happen if the primary were lost now.
     virtual std::string forecast() const = 0;
@@ -92,34 +92,34 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Operation numbers continue from the last one in shared memory, which may be from an earlier supervisor.
     explicit ClusterOperations(Parts parts);
 
-    Begun promote(int node, bool force) override;
-    Begun recover(int node, bool force) override;
-    Begun restart(const Restart &asked) override;
+    StartResult promote(int node, bool force) override;
+    StartResult recover(int node, bool force) override;
+    StartResult restart(const Restart &asked) override;
 
     // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
     // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
     // promotion. Returns when to call again if nothing changes.
-    NextCheck look();
+    NextCheck check();
     // Returns true if `pid` was an operation's process. The caller must then call look().
     bool reap(pid_t pid, int wait_status);
     // Called when a shutdown begins. No new operation starts afterwards.
     void stop() { stopped_ = true; }
     // Closes the channel to the running operation, which then brings the cluster to a defined state by itself.
-    void let_go() { link_.reset(); }
+    void abandon() { link_.reset(); }
 
-    // -- With other pgbalancers. `council` must outlive this object. Nodes are named by index here, not by number.
-    void join(WatchdogClient &council) { council_ = &council; }
+    // -- With other pgbalancers. `watchdog` must outlive this object. Nodes are named by index here, not by number.
+    void join(WatchdogClient &watchdog) { watchdog_ = &watchdog; }
     // Returns the operation as it should be proposed to the other pgbalancers.
     const AgreedOperation &record() const { return record_; }
-    // Apply the agreed operation: take_over() on a follower or a new leader, on_verdict() on the established leader.
+    // Apply the agreed operation: take_over() on a follower or a new leader, on_agreed() on the established leader.
     void take_over(const AgreedOperation &agreed, bool leads);
-    void on_verdict(const AgreedOperation &agreed);
+    void on_agreed(const AgreedOperation &agreed);
 
     std::string forecast() const override;
     bool running() const override { return pid_ != 0 || awaited_; }
     // Returns the index of the current primary, or of the last one if there is none now; -1 = none.
     int former_primary() const { return former_primary_; }
-    std::string missing_means(OperationKind kind, bool force) const override;
+    std::string missing_settings(OperationKind kind, bool force) const override;
     bool moves_primary() const override {
         return running() &&
                (operation_.kind == OperationKind::failover || operation_.kind == OperationKind::switchover);
@@ -130,11 +130,11 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Nothing to do: the process either continues to a defined state, or has exited and is handled by reap().
     void on_link_lost(const Error &) override {}
 
-    NextCheck look_for_stragglers();
+    NextCheck check_rejoin();
     std::vector<ReturnedNode> returned_nodes() const;
-    NextCheck look_for_returned();
-    void tell_of_withheld_recovery();
-    void begin_unasked(OperationKind kind, int node, int old_primary);
+    NextCheck check_auto_recovery();
+    void log_withheld_recovery();
+    void begin_automatic(OperationKind kind, int node, int old_primary);
     // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
     NextCheck failover_due();
     // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
@@ -142,14 +142,14 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;
     }
     // The options of an operation.
-    struct Terms {
+    struct Options {
         bool force = false;
         RestartTerms restart = {};
         bool resumes = false; // see OperationContext
     };
-    Begun begin(OperationKind kind, int node, int old_primary, const Terms &terms);
-    Status start(const Terms &terms);
-    Result<pid_t> fork_operation(const Operation &operation, const Terms &terms);
+    StartResult begin(OperationKind kind, int node, int old_primary, const Options &options);
+    Status start(const Options &options);
+    Result<pid_t> fork_operation(const Operation &operation, const Options &options);
     void on_report(const OperationReportBody &report);
     void finish(OperationState state, std::string_view message);
     void hold(bool on);
@@ -157,13 +157,13 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
 
     // With other pgbalancers
     bool decides() const;
-    NextCheck look_as_follower();
-    bool keep_promise();
-    void inform(bool at_once);
-    void cease();
-    void settle_legacy();
-    void comply(const AgreedOperation &before);
-    void look_at_promotion();
+    NextCheck check_as_follower();
+    bool resume_promotion();
+    void update_record(bool at_once);
+    void abandon_as_follower();
+    void finish_takeover();
+    void apply_agreed(const AgreedOperation &before);
+    void check_promotion();
     std::vector<NodeSnapshot> snapshots() const;
     bool is_taken_out(int node) const; // the node is draining or detached
 
@@ -175,15 +175,15 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
     bool stopped_ = false;
 
-    WatchdogClient *council_ = nullptr;
+    WatchdogClient *watchdog_ = nullptr;
     AgreedOperation record_;
-    std::optional<Terms> awaited_;            // set while the operation waits to be agreed before it starts
+    std::optional<Options> awaited_;          // set while the operation waits to be agreed before it starts
     int promotion_ = -1;                      // the node that the process has asked permission to promote; -1 = none
     int agreed_promise_ = -1;                 // see AgreedOperation::promised
     std::chrono::nanoseconds promise_due_{0}; // earliest time of the next attempt to complete an agreed promotion
-    bool given_up_ = false;                   // the running process was abandoned, and its outcome is ignored
+    bool abandoned_ = false;                  // the running process was abandoned, and its outcome is ignored
     bool unfinished_ = false; // an operation inherited from an earlier leader must still be failed or restarted
-    std::chrono::nanoseconds informed_at_{0}; // when the progress was last copied to record_
+    std::chrono::nanoseconds record_updated_at_{0}; // when the progress was last copied to record_
     TimerEvent promotion_timer_;
 
     PrimaryWatch watch_;
@@ -192,7 +192,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     AutoRecoveryWatch auto_recovery_;
     bool recovery_withheld_ = false;          // auto_recovery would start, but maintenance mode is on
     int former_primary_ = -1;                 // the current primary, or the last one if there is none now
-    bool alone_ = false;                      // the primary is lost, and no standby can be promoted
+    bool no_candidate_ = false;               // the primary is lost, and no standby can be promoted
     bool in_maintenance_ = false;             // maintenance mode at the last look()
     bool began_without_primary_ = false;      // there was no primary when the last operation began
     bool withheld_ = false;                   // a failover is due, but maintenance mode is on

@@ -11,23 +11,23 @@ namespace {
 
 // The first pause lets the checks of all servers catch up with a change of roles.
 std::chrono::nanoseconds pause_after(int attempts) {
-    constexpr int kMostDoublings = 10;
-    return attempts == 0 ? 2s : std::min<std::chrono::seconds>(10s * (1 << std::min(attempts - 1, kMostDoublings)), 1h);
+    constexpr int kMaxDoublings = 10;
+    return attempts == 0 ? 2s : std::min<std::chrono::seconds>(10s * (1 << std::min(attempts - 1, kMaxDoublings)), 1h);
 }
 
 // A standby retries every wal_retrieve_retry_interval (5 s by default), so one that needs no help connects by then.
-constexpr std::chrono::nanoseconds kPatience = 7s;
-constexpr std::chrono::nanoseconds kAgain = 5min;
+constexpr std::chrono::nanoseconds kDelay = 7s;
+constexpr std::chrono::nanoseconds kRepointInterval = 5min;
 
 // How late a schedule may start. Leaves time for others with the same start time, such as restarts of all nodes.
-constexpr int64_t kLatestUs = 300 * int64_t{1000000};
+constexpr int64_t kMaxLatenessUs = 300 * int64_t{1000000};
 
 ScheduleDecision drop(std::string_view why) { return {.step = ScheduleStep::drop, .why = why}; }
 
 // Limits the restarts, because the recovery itself may be what makes each pgbalancer lose the leadership.
-constexpr int kMostAttempts = 5;
+constexpr int kMaxAttempts = 5;
 
-std::string story_of(const AgreedOperation &left, int self) {
+std::string cause_of(const AgreedOperation &left, int self) {
     return left.peer == self
                ? std::string("this pgbalancer briefly lost the leadership")
                : fmt::format("pgbalancer {}, which ran the operation, is no longer the leader", left.peer);
@@ -50,7 +50,7 @@ std::string_view reason_to_recover(const ReturnedNode &node) {
                : "";
 }
 
-AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now) {
+AutoRecoveryDecision AutoRecoveryWatch::check(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now) {
     nodes_.resize(nodes.size());
     AutoRecoveryDecision decision;
     for (size_t i = 0; i < nodes.size(); i++) {
@@ -63,7 +63,7 @@ AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes
         const auto due = node.due.value_or(now + pause_after(node.attempts));
         node.due = due;
         if (due > now) {
-            decision.look_at = earliest(decision.look_at, due);
+            decision.check_at = earliest(decision.check_at, due);
         } else if (decision.node < 0) {
             decision.node = static_cast<int>(i);
             decision.attempt = ++node.attempts;
@@ -75,7 +75,7 @@ AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes
 
 // ---- Standbys that follow an old primary ----
 
-RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now) {
+RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now) {
     nodes_.resize(nodes.size());
     RejoinDecision decision;
     for (size_t i = 0; i < nodes.size(); i++) {
@@ -83,19 +83,20 @@ RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t pr
         if (!nodes[i].standby || nodes[i].receiving) {
             node.idle_since.reset();
             if (nodes[i].receiving) {
-                node.told_of.reset();
+                node.repointed_to.reset();
             }
             continue;
         }
         node.idle_since = node.idle_since.value_or(now);
-        const auto patient_until = *node.idle_since + kPatience;
-        const auto due = node.told_of == primary ? std::max(patient_until, node.told_at + kAgain) : patient_until;
+        const auto patient_until = *node.idle_since + kDelay;
+        const auto due = node.repointed_to == primary ? std::max(patient_until, node.repointed_at + kRepointInterval)
+                                                      : patient_until;
         if (due > now) {
-            decision.look_at = earliest(decision.look_at, due);
+            decision.check_at = earliest(decision.check_at, due);
         } else if (decision.node < 0) {
             decision.node = static_cast<int>(i);
-            node.told_of = primary;
-            node.told_at = now;
+            node.repointed_to = primary;
+            node.repointed_at = now;
         }
     }
     return decision;
@@ -104,13 +105,13 @@ RejoinDecision RejoinWatch::look(std::span<const StandbyView> nodes, uint64_t pr
 // ---- Schedules ----
 
 ScheduleDecision decide_schedule(const Schedule &schedule, const ScheduleSituation &now) {
-    if (!now.node_there) {
+    if (!now.nodes_exist) {
         return drop("one of its nodes is no longer configured");
     }
     if (now.now_us < schedule.at_us) {
         return {};
     }
-    if (now.now_us - schedule.at_us > kLatestUs) {
+    if (now.now_us - schedule.at_us > kMaxLatenessUs) {
         return drop(now.busy ? "another operation was still running"
                              : "the scheduled time passed while the machine was suspended, or the clock was changed");
     }
@@ -127,32 +128,32 @@ bool was_missed(const Schedule &schedule, int64_t now_us) { return schedule.at_u
 
 // ---- A change of leader ----
 
-LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation &now) {
-    if (left.shown.id == 0 || left.shown.state != OperationState::running) {
+OperationTakeover decide_operation_takeover(const AgreedOperation &left, const TakeoverSituation &now) {
+    if (left.published.id == 0 || left.published.state != OperationState::running) {
         return {};
     }
-    const bool asked = left.shown.kind == OperationKind::recovery && left.asked;
-    if (asked && left.peer == now.self && now.at_work) {
-        return {.step = LegacyStep::keep};
+    const bool asked = left.published.kind == OperationKind::recovery && left.asked;
+    if (asked && left.peer == now.self && now.has_process) {
+        return {.step = TakeoverStep::keep};
     }
     if (!now.leads) {
         return {};
     }
-    const std::string story = story_of(left, now.self);
+    const std::string cause = cause_of(left, now.self);
     if (!asked) {
-        return {.step = LegacyStep::conclude, .why = story};
+        return {.step = TakeoverStep::fail, .why = cause};
     }
-    if (left.shown.node < 0 || now.primary < 0 || now.primary == left.shown.node || left.promised >= 0) {
-        return {.step = LegacyStep::conclude, .why = story + ", and there is no primary to recover from"};
+    if (left.published.node < 0 || now.primary < 0 || now.primary == left.published.node || left.promised >= 0) {
+        return {.step = TakeoverStep::fail, .why = cause + ", and there is no primary to recover from"};
     }
-    if (left.attempt >= kMostAttempts) {
+    if (left.attempt >= kMaxAttempts) {
         return {
-            .step = LegacyStep::conclude,
+            .step = TakeoverStep::fail,
             .why = fmt::format(
                 "{}, and the recovery was already started {} times; pgbalancer gives up, so request the recovery again",
-                story, left.attempt)};
+                cause, left.attempt)};
     }
-    return {.step = LegacyStep::anew, .why = story + ": starting the recovery again"};
+    return {.step = TakeoverStep::start_again, .why = cause + ": starting the recovery again"};
 }
 
 } // namespace pgbalancer

@@ -24,7 +24,7 @@ inline NextCheck earliest(NextCheck one, NextCheck other) {
 
 // ---- Automatic recovery ----
 //
-// AutoRecoveryWatch decides which server is recovered without a request (auto_recovery), and when. Pure.
+// AutoRecoveryWatch decides which server is recovered without a request (auto_recovery), and when.
 
 struct ReturnedNode {
     NodeStatus status = NodeStatus::down;
@@ -40,15 +40,15 @@ struct ReturnedNode {
 std::string_view reason_to_recover(const ReturnedNode &node);
 
 struct AutoRecoveryDecision {
-    int node = -1;     // the node to recover now; -1 = none
-    int attempt = 0;   // 1 for the first attempt since the node was last in use
-    NextCheck look_at; // when the next recovery is due, if nothing changes
+    int node = -1;      // the node to recover now; -1 = none
+    int attempt = 0;    // 1 for the first attempt since the node was last in use
+    NextCheck check_at; // when the next recovery is due, if nothing changes
 };
 
 class AutoRecoveryWatch {
   public:
     // Call it only while no operation runs. The pause after an attempt counts from the next call.
-    AutoRecoveryDecision look(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now);
+    AutoRecoveryDecision check(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now);
 
   private:
     struct Node {
@@ -61,7 +61,7 @@ class AutoRecoveryWatch {
 // ---- Standbys that follow an old primary ----
 //
 // RejoinWatch decides which standby to point at the current primary: one that was down when the primary changed, and
-// still tries to follow the old primary. Pure.
+// still tries to follow the old primary.
 
 struct StandbyView {
     bool standby = false; // the server answers and reports that it is a standby
@@ -69,8 +69,8 @@ struct StandbyView {
 };
 
 struct RejoinDecision {
-    int node = -1;     // the standby to repoint now; -1 = none
-    NextCheck look_at; // when the next standby is due, if nothing changes
+    int node = -1;      // the standby to repoint now; -1 = none
+    NextCheck check_at; // when the next standby is due, if nothing changes
 };
 
 class RejoinWatch {
@@ -78,30 +78,30 @@ class RejoinWatch {
     // `primary` is a number that changes with the primary. A standby that receives no WAL for 7 s is repointed. If that
     // does not help, the attempt is repeated only every 5 minutes, unless the primary changes or the standby receives
     // WAL in between.
-    RejoinDecision look(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now);
+    RejoinDecision check(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now);
 
   private:
     struct Node {
         std::optional<std::chrono::nanoseconds> idle_since;
-        std::optional<uint64_t> told_of;
-        std::chrono::nanoseconds told_at{0};
+        std::optional<uint64_t> repointed_to;
+        std::chrono::nanoseconds repointed_at{0};
     };
     std::vector<Node> nodes_;
 };
 
 // ---- Schedules ----
 //
-// decide_schedule() decides whether a scheduled switchover or restart waits, starts or is dropped. Pure.
+// decide_schedule() decides whether a scheduled switchover or restart waits, starts or is dropped.
 //
 // The wall clock decides, even if it has been changed. An operation that cannot start soon after its time is dropped,
 // because an operator who asked for three in the morning does not want it at nine.
 
 struct ScheduleSituation {
-    int64_t now_us = 0;     // wall clock
-    bool settled = true;    // every node has been checked since the start, so it is known whether there is a primary
-    bool busy = false;      // another operation is running
-    bool node_there = true; // the node and the candidate are still configured
-    int primary = -1;       // index in the node table
+    int64_t now_us = 0;      // wall clock
+    bool settled = true;     // every node has been checked since the start, so it is known whether there is a primary
+    bool busy = false;       // another operation is running
+    bool nodes_exist = true; // the node and the candidate are still configured
+    int primary = -1;        // index in the node table
 };
 
 enum class ScheduleStep : uint8_t { wait, begin, drop };
@@ -119,29 +119,28 @@ bool was_missed(const Schedule &schedule, int64_t now_us);
 // ---- A change of leader ----
 //
 // decide_operation_takeover() decides what happens to a running operation when the leader of the pgbalancers changes.
-// Pure.
 
-struct LegacySituation {
-    bool leads = false;   // this pgbalancer is the leader now
-    int self = -1;        // this pgbalancer's number
-    int primary = -1;     // index of the primary; -1 = none
-    bool at_work = false; // this pgbalancer's process for the operation still runs, or has reported its outcome
+struct TakeoverSituation {
+    bool leads = false;       // this pgbalancer is the leader now
+    int self = -1;            // this pgbalancer's number
+    int primary = -1;         // index of the primary; -1 = none
+    bool has_process = false; // this pgbalancer's process for the operation still runs, or has reported its outcome
 };
 
-enum class LegacyStep : uint8_t {
-    none,     // no operation is running, or another pgbalancer is responsible
-    keep,     // this pgbalancer's own recovery continues, as no other has taken it over
-    anew,     // this pgbalancer starts the operation again
-    conclude, // the operation is marked as failed
+enum class TakeoverStep : uint8_t {
+    none,        // no operation is running, or another pgbalancer is responsible
+    keep,        // this pgbalancer's own recovery continues, as no other has taken it over
+    start_again, // this pgbalancer starts the operation again
+    fail,        // the operation is marked as failed
 };
 
-struct LegacyDecision {
-    LegacyStep step = LegacyStep::none;
+struct OperationTakeover {
+    TakeoverStep step = TakeoverStep::none;
     std::string why = {}; // for the log and the operation's outcome
 };
 
 // A failover, switchover or restart fails, because it depends on a hold, and sessions should not be held twice. A
 // requested recovery starts again, because it has stopped a server that nothing else would start.
-LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation &now);
+OperationTakeover decide_operation_takeover(const AgreedOperation &left, const TakeoverSituation &now);
 
 } // namespace pgbalancer

@@ -63,7 +63,7 @@ std::string unusable_text(const CredentialProblems &files) {
 }
 
 // Builds the configuration that every process receives, from a valid `load`.
-Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
+Result<Reloaded> seal_configuration(const Config &running, const ConfigLoad &load) {
     Config next = reloadable_part(running, *load.config);
     ConfigText text = ConfigText::split(load.text);
     text.members = members_text(next.members);
@@ -82,9 +82,9 @@ Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
 
 // Describes a changed parameter. A secret's old and new values are both masked, so it is reported only as "changed".
 std::string change_text(const ParameterChange &change) {
-    const auto shown = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
+    const auto quoted = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
     const bool is_secret = change.from == change.to;
-    return change.name + (is_secret ? " changed" : fmt::format(" {} -> {}", shown(change.from), shown(change.to))) +
+    return change.name + (is_secret ? " changed" : fmt::format(" {} -> {}", quoted(change.from), quoted(change.to))) +
            (change.reloadable ? "" : " (needs a restart)");
 }
 
@@ -126,7 +126,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     if (!files.errors.empty() && (!changes.empty() || switches_on)) {
         return make_error("{}; nothing was changed", files.errors.front());
     }
-    auto reloaded = hand_out(running, load);
+    auto reloaded = seal_configuration(running, load);
     const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : replace_file(path, *overrides, 0600);
     if (!reloaded || !kept) {
         Error error = reloaded ? kept.error() : reloaded.error();
@@ -159,7 +159,7 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
     if (!load.config) {
         return first_error(load);
     }
-    auto reloaded = hand_out(running, load);
+    auto reloaded = seal_configuration(running, load);
     if (reloaded) {
         for (const std::string &name : reloaded->pending) {
             if (name.starts_with("backend_hostname")) {
@@ -176,7 +176,7 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
 
 Status Supervisor::reload(const std::string &changes) {
     notify_reloading();
-    vacate_places();
+    free_node_slots();
     auto reloaded = reload_configuration(config_, changes);
     if (reloaded) {
         for (const BackendConfig &backend : config_.backends) {
@@ -184,17 +184,17 @@ Status Supervisor::reload(const std::string &changes) {
                 nodes_.forget_weight(backend.id);
             }
         }
-        if (seat_) {
-            seat_->on_changed(changes);
+        if (watchdog_) {
+            watchdog_->on_changed(changes);
         }
-        take_over(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
+        apply_configuration(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
     }
     notify_ready("serving on " + parts_.listeners.description());
     return reloaded ? Status(Ok{}) : Status(reloaded.error());
 }
 
 // Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
-void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
+void Supervisor::apply_configuration(Reloaded reloaded, std::optional<EventType> event) {
     config_ = std::move(reloaded.config);
     parts_.config_text = std::move(reloaded.text);
     pending_ = std::move(reloaded.pending);
@@ -204,8 +204,8 @@ void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
     }
     nodes_.configure(config_);
     passwords_.serve(config_);
-    if (seat_) {
-        seat_->on_configured();
+    if (watchdog_) {
+        watchdog_->on_configured();
     }
     on_nodes_changed();
     for (const auto &child : children_.all()) {
@@ -216,13 +216,13 @@ void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
         }
     }
     reloads_.push_back({.event = event, .changes = std::move(reloaded.changes)});
-    tell_of_reload();
-    give_another_chance();
+    report_reload();
+    restart_abandoned();
     want_authenticator();
 }
 
 // Marks the slots of removed nodes as reusable, once no process refers to them.
-void Supervisor::vacate_places() {
+void Supervisor::free_node_slots() {
     const bool heard = std::ranges::none_of(children_.all(), [](const auto &child) {
         return child->reloads_awaited > 0 || (child->running() && child->outdated);
     });
@@ -236,11 +236,11 @@ void Supervisor::vacate_places() {
 void Supervisor::on_reload_answer(ChildRecord &child, bool done) {
     child.reloads_awaited -= child.reloads_awaited > 0 ? 1 : 0;
     child.outdated = !done;
-    tell_of_reload();
+    report_reload();
 }
 
 // Reports the result of the pending reloads once every child has answered. A reload that any child refused has failed.
-void Supervisor::tell_of_reload() {
+void Supervisor::report_reload() {
     if (reloads_.empty() ||
         std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; })) {
         return;
@@ -317,10 +317,10 @@ bool Supervisor::take_members(const ControlMessage &message) {
     const std::vector<DiscoveredNode> listed = listed_in(*body);
     const std::vector<DiscoveredNode> members = update_members(config_.members, listed, body->complete != 0);
     if (members != config_.members) {
-        vacate_places();
+        free_node_slots();
         if (auto reloaded = reload_members(config_, parts_.config_text, members)) {
             store_members(reloaded->config);
-            take_over(std::move(*reloaded), std::nullopt);
+            apply_configuration(std::move(*reloaded), std::nullopt);
         } else {
             log_at(LogLevel::error, "could not update the list of nodes: {}", reloaded.error().message);
         }

@@ -21,14 +21,14 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kLookInterval = 10ms;
+constexpr auto kPollInterval = 10ms;
 // The longest that a detach waits before answering, unless it is `patient`. Most transactions are shorter, so the
 // answer is usually "detached".
-constexpr auto kDetachPatience = 500ms;
+constexpr auto kDetachTimeout = 500ms;
 // Shortest time limit of a pause: workers need a moment to report that no transaction is running.
-constexpr std::chrono::nanoseconds kPausePatience = 100ms;
+constexpr std::chrono::nanoseconds kMinPauseTimeout = 100ms;
 // How long a reconnect waits for idle connections to close. A worker notices the request within 0.1 s.
-constexpr auto kReconnectPatience = 1000ms;
+constexpr auto kReconnectTimeout = 1000ms;
 
 bool is_about_node(RequestKind kind) {
     switch (kind) {
@@ -51,7 +51,7 @@ template <class Body> bool has_request_at(const ControlMessage &message, size_t 
 }
 
 // The server connections that were opened before an operator's reconnect request, and are still open.
-struct FormerConnections {
+struct OldConnections {
     int idle = 0;   // closed as soon as their worker sees the request
     int active = 0; // closed when their transactions end
     int pinned = 0; // closed when their pinned sessions release them
@@ -60,8 +60,8 @@ struct FormerConnections {
 };
 
 // Counts the server connections to `node` (-1 = any node) that were opened before the wall-clock time `before_us`.
-FormerConnections former_connections(const SharedState &shared, int node, int64_t before_us) {
-    FormerConnections former;
+OldConnections old_connections(const SharedState &shared, int node, int64_t before_us) {
+    OldConnections former;
     for (int worker = 0; worker < shared.worker_count(); worker++) {
         for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
             ConnectionInfo info;
@@ -81,7 +81,7 @@ FormerConnections former_connections(const SharedState &shared, int node, int64_
 }
 
 // Builds the answer for the operator. `before` is the number of server connections at the time of the request.
-std::string reconnection_text(int before, const FormerConnections &left) {
+std::string reconnection_text(int before, const OldConnections &left) {
     if (before == 0) {
         return "there were no server connections to close";
     }
@@ -95,7 +95,7 @@ std::string reconnection_text(int before, const FormerConnections &left) {
     return text;
 }
 
-bool is_to_show(RequestKind kind) {
+bool is_report(RequestKind kind) {
     return kind == RequestKind::show_nodes || kind == RequestKind::show_history ||
            kind == RequestKind::show_operations || kind == RequestKind::show_forecast ||
            kind == RequestKind::show_schedules;
@@ -103,11 +103,11 @@ bool is_to_show(RequestKind kind) {
 
 // How long an answer waits for all pgbalancers to apply the change. A lost peer delays it by two seconds at most, but a
 // live peer may have trouble applying the change.
-constexpr std::chrono::microseconds kEverywherePatience = 15s;
+constexpr std::chrono::microseconds kAgreementTimeout = 15s;
 
 } // namespace
 
-void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome, int text) {
+void RequestHandler::answer(Requester &requester, uint64_t tag, const Outcome &outcome, int text) {
     AnswerBody body{};
     body.tag = tag;
     body.code = outcome.code;
@@ -116,7 +116,7 @@ void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome
     body.schedule = outcome.schedule;
     body.not_stored = outcome.not_stored;
     shortened(outcome.message, sizeof body.message - 1).copy(body.message, sizeof body.message - 1);
-    if (!who.take_answer(body, text)) {
+    if (!requester.take_answer(body, text)) {
         log_at(LogLevel::info, "could not deliver the answer to a request: {}", body.message);
     }
 }
@@ -126,7 +126,7 @@ std::optional<RequestBody> RequestHandler::read(const ControlMessage &message) {
     return good ? message.body_as<RequestBody>() : std::nullopt;
 }
 
-std::optional<PeerRequestBody> RequestHandler::read_distant(const ControlMessage &message) {
+std::optional<PeerRequestBody> RequestHandler::read_forwarded(const ControlMessage &message) {
     const bool good = message.type == ControlType::ask_leader &&
                       has_request_at<PeerRequestBody>(message, offsetof(PeerRequestBody, request));
     return good ? message.body_as<PeerRequestBody>() : std::nullopt;
@@ -143,44 +143,44 @@ void RequestHandler::find_nodes(RequestBody &request, const NodeTable &nodes) {
 }
 
 void RequestHandler::handle(const RequestBody &request, const UniqueFd &text, Requester &from) {
-    if (is_to_show(request.kind)) {
+    if (is_report(request.kind)) {
         show(request, from);
         return;
     }
     if (is_for_leader(request.kind)) {
-        council_->leader_requests().ask(request, text, from);
+        watchdog_->leader_requests().ask(request, text, from);
         return;
     }
-    if (const auto outcome = act(request, text, from)) {
+    if (const auto outcome = execute(request, text, from)) {
         conclude(from, request.tag, *outcome);
     }
 }
 
 void RequestHandler::forget(const Requester &gone) {
-    std::erase_if(waiting_, [&gone](const Waiting &waiting) { return waiting.who == &gone; });
-    std::erase_if(agreeing_, [&gone](const Agreeing &agreeing) { return agreeing.who == &gone; });
-    if (council_ != nullptr) {
-        council_->leader_requests().forget(gone);
+    std::erase_if(waiting_, [&gone](const Waiting &waiting) { return waiting.requester == &gone; });
+    std::erase_if(awaiting_agreement_, [&gone](const AwaitedAgreement &request) { return request.requester == &gone; });
+    if (watchdog_ != nullptr) {
+        watchdog_->leader_requests().forget(gone);
     }
 }
 
-std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &request, const UniqueFd &text,
-                                                           Requester &from) {
+std::optional<RequestHandler::Outcome> RequestHandler::execute(const RequestBody &request, const UniqueFd &text,
+                                                               Requester &from) {
     // resume is allowed during a shutdown, so that paused sessions can still finish.
     if (service_.stopping() && request.kind != RequestKind::stop && request.kind != RequestKind::resume) {
         return unavailable("pgbalancer is shutting down");
     }
     if (is_about_node(request.kind)) {
-        return about_node(request, from);
+        return execute_on_node(request, from);
     }
     switch (request.kind) {
     case RequestKind::pause: return pause(request, from);
     case RequestKind::resume: return resume();
     case RequestKind::reconnect: return reconnect(request, from);
-    case RequestKind::begin_maintenance: return turn_maintenance(true);
-    case RequestKind::end_maintenance: return turn_maintenance(false);
+    case RequestKind::begin_maintenance: return set_maintenance(true);
+    case RequestKind::end_maintenance: return set_maintenance(false);
     case RequestKind::show_maintenance: return Outcome{.message = maintenance_text(shared_)};
-    case RequestKind::unschedule: return keep(scheduler_.remove(request.schedule));
+    case RequestKind::unschedule: return save_schedules(scheduler_.remove(request.schedule));
     case RequestKind::reload:
     case RequestKind::configure: return reload(request, text, from);
     case RequestKind::reopen_logs: {
@@ -204,13 +204,13 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
 
 // ---- Nodes ----
 
-std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestBody &request, Requester &from) {
+std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const RequestBody &request, Requester &from) {
     const bool any = request.kind == RequestKind::promote && request.node == -1;
     if (!any && (request.node < 0 || request.node >= nodes_.size())) {
         return invalid("no such node");
     }
     Outcome outcome;
-    NodeAnswer said;
+    NodeAnswer result;
     switch (request.kind) {
     case RequestKind::attach:
     case RequestKind::enable:
@@ -219,40 +219,42 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
                                node.role == NodeRole::primary && node.status != NodeStatus::up) {
             return conflict("a failover or switchover is in progress: attach the node afterwards");
         }
-        said = request.kind == RequestKind::enable ? nodes_.enable(request.node)
-                                                   : nodes_.attach(request.node, request.force);
+        result = request.kind == RequestKind::enable ? nodes_.enable(request.node)
+                                                     : nodes_.attach(request.node, request.force);
         break;
     case RequestKind::detach:
         if (operations_.moves_primary()) {
             return conflict("a failover or switchover is in progress: detach the node afterwards");
         }
-        if (council_ != nullptr) {
-            council_->begin_hold();
+        if (watchdog_ != nullptr) {
+            watchdog_->begin_hold();
         }
-        said = nodes_.detach(request.node, std::chrono::seconds(request.seconds), request.force);
+        result = nodes_.detach(request.node, std::chrono::seconds(request.seconds), request.force);
         break;
-    case RequestKind::set_weight: said = nodes_.set_weight(request.node, request.weight, outcome.former_weight); break;
+    case RequestKind::set_weight:
+        result = nodes_.set_weight(request.node, request.weight, outcome.former_weight);
+        break;
     default: return begin(request);
     }
     service_.on_nodes_changed();
-    outcome.code = said.code;
-    outcome.message = std::move(said.message);
-    const Waiting drained{.who = &from,
+    outcome.code = result.code;
+    outcome.message = std::move(result.message);
+    const Waiting drained{.requester = &from,
                           .tag = request.tag,
                           .kind = request.kind,
                           .node = request.node,
-                          .deadline = request.patient ? 0ns : monotonic_now() + kDetachPatience};
+                          .deadline = request.patient ? 0ns : monotonic_now() + kDetachTimeout};
     if (request.kind == RequestKind::detach && outcome.code == AnswerCode::done && !outcome_of(drained)) {
         wait(drained);
         return std::nullopt;
     }
-    return with_storage(std::move(outcome));
+    return with_storage_warning(std::move(outcome));
 }
 
 // Adds a warning to the answer if the change could not be saved. With other pgbalancers, the watchdog's log keeps it.
-RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
+RequestHandler::Outcome RequestHandler::with_storage_warning(Outcome outcome) const {
     const std::string error = shared_.storage_error();
-    if (outcome.code == AnswerCode::done && council_ == nullptr && !error.empty()) {
+    if (outcome.code == AnswerCode::done && watchdog_ == nullptr && !error.empty()) {
         outcome.message += fmt::format("; the change is in effect, but could not be saved in work_dir ({}), and is "
                                        "lost if pgbalancer restarts before it is saved",
                                        error);
@@ -270,31 +272,31 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
         return invalid("the role must be primary or standby");
     }
     if (request.at_us != 0 && request.kind != RequestKind::recover) {
-        return keep(scheduler_.add(request));
+        return save_schedules(scheduler_.add(request));
     }
-    const Operations::Begun begun = request.kind == RequestKind::promote
-                                        ? operations_.promote(request.node, request.force)
-                                    : request.kind == RequestKind::recover
-                                        ? operations_.recover(request.node, request.force)
-                                        : operations_.restart({.node = request.node,
-                                                               .force = request.force,
-                                                               .conditions = request.conditions,
-                                                               .patience = std::chrono::seconds(request.seconds)});
+    const Operations::StartResult begun =
+        request.kind == RequestKind::promote ? operations_.promote(request.node, request.force)
+        : request.kind == RequestKind::recover
+            ? operations_.recover(request.node, request.force)
+            : operations_.restart({.node = request.node,
+                                   .force = request.force,
+                                   .conditions = request.conditions,
+                                   .patience = std::chrono::seconds(request.seconds)});
     return {.code = begun.code, .message = begun.message, .operation = begun.id};
 }
 
 // Saves the changed schedules, and then converts the scheduler's answer.
-RequestHandler::Outcome RequestHandler::keep(const Scheduler::Answer &said) const {
+RequestHandler::Outcome RequestHandler::save_schedules(const Scheduler::Answer &result) const {
     service_.on_nodes_changed();
-    return with_storage({.code = said.code, .message = said.message, .schedule = said.schedule});
+    return with_storage_warning({.code = result.code, .message = result.message, .schedule = result.schedule});
 }
 
 // ---- Pausing ----
 
 std::optional<RequestHandler::Outcome> RequestHandler::pause(const RequestBody &request, Requester &from) {
     if ((shared_.hold() & kHoldPause) == 0) {
-        if (council_ != nullptr) {
-            council_->begin_hold();
+        if (watchdog_ != nullptr) {
+            watchdog_->begin_hold();
         }
         shared_.set_hold(kHoldPause, true);
         paused_at_ = monotonic_now();
@@ -302,12 +304,12 @@ std::optional<RequestHandler::Outcome> RequestHandler::pause(const RequestBody &
         log_at(LogLevel::notice, "paused: new transactions wait");
         record(EventType::paused, 0us);
     }
-    const Waiting held{.who = &from,
+    const Waiting held{.requester = &from,
                        .tag = request.tag,
                        .kind = request.kind,
                        .node = -1,
                        .deadline = monotonic_now() + std::max<std::chrono::nanoseconds>(
-                                                         std::chrono::seconds(request.seconds), kPausePatience),
+                                                         std::chrono::seconds(request.seconds), kMinPauseTimeout),
                        .asked_to_wait = request.seconds > 0};
     if (auto outcome = outcome_of(held)) {
         return outcome;
@@ -327,13 +329,14 @@ RequestHandler::Outcome RequestHandler::resume() {
     return {.message = "resumed"};
 }
 
-RequestHandler::Outcome RequestHandler::turn_maintenance(bool on) {
-    if (maintenance_.turn(on)) {
+RequestHandler::Outcome RequestHandler::set_maintenance(bool on) {
+    if (maintenance_.set(on)) {
         service_.on_nodes_changed(); // starts any operation that maintenance mode held back
     }
-    const bool goes_on = on && operations_.moves_primary();
-    return with_storage({.message = maintenance_text(shared_) +
-                                    (goes_on ? "; the failover or switchover in progress will still finish" : "")});
+    const bool continues = on && operations_.moves_primary();
+    return with_storage_warning(
+        {.message = maintenance_text(shared_) +
+                    (continues ? "; the failover or switchover in progress will still finish" : "")});
 }
 
 void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
@@ -350,13 +353,13 @@ std::optional<RequestHandler::Outcome> RequestHandler::reconnect(const RequestBo
         return invalid("no such node");
     }
     const int64_t now_us = wall_now_us();
-    const int before = former_connections(shared_, request.node, now_us).total();
+    const int before = old_connections(shared_, request.node, now_us).total();
     shared_.renew(Renewal::node, request.node < 0 ? SharedState::kEverybody : SharedState::node_key(request.node));
-    wait({.who = &from,
+    wait({.requester = &from,
           .tag = request.tag,
           .kind = request.kind,
           .node = request.node,
-          .deadline = monotonic_now() + kReconnectPatience,
+          .deadline = monotonic_now() + kReconnectTimeout,
           .asked_us = now_us,
           .connections = before});
     return std::nullopt;
@@ -374,7 +377,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody 
         }
         changes = std::move(*read);
     }
-    waiting_.push_back({.who = &from,
+    waiting_.push_back({.requester = &from,
                         .tag = request.tag,
                         .kind = RequestKind::reload,
                         .node = -1,
@@ -384,7 +387,8 @@ std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody 
     if (begun) {
         return std::nullopt;
     }
-    std::erase_if(waiting_, [&](const Waiting &waiting) { return waiting.who == &from && waiting.tag == request.tag; });
+    std::erase_if(waiting_,
+                  [&](const Waiting &waiting) { return waiting.requester == &from && waiting.tag == request.tag; });
     return invalid(begun.error().message);
 }
 
@@ -410,7 +414,7 @@ void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
             (&name == gaps.pending.data() ? ", except for parameters that need a restart: " : ", ") + name;
     }
     for (const Waiting &waiting : done) {
-        conclude(*waiting.who, waiting.tag, outcome, waiting.configures);
+        conclude(*waiting.requester, waiting.tag, outcome, waiting.configures);
     }
 }
 
@@ -418,8 +422,8 @@ void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
 
 void RequestHandler::wait(Waiting waiting) {
     waiting_.push_back(waiting);
-    if (!look_timer_.pending()) {
-        look_timer_.arm<&RequestHandler::look_again>(loop_, kLookInterval, this);
+    if (!poll_timer_.pending()) {
+        poll_timer_.arm<&RequestHandler::poll_waiting>(loop_, kPollInterval, this);
     }
 }
 
@@ -442,7 +446,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
                     : std::nullopt;
     }
     if (waiting.kind == RequestKind::reconnect) {
-        const FormerConnections left = former_connections(shared_, waiting.node, waiting.asked_us);
+        const OldConnections left = old_connections(shared_, waiting.node, waiting.asked_us);
         return left.idle == 0 || late ? std::optional(Outcome{.message = reconnection_text(waiting.connections, left)})
                                       : std::nullopt;
     }
@@ -459,10 +463,10 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
         return conflict(now + ", because another request interrupted the drain");
     }
-    return with_storage({.message = now});
+    return with_storage_warning({.message = now});
 }
 
-void RequestHandler::look_again() {
+void RequestHandler::poll_waiting() {
     std::vector<std::pair<Waiting, Outcome>> done;
     std::erase_if(waiting_, [&](const Waiting &waiting) {
         const auto outcome = waiting.kind == RequestKind::reload ? std::nullopt : outcome_of(waiting);
@@ -472,10 +476,10 @@ void RequestHandler::look_again() {
         return outcome.has_value();
     });
     if (std::ranges::any_of(waiting_, [](const Waiting &waiting) { return waiting.kind != RequestKind::reload; })) {
-        look_timer_.arm<&RequestHandler::look_again>(loop_, kLookInterval, this);
+        poll_timer_.arm<&RequestHandler::poll_waiting>(loop_, kPollInterval, this);
     }
     for (const auto &[waiting, outcome] : done) {
-        conclude(*waiting.who, waiting.tag, outcome);
+        conclude(*waiting.requester, waiting.tag, outcome);
     }
 }
 
@@ -511,7 +515,7 @@ void RequestHandler::show(const RequestBody &request, Requester &from) const {
 // ---- With other pgbalancers ----
 
 bool RequestHandler::is_for_leader(RequestKind kind) const {
-    if (council_ == nullptr || service_.stopping()) {
+    if (watchdog_ == nullptr || service_.stopping()) {
         return false;
     }
     switch (kind) {
@@ -520,53 +524,53 @@ bool RequestHandler::is_for_leader(RequestKind kind) const {
     case RequestKind::reopen_logs:
     case RequestKind::reconnect:
     case RequestKind::show_maintenance: return false;
-    default: return is_about_peers(kind) || !council_->leads();
+    default: return is_about_peers(kind) || !watchdog_->leads();
     }
 }
 
-void RequestHandler::conclude(Requester &who, uint64_t tag, const Outcome &outcome, bool configures) {
+void RequestHandler::conclude(Requester &requester, uint64_t tag, const Outcome &outcome, bool configures) {
     const bool changes =
         outcome.code == AnswerCode::done || outcome.code == AnswerCode::begun || outcome.code == AnswerCode::incomplete;
-    if (council_ == nullptr || !council_->leads() || !changes || service_.stopping()) {
-        answer(who, tag, outcome);
+    if (watchdog_ == nullptr || !watchdog_->leads() || !changes || service_.stopping()) {
+        answer(requester, tag, outcome);
         return;
     }
-    agreeing_.push_back({.who = &who,
-                         .tag = tag,
-                         .outcome = outcome,
-                         .change = council_->note_change(),
-                         .deadline = monotonic_now() + kEverywherePatience,
-                         .configures = configures});
-    if (!agreeing_timer_.pending()) {
-        agreeing_timer_.arm<&RequestHandler::on_settled>(loop_, kEverywherePatience, this);
+    awaiting_agreement_.push_back({.requester = &requester,
+                                   .tag = tag,
+                                   .outcome = outcome,
+                                   .change = watchdog_->note_change(),
+                                   .deadline = monotonic_now() + kAgreementTimeout,
+                                   .configures = configures});
+    if (!agreement_timer_.pending()) {
+        agreement_timer_.arm<&RequestHandler::on_settled>(loop_, kAgreementTimeout, this);
     }
 }
 
 void RequestHandler::on_settled() {
-    std::vector<Agreeing> settled;
-    std::erase_if(agreeing_, [&](Agreeing &agreeing) {
-        const auto status = council_->status_of(agreeing.change);
+    std::vector<AwaitedAgreement> settled;
+    std::erase_if(awaiting_agreement_, [&](AwaitedAgreement &request) {
+        const auto status = watchdog_->status_of(request.change);
         if (status == WatchdogClient::ChangeStatus::lost) {
-            agreeing.outcome =
+            request.outcome =
                 unavailable("this pgbalancer is no longer the leader; check whether the request took effect");
         } else if (status == WatchdogClient::ChangeStatus::pending) {
-            if (monotonic_now() < agreeing.deadline) {
+            if (monotonic_now() < request.deadline) {
                 return false;
             }
-            agreeing.outcome.code = AnswerCode::unavailable;
-            agreeing.outcome.message += "; but not every pgbalancer has applied the change yet";
-        } else if (const std::string gaps = agreeing.configures ? council_->gaps() : ""; !gaps.empty()) {
-            agreeing.outcome.code = AnswerCode::unavailable;
-            agreeing.outcome.message = "the change was accepted, but " + gaps;
+            request.outcome.code = AnswerCode::unavailable;
+            request.outcome.message += "; but not every pgbalancer has applied the change yet";
+        } else if (const std::string gaps = request.configures ? watchdog_->gaps() : ""; !gaps.empty()) {
+            request.outcome.code = AnswerCode::unavailable;
+            request.outcome.message = "the change was accepted, but " + gaps;
         }
-        settled.push_back(agreeing);
+        settled.push_back(request);
         return true;
     });
-    if (!agreeing_.empty() && !agreeing_timer_.pending()) {
-        agreeing_timer_.arm<&RequestHandler::on_settled>(loop_, kEverywherePatience, this);
+    if (!awaiting_agreement_.empty() && !agreement_timer_.pending()) {
+        agreement_timer_.arm<&RequestHandler::on_settled>(loop_, kAgreementTimeout, this);
     }
-    for (const Agreeing &agreeing : settled) {
-        answer(*agreeing.who, agreeing.tag, agreeing.outcome);
+    for (const AwaitedAgreement &request : settled) {
+        answer(*request.requester, request.tag, request.outcome);
     }
 }
 
@@ -596,7 +600,7 @@ Maintenance::Maintenance(EventLoop &loop, SharedState &shared, std::chrono::micr
     }
 }
 
-bool Maintenance::turn(bool on) {
+bool Maintenance::set(bool on) {
     if (on == shared_.in_maintenance()) {
         return false;
     }
@@ -604,18 +608,18 @@ bool Maintenance::turn(bool on) {
     event.duration_us = on ? 0 : event.time_us - shared_.maintenance_since_us();
     shared_.append_event(event);
     shared_.note_maintenance(on ? event.time_us : 0);
-    tell();
+    log_mode();
     return true;
 }
 
 void Maintenance::adopt(int64_t since_us) {
     if (since_us != shared_.maintenance_since_us()) {
         shared_.note_maintenance(since_us);
-        tell();
+        log_mode();
     }
 }
 
-void Maintenance::tell() {
+void Maintenance::log_mode() {
     log_at(LogLevel::notice, "{}", maintenance_text(shared_));
     if (shared_.in_maintenance()) {
         timer_.arm<&Maintenance::remind>(loop_, reminder_interval_, this);

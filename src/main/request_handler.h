@@ -33,13 +33,13 @@ class Maintenance {
     Maintenance(EventLoop &loop, SharedState &shared, std::chrono::microseconds reminder_interval = kReminderInterval);
 
     // Turns maintenance mode on or off. Returns true if the mode changed.
-    bool turn(bool on);
+    bool set(bool on);
     // Applies the mode that was requested at another pgbalancer. `since_us` is when it began; 0 means off.
     void adopt(int64_t since_us);
 
   private:
     void remind();
-    void tell();
+    void log_mode();
 
     EventLoop &loop_;
     SharedState &shared_;
@@ -90,7 +90,7 @@ class RequestHandler {
     // Returns the request in a message, or nullopt if the message is not a valid request.
     static std::optional<RequestBody> read(const ControlMessage &message);
     // Like read(), for a request that another pgbalancer has forwarded.
-    static std::optional<PeerRequestBody> read_distant(const ControlMessage &message);
+    static std::optional<PeerRequestBody> read_forwarded(const ControlMessage &message);
     // Converts the node numbers in a request to indexes in the node table.
     static void find_nodes(RequestBody &request, const NodeTable &nodes);
     void handle(const RequestBody &request, const UniqueFd &text, Requester &from);
@@ -106,9 +106,9 @@ class RequestHandler {
     };
     void on_reloaded(const ReloadGaps &gaps);
 
-    // -- With other pgbalancers. `council` must outlive this object. Requests that concern all pgbalancers go to the
+    // -- With other pgbalancers. `watchdog` must outlive this object. Requests that concern all pgbalancers go to the
     // leader, and are answered after agreement. stop, reload and reconnect affect only this instance.
-    void join(WatchdogClient &council) { council_ = &council; }
+    void join(WatchdogClient &watchdog) { watchdog_ = &watchdog; }
     // Answers the requests whose agreement has been decided or has timed out. Call it when WatchdogClient::status_of()
     // changes.
     void on_settled();
@@ -119,7 +119,7 @@ class RequestHandler {
 
   private:
     struct Waiting {
-        Requester *who;
+        Requester *requester;
         uint64_t tag;
         RequestKind kind;
         int node;
@@ -140,8 +140,8 @@ class RequestHandler {
     };
 
     // A request that has been carried out here, and waits for the pgbalancers to agree.
-    struct Agreeing {
-        Requester *who;
+    struct AwaitedAgreement {
+        Requester *requester;
         uint64_t tag;
         Outcome outcome;
         uint64_t change;
@@ -153,22 +153,22 @@ class RequestHandler {
     static Outcome conflict(std::string why) { return {.code = AnswerCode::conflict, .message = std::move(why)}; }
     static Outcome unavailable(std::string why) { return {.code = AnswerCode::unavailable, .message = std::move(why)}; }
     bool is_for_leader(RequestKind kind) const;
-    void conclude(Requester &who, uint64_t tag, const Outcome &outcome, bool configures = false);
-    static void answer(Requester &who, uint64_t tag, const Outcome &outcome, int text = -1);
+    void conclude(Requester &requester, uint64_t tag, const Outcome &outcome, bool configures = false);
+    static void answer(Requester &requester, uint64_t tag, const Outcome &outcome, int text = -1);
     // Carries out a request. Returns nullopt if the answer is sent separately, usually later.
-    std::optional<Outcome> act(const RequestBody &request, const UniqueFd &text, Requester &from);
-    std::optional<Outcome> about_node(const RequestBody &request, Requester &from);
+    std::optional<Outcome> execute(const RequestBody &request, const UniqueFd &text, Requester &from);
+    std::optional<Outcome> execute_on_node(const RequestBody &request, Requester &from);
     Outcome begin(const RequestBody &request);
-    Outcome with_storage(Outcome outcome) const;
-    Outcome keep(const Scheduler::Answer &said) const;
+    Outcome with_storage_warning(Outcome outcome) const;
+    Outcome save_schedules(const Scheduler::Answer &result) const;
     std::optional<Outcome> pause(const RequestBody &request, Requester &from);
     Outcome resume();
-    Outcome turn_maintenance(bool on);
+    Outcome set_maintenance(bool on);
     std::optional<Outcome> reconnect(const RequestBody &request, Requester &from);
     std::optional<Outcome> reload(const RequestBody &request, const UniqueFd &text, Requester &from);
     void show(const RequestBody &request, Requester &from) const;
     void wait(Waiting waiting);
-    void look_again();
+    void poll_waiting();
     std::optional<Outcome> outcome_of(const Waiting &waiting) const;
     void record(EventType type, std::chrono::microseconds duration) const;
 
@@ -180,12 +180,12 @@ class RequestHandler {
     Service &service_;
     Maintenance maintenance_;
     std::vector<Waiting> waiting_;
-    TimerEvent look_timer_;
+    TimerEvent poll_timer_;
     std::chrono::nanoseconds paused_at_{0}; // start of the pause: monotonic here, wall clock below for the peers
     int64_t paused_since_us_ = 0;
-    WatchdogClient *council_ = nullptr;
-    std::vector<Agreeing> agreeing_;
-    TimerEvent agreeing_timer_;
+    WatchdogClient *watchdog_ = nullptr;
+    std::vector<AwaitedAgreement> awaiting_agreement_;
+    TimerEvent agreement_timer_;
 };
 
 } // namespace pgbalancer

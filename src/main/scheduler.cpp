@@ -17,9 +17,9 @@ using namespace std::chrono_literals;
 namespace {
 
 // Check at least this often, because the wall clock may be changed without notice.
-constexpr std::chrono::microseconds kLongestSleep = 1s;
+constexpr std::chrono::microseconds kMaxSleep = 1s;
 
-bool is_rival(const Schedule &one, const Schedule &other) {
+bool conflicts(const Schedule &one, const Schedule &other) {
     return one.kind == other.kind && (one.kind == OperationKind::switchover || one.node == other.node);
 }
 
@@ -40,11 +40,11 @@ Scheduler::Answer Scheduler::add(const RequestBody &request) {
         wanted.node = nodes_.primary();
         wanted.candidate = request.node;
     }
-    if (Answer refusal = refusal_of(wanted); refusal.code != AnswerCode::done) {
+    if (Answer refusal = validate(wanted); refusal.code != AnswerCode::done) {
         return refusal;
     }
     const std::vector<Schedule> present = shared_.schedules();
-    const auto rival = std::ranges::find_if(present, [&](const Schedule &other) { return is_rival(wanted, other); });
+    const auto rival = std::ranges::find_if(present, [&](const Schedule &other) { return conflicts(wanted, other); });
     std::string text = describe(wanted);
     if (rival != present.end()) {
         if (wanted.kind == OperationKind::restart) {
@@ -53,17 +53,17 @@ Scheduler::Answer Scheduler::add(const RequestBody &request) {
         }
         text += ", replacing " + describe(*rival);
     }
-    wanted.id = last_id_ = std::max(tell(wanted, text), last_id_ + 1);
+    wanted.id = last_id_ = std::max(record(wanted, text), last_id_ + 1);
     shared_.publish_schedule(wanted);
     return {.message = "scheduled: " + text, .schedule = wanted.id};
 }
 
 // Refuses a schedule that is already known to fail. The answer's code is `done` if there is no objection.
-Scheduler::Answer Scheduler::refusal_of(const Schedule &schedule) const {
+Scheduler::Answer Scheduler::validate(const Schedule &schedule) const {
     const auto conflict = [](std::string why) { return Answer{AnswerCode::conflict, std::move(why)}; };
     if (schedule.at_us <= wall_now_us()) {
         const std::string clock =
-            council_ == nullptr ? "" : fmt::format(", by the clock of pgbalancer {}, the leader", council_->self());
+            watchdog_ == nullptr ? "" : fmt::format(", by the clock of pgbalancer {}, the leader", watchdog_->self());
         return {.code = AnswerCode::invalid,
                 .message = fmt::format("{} is in the past{}", utc_time(schedule.at_us), clock)};
     }
@@ -73,7 +73,7 @@ Scheduler::Answer Scheduler::refusal_of(const Schedule &schedule) const {
     if (schedule.kind == OperationKind::switchover && schedule.node == schedule.candidate) {
         return conflict("the node is already the primary");
     }
-    std::string missing = operations_.missing_means(schedule.kind, schedule.force);
+    std::string missing = operations_.missing_settings(schedule.kind, schedule.force);
     return missing.empty() ? Answer{} : conflict(std::move(missing));
 }
 
@@ -85,7 +85,7 @@ Scheduler::Answer Scheduler::remove(uint64_t id) {
     }
     const std::string text = "deleted: " + describe(*found);
     shared_.withdraw_schedule(*found);
-    tell(*found, text);
+    record(*found, text);
     return {.message = text, .schedule = id};
 }
 
@@ -99,8 +99,8 @@ void Scheduler::drop_missed() {
     }
 }
 
-NextCheck Scheduler::look() {
-    if (council_ != nullptr && !council_->leads()) {
+NextCheck Scheduler::check() {
+    if (watchdog_ != nullptr && !watchdog_->leads()) {
         return std::nullopt;
     }
     NextCheck next;
@@ -108,16 +108,15 @@ NextCheck Scheduler::look() {
         const int64_t now_us = wall_now_us();
         const ScheduleDecision decision = decide_schedule(
             schedule, {.now_us = now_us,
-                       .settled = nodes_.first_look_over(),
+                       .settled = nodes_.first_check_over(),
                        .busy = operations_.running(),
-                       .node_there = exists(schedule.node) && (schedule.candidate < 0 || exists(schedule.candidate)),
+                       .nodes_exist = exists(schedule.node) && (schedule.candidate < 0 || exists(schedule.candidate)),
                        .primary = nodes_.primary()});
         switch (decision.step) {
         case ScheduleStep::wait: {
-            // A schedule that is due, but waits for another operation, is checked again after kLongestSleep.
-            const bool soon = now_us < schedule.at_us && schedule.at_us - now_us < kLongestSleep.count();
-            const auto at =
-                monotonic_now() + (soon ? std::chrono::microseconds(schedule.at_us - now_us) : kLongestSleep);
+            // A schedule that is due, but waits for another operation, is checked again after kMaxSleep.
+            const bool soon = now_us < schedule.at_us && schedule.at_us - now_us < kMaxSleep.count();
+            const auto at = monotonic_now() + (soon ? std::chrono::microseconds(schedule.at_us - now_us) : kMaxSleep);
             next = earliest(next, at);
             break;
         }
@@ -129,23 +128,24 @@ NextCheck Scheduler::look() {
 }
 
 void Scheduler::begin(const Schedule &schedule) {
-    const Operations::Begun begun = schedule.kind == OperationKind::restart
-                                        ? operations_.restart({.node = schedule.node,
-                                                               .force = schedule.force,
-                                                               .conditions = schedule.conditions,
-                                                               .patience = std::chrono::seconds(schedule.seconds)})
-                                        : operations_.promote(schedule.candidate, schedule.force);
+    const Operations::StartResult begun =
+        schedule.kind == OperationKind::restart
+            ? operations_.restart({.node = schedule.node,
+                                   .force = schedule.force,
+                                   .conditions = schedule.conditions,
+                                   .patience = std::chrono::seconds(schedule.seconds)})
+            : operations_.promote(schedule.candidate, schedule.force);
     if (begun.code != AnswerCode::begun) {
         drop(schedule, begun.message);
         return;
     }
     shared_.withdraw_schedule(schedule);
-    tell(schedule, "starting as scheduled: " + describe(schedule));
+    record(schedule, "starting as scheduled: " + describe(schedule));
 }
 
 void Scheduler::drop(const Schedule &schedule, std::string_view why) {
     shared_.withdraw_schedule(schedule);
-    tell(schedule, fmt::format("skipped: {}: {}", describe(schedule), why));
+    record(schedule, fmt::format("skipped: {}: {}", describe(schedule), why));
 }
 
 // ---- Messages ----
@@ -168,7 +168,7 @@ std::string Scheduler::describe(const Schedule &schedule) const {
                        schedule.candidate < 0 ? "the most advanced standby" : name(schedule.candidate), at);
 }
 
-uint64_t Scheduler::tell(const Schedule &schedule, const std::string &text) {
+uint64_t Scheduler::record(const Schedule &schedule, const std::string &text) {
     log_at(LogLevel::notice, "{}", text);
     Event event = new_event(EventType::schedule, text);
     event.node = schedule.node;

@@ -31,27 +31,27 @@ class Scheduler {
     Answer remove(uint64_t id);
 
     // With other pgbalancers, only the leader starts scheduled operations.
-    void join(const WatchdogClient &council) { council_ = &council; }
+    void join(const WatchdogClient &watchdog) { watchdog_ = &watchdog; }
     // Notes the highest schedule number that any pgbalancer has assigned, so that it is not used again.
     void note_last(uint64_t id) { last_id_ = std::max(last_id_, id); }
 
     // Drops and reports saved schedules whose time has passed. Call it once at startup, before look().
     void drop_missed();
     // Starts the operations that are due. Call it after every change of nodes or operations, and at the returned time.
-    NextCheck look();
+    NextCheck check();
 
   private:
-    Answer refusal_of(const Schedule &schedule) const;
+    Answer validate(const Schedule &schedule) const;
     bool exists(int node) const;
     std::string describe(const Schedule &schedule) const;
     void drop(const Schedule &schedule, std::string_view why);
     void begin(const Schedule &schedule);
-    uint64_t tell(const Schedule &schedule, const std::string &text);
+    uint64_t record(const Schedule &schedule, const std::string &text);
 
     SharedState &shared_;
     const NodeTable &nodes_;
     Operations &operations_;
-    const WatchdogClient *council_ = nullptr;
+    const WatchdogClient *watchdog_ = nullptr;
     uint64_t last_id_ = 0;
 };
 

@@ -39,21 +39,21 @@ Supervisor::Supervisor(Config config, Parts parts)
       control_(loop_, parts_.control_socket, requests_, nodes_) {
     random_bytes(login_key_);
     if (config_.use_watchdog) {
-        seat_ = std::make_unique<WatchdogClient>(WatchdogClient::Parts{.loop = loop_,
-                                                                       .shared = shared_,
-                                                                       .config = config_,
-                                                                       .nodes = nodes_,
-                                                                       .operations = operations_,
-                                                                       .scheduler = scheduler_,
-                                                                       .requests = requests_,
-                                                                       .host = *this});
+        watchdog_ = std::make_unique<WatchdogClient>(WatchdogClient::Parts{.loop = loop_,
+                                                                           .shared = shared_,
+                                                                           .config = config_,
+                                                                           .nodes = nodes_,
+                                                                           .operations = operations_,
+                                                                           .scheduler = scheduler_,
+                                                                           .requests = requests_,
+                                                                           .host = *this});
     }
 }
 
 int Supervisor::run() {
     arm_signals();
     make_inboxes();
-    make_questions();
+    make_auth_channel();
     make_bells();
     passwords_.serve(config_);
     address_.begin(); // first, so that the watchdog cannot wrongly report that this machine has no address
@@ -66,21 +66,21 @@ int Supervisor::run() {
     Event event = new_event(EventType::started);
     event.time_us = shared_.start_time_us();
     shared_.append_event(event);
-    if (!seat_) {
+    if (!watchdog_) {
         scheduler_.drop_missed(); // only without peers: another pgbalancer may have run them
     }
     update_status();
-    look_at_nodes();
-    remember();
+    check_nodes();
+    save_state();
     on_tick();
     while (!finished_ && loop_.turn()) {
-        if (seat_) {
-            seat_->after_turn();
+        if (watchdog_) {
+            watchdog_->after_turn();
         }
-        remember_soon();
+        save_soon();
         wake_workers();
     }
-    remember();
+    save_state();
     return exit_code_;
 }
 
@@ -124,7 +124,7 @@ void Supervisor::on_child_signal(int) {
         }
         watch_.remove(pid);
         reap(pid, status);
-        publish_silence();
+        publish_unresponsive();
     }
 }
 
@@ -162,9 +162,9 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         log_at(LogLevel::info, "{}: the last session has ended", child.name());
         return message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
-    case ControlType::node_suspect: return pass_on_suspicion(message);
-    case ControlType::cancel: return child.kind == ChildKind::worker && pass_on_cancel(child, message);
-    case ControlType::cancel_done: return child.kind == ChildKind::worker && pass_on_cancel_done(message);
+    case ControlType::node_suspect: return forward_suspicion(message);
+    case ControlType::cancel: return child.kind == ChildKind::worker && forward_cancel(child, message);
+    case ControlType::cancel_done: return child.kind == ChildKind::worker && forward_cancel_done(message);
     case ControlType::node_report: {
         const auto body = message.body_as<NodeBody>();
         if (child.kind != ChildKind::health || !body || body->node < 0 || body->node >= nodes_.size()) {
@@ -173,10 +173,10 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         if (nodes_.observe(body->node)) {
             update_status();
         }
-        if (nodes_.doubts_primary() && body->node != nodes_.primary()) {
+        if (nodes_.has_rival_primary() && body->node != nodes_.primary()) {
             suspect(nodes_.primary());
         }
-        look_at_nodes();
+        check_nodes();
         return true;
     }
     case ControlType::sync_report: new_standbys_ = true; return child.kind == ChildKind::health && message.body.empty();
@@ -186,18 +186,18 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     case ControlType::proposed:
     case ControlType::ask_leader:
     case ControlType::leader_answer:
-    case ControlType::distant_cancel: return take_from_others(child, message);
+    case ControlType::distant_cancel: return handle_peer_message(child, message);
     default: return false; // no child sends this type to the supervisor
     }
 }
 
 void Supervisor::on_ready(ChildRecord &child) {
     child.ready = true;
-    publish_silence();
+    publish_unresponsive();
     if (child.kind == ChildKind::worker && child.running()) {
         shared_.worker(child.index).state.store(static_cast<uint32_t>(WorkerState::serving), std::memory_order_release);
     }
-    if (child.kind == ChildKind::health && nodes_.end_first_look()) {
+    if (child.kind == ChildKind::health && nodes_.end_first_check()) {
         on_nodes_changed();
     }
     if (!service_ready_ && !stopping_ && children_.all_ready()) {
@@ -221,7 +221,7 @@ bool Supervisor::take_request(ChildRecord &child, const ControlMessage &message)
     return true;
 }
 
-bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &message) {
+bool Supervisor::forward_cancel(const ChildRecord &from, const ControlMessage &message) {
     const auto body = message.body_as<CancelBody>();
     if (!body || body->worker >= static_cast<uint32_t>(children_.worker_count())) {
         return false;
@@ -239,7 +239,7 @@ bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &m
     return true;
 }
 
-bool Supervisor::pass_on_cancel_done(const ControlMessage &message) {
+bool Supervisor::forward_cancel_done(const ControlMessage &message) {
     const auto body = message.body_as<CancelSender>();
     if (!body || body->worker >= static_cast<uint32_t>(children_.worker_count())) {
         return false;

@@ -71,11 +71,11 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     // Children
     void make_inboxes();
     void make_bells();
-    void make_questions();
+    void make_auth_channel();
     void want_authenticator();
     Inbox *inbox_of(const ChildRecord &child);
     void spawn(ChildRecord &child);
-    // supervisor_roles.cpp
+    // The kinds of children
     ChildSpec role_of(const ChildRecord &child, UniqueFd &control);
     ChildSpec worker_role(const ChildRecord &child, UniqueFd &control);
     ChildSpec restapi_role(UniqueFd &control);
@@ -84,10 +84,10 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void reap(pid_t pid, int wait_status);
     void on_child_ended(ChildRecord &child, int wait_status);
     void replace(ChildRecord &child, const SpawnDecision &decision);
-    void give_another_chance();
+    void restart_abandoned();
     void kill_child(const ChildRecord &child);
     void on_tick();
-    void publish_silence();
+    void publish_unresponsive();
     friend class ChildRecord; // calls the next three, which must not destroy the record or its link
     void on_child_message(ChildRecord &child, ControlMessage message);
     void on_child_lost(ChildRecord &child, const Error &why);
@@ -97,35 +97,35 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     bool handle(ChildRecord &child, ControlMessage &message);
     void on_ready(ChildRecord &child);
     bool take_request(ChildRecord &child, const ControlMessage &message);
-    bool pass_on_suspicion(const ControlMessage &message);
+    bool forward_suspicion(const ControlMessage &message);
     void suspect(int node);
-    bool pass_on_cancel(const ChildRecord &from, const ControlMessage &message);
-    bool pass_on_cancel_done(const ControlMessage &message);
+    bool forward_cancel(const ChildRecord &from, const ControlMessage &message);
+    bool forward_cancel_done(const ControlMessage &message);
     void on_reload_answer(ChildRecord &child, bool done);
-    void tell_of_reload();
-    void vacate_places();
+    void report_reload();
+    void free_node_slots();
     bool take_members(const ControlMessage &message);
     static void store_members(const Config &config);
     void wake_workers();
 
-    // With other pgbalancers (supervisor_peers.cpp)
-    bool take_from_others(const ChildRecord &child, ControlMessage &message);
-    void cancel_for_others(const DistantCancelBody &request);
-    bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
+    // With other pgbalancers
+    bool handle_peer_message(const ChildRecord &child, ControlMessage &message);
+    void cancel_for_peer(const DistantCancelBody &request);
+    bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
     bool is_reloading() const override;
     std::string outdated() const override;
 
     // Nodes
-    void look_at_nodes() override;
-    void remember_soon();
-    void remember();
+    void check_nodes() override;
+    void save_soon();
+    void save_state();
     void check_storage();
     void on_nodes_changed() override;
 
     // Operators' requests
     void stop(ShutDownMode mode) override { begin_shutdown(mode); }
     Status reload(const std::string &changes) override;
-    void take_over(Reloaded reloaded, std::optional<EventType> event);
+    void apply_configuration(Reloaded reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
 
@@ -144,16 +144,16 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     Parts parts_;
     SharedState &shared_;
     std::array<unsigned char, 32> login_key_{}; // see WorkerContext
-    std::vector<UniqueFd> bells_;    // eventfds, with use_watchdog: the watchdog's first, then one per worker
-    std::deque<Inbox> inboxes_;      // one per worker; empty if there is only one worker
-    ControlChannel::Pair questions_; // login requests: workers use supervisor_end, the authenticator child_end
+    std::vector<UniqueFd> bells_;       // eventfds, with use_watchdog: the watchdog's first, then one per worker
+    std::deque<Inbox> inboxes_;         // one per worker; empty if there is only one worker
+    ControlChannel::Pair auth_channel_; // login requests: workers use supervisor_end, the authenticator child_end
     ChildWatch watch_;
     StateFile state_;
     NodeTable nodes_;
     ClusterOperations operations_;
     Scheduler scheduler_;
     RequestHandler requests_;
-    std::unique_ptr<WatchdogClient> seat_; // null without use_watchdog
+    std::unique_ptr<WatchdogClient> watchdog_; // null without use_watchdog
     VirtualAddress address_;
     PasswordDesk passwords_;
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
@@ -161,7 +161,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
     TimerEvent tick_;
     TimerEvent shutdown_timer_;
-    TimerEvent remember_timer_;
+    TimerEvent save_timer_;
     TimerEvent node_timer_; // fires when a decision about nodes is due
 
     bool service_ready_ = false;
@@ -179,8 +179,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     std::string missing_;         // see RequestHandler::ReloadGaps
     std::string unusable_;        // for this field and the next, see Reloaded
     std::vector<std::string> pending_;
-    uint64_t remembered_event_ = 0;
-    uint64_t remembered_epoch_ = 0;
+    uint64_t saved_event_ = 0;
+    uint64_t saved_epoch_ = 0;
     bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
     uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;

@@ -12,7 +12,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kRememberDelay = 200ms;
+constexpr auto kSaveDelay = 200ms;
 
 } // namespace
 
@@ -20,21 +20,21 @@ constexpr auto kRememberDelay = 200ms;
 
 void Supervisor::on_nodes_changed() {
     update_status();
-    look_at_nodes();
-    remember();
+    check_nodes();
+    save_state();
 }
 
 // Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
-void Supervisor::remember_soon() {
-    const bool news = shared_.last_event() != remembered_event_ || nodes_.epoch() != remembered_epoch_ || new_standbys_;
-    if (news && !remember_timer_.pending()) {
-        remember_timer_.arm<&Supervisor::remember>(loop_, kRememberDelay, this);
+void Supervisor::save_soon() {
+    const bool news = shared_.last_event() != saved_event_ || nodes_.epoch() != saved_epoch_ || new_standbys_;
+    if (news && !save_timer_.pending()) {
+        save_timer_.arm<&Supervisor::save_state>(loop_, kSaveDelay, this);
     }
 }
 
-void Supervisor::remember() {
-    remembered_event_ = shared_.last_event();
-    remembered_epoch_ = nodes_.epoch();
+void Supervisor::save_state() {
+    saved_event_ = shared_.last_event();
+    saved_epoch_ = nodes_.epoch();
     new_standbys_ = false;
     state_.save(nodes_, shared_);
 }
@@ -52,26 +52,26 @@ void Supervisor::check_storage() {
     if (!config_.members.empty()) {
         store_members(config_);
     }
-    if (seat_) {
-        seat_->on_configured(); // agreed parameters that were refused here are tried again
+    if (watchdog_) {
+        watchdog_->on_configured(); // agreed parameters that were refused here are tried again
     }
 }
 
 // Runs the decisions about nodes, operations and schedules, and arms a timer for the next one that depends on time.
-void Supervisor::look_at_nodes() {
-    if (nodes_.look()) {
+void Supervisor::check_nodes() {
+    if (nodes_.check()) {
         update_status();
     }
-    const NextCheck operation = operations_.look();
-    const NextCheck schedule = scheduler_.look();
+    const NextCheck operation = operations_.check();
+    const NextCheck schedule = scheduler_.check();
     node_timer_.disarm();
-    if (const NextCheck next = earliest(nodes_.next_look(), earliest(operation, schedule))) {
+    if (const NextCheck next = earliest(nodes_.next_check(), earliest(operation, schedule))) {
         const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
-        node_timer_.arm<&Supervisor::look_at_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
+        node_timer_.arm<&Supervisor::check_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
     }
 }
 
-bool Supervisor::pass_on_suspicion(const ControlMessage &message) {
+bool Supervisor::forward_suspicion(const ControlMessage &message) {
     const auto body = message.body_as<NodeBody>();
     if (!body || body->node < 0 || body->node >= nodes_.size()) {
         return false;
@@ -93,23 +93,24 @@ void Supervisor::suspect(int node) {
 // ---- The other pgbalancers ----
 
 // Handles a message that concerns the other pgbalancers. Returns false if it is invalid, or this child may not send it.
-bool Supervisor::take_from_others(const ChildRecord &child, ControlMessage &message) {
+bool Supervisor::handle_peer_message(const ChildRecord &child, ControlMessage &message) {
     if (message.type == ControlType::distant_cancel) {
         const auto body = message.body_as<DistantCancelBody>();
         if (!body || (child.kind != ChildKind::worker && child.kind != ChildKind::watchdog)) {
             return false;
         }
         if (child.kind == ChildKind::watchdog) {
-            cancel_for_others(*body);
+            cancel_for_peer(*body);
         } else {
-            (void)tell_watchdog(ControlType::distant_cancel, message.body, -1); // no watchdog: the request is dropped
+            (void)send_to_watchdog(ControlType::distant_cancel, message.body,
+                                   -1); // no watchdog: the request is dropped
         }
         return true;
     }
-    return child.kind == ChildKind::watchdog && seat_ && seat_->handle(message);
+    return child.kind == ChildKind::watchdog && watchdog_ && watchdog_->handle(message);
 }
 
-void Supervisor::cancel_for_others(const DistantCancelBody &request) {
+void Supervisor::cancel_for_peer(const DistantCancelBody &request) {
     const auto owner = shared_.find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
     ChildRecord *worker = owner ? &children_.worker(owner->worker) : nullptr;
     if (worker != nullptr && worker->running() &&
@@ -124,7 +125,7 @@ void Supervisor::cancel_for_others(const DistantCancelBody &request) {
     }
 }
 
-bool Supervisor::tell_watchdog(ControlType type, std::span<const std::byte> body, int text) {
+bool Supervisor::send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) {
     ChildRecord *watchdog = children_.watchdog();
     return watchdog != nullptr && watchdog->running() && watchdog->link()->send(type, body, text);
 }

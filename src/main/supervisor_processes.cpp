@@ -70,26 +70,26 @@ void Supervisor::make_bells() {
     }
 }
 
-void Supervisor::make_questions() {
+void Supervisor::make_auth_channel() {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
         log_at(LogLevel::error, "{}: logins by ldap and pam will fail", ends.error().message);
         return;
     }
-    questions_ = std::move(*ends);
+    auth_channel_ = std::move(*ends);
 }
 
 // Starts the authenticator once a pool_hba rule needs it (ldap or pam).
 void Supervisor::want_authenticator() {
     ChildRecord &child = children_.authenticator();
-    if (!child.wanted && questions_.child_end && has_rules_for_others(config_)) {
+    if (!child.wanted && auth_channel_.child_end && has_rules_for_others(config_)) {
         child.wanted = true;
         spawn(child);
     }
 }
 
 Inbox *Supervisor::inbox_of(const ChildRecord &child) {
-    return child.kind == ChildKind::worker && !inboxes_.empty() ? &inboxes_[static_cast<size_t>(child.index)] : nullptr;
+    return child.kind == ChildKind::worker && !inboxes_.empty() ? &inboxes_[child.index] : nullptr;
 }
 
 void Supervisor::spawn(ChildRecord &child) {
@@ -118,7 +118,7 @@ void Supervisor::reap(pid_t pid, int wait_status) {
         for (int node = 0; node < nodes_.size(); node++) {
             suspect(node);
         }
-        look_at_nodes();
+        check_nodes();
         update_status();
         if (stopping_) {
             continue_shutdown();
@@ -145,12 +145,12 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
     const std::string how = fmt::format("{} (PID {}) {}", child.name(), child.pid(), describe_end(wait_status));
     child.end();
     requests_.forget(child);
-    tell_of_reload();
+    report_reload();
     if (child.kind == ChildKind::worker) {
         shared_.clear_worker(child.index);
     }
-    if (child.kind == ChildKind::watchdog && seat_) {
-        seat_->on_watchdog_gone();
+    if (child.kind == ChildKind::watchdog && watchdog_) {
+        watchdog_->on_watchdog_gone();
     }
     if (Inbox *inbox = inbox_of(child); inbox != nullptr && stopping_) {
         inbox->discard_clients(loop_);
@@ -200,7 +200,7 @@ void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
 }
 
 // Restarts abandoned children after a reload, which may have corrected the cause of their failure.
-void Supervisor::give_another_chance() {
+void Supervisor::restart_abandoned() {
     for (const auto &child : children_.all()) {
         if (child->abandoned) {
             child->abandoned = false;
@@ -220,13 +220,13 @@ void Supervisor::on_tick() {
     // Do not kill silent children during a fast or immediate shutdown, which has its own time limit.
     const bool kills = !stopping_ || *stopping_ == ShutDownMode::smart;
     watch_.tick(kills ? config_.child_response_timeout : 0ms);
-    publish_silence();
+    publish_unresponsive();
     check_storage();
     shared_.supervision().looked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
     tick_.arm<&Supervisor::on_tick>(loop_, kSupervisorTick, this);
 }
 
-void Supervisor::publish_silence() {
+void Supervisor::publish_unresponsive() {
     const ChildRecord &health = children_.health();
     const bool away = watch_.is_silent(health.pid()) || (service_ready_ && !health.ready);
     shared_.supervision().health_is_away.store(away, std::memory_order_relaxed);
@@ -262,7 +262,7 @@ void Supervisor::on_child_timer(ChildRecord &child) {
 
 // ---- The kinds of children ----
 //
-// This part has the body of each kind of child, and the descriptors that it keeps. The bodies run in the child.
+// Each role names the descriptors that the child keeps, and the body that runs in the child.
 
 ChildSpec Supervisor::role_of(const ChildRecord &child, UniqueFd &control) {
     ChildSpec spec;
@@ -300,7 +300,7 @@ ChildSpec Supervisor::worker_role(const ChildRecord &child, UniqueFd &control) {
     }
     const int bell = bells_.empty() ? -1 : bells_[static_cast<size_t>(child.index) + 1].get();
     const int watchdog_bell = bells_.empty() ? -1 : bells_.front().get();
-    const int questions = questions_.supervisor_end.get();
+    const int questions = auth_channel_.supervisor_end.get();
     keep(spec, {inbox, bell, watchdog_bell, questions});
     const uint32_t generation = shared_.begin_worker(child.index);
     spec.body = [this, &control, index = child.index, generation, listeners, inbox, outboxes, bell, watchdog_bell,
@@ -339,7 +339,7 @@ ChildSpec Supervisor::restapi_role(UniqueFd &control) {
 ChildSpec Supervisor::authenticator_role(UniqueFd &control) {
     ChildSpec spec;
     spec.role = "authenticator";
-    const int questions = questions_.child_end.get();
+    const int questions = auth_channel_.child_end.get();
     keep(spec, {questions});
     spec.body = [this, &control, questions] {
         const auto fork_check = [this](int socket) {
@@ -462,7 +462,7 @@ void Supervisor::continue_shutdown() {
         }
         break;
     case ShutdownStep::await_operation:
-        operations_.let_go();
+        operations_.abandon();
         shutdown_timer_.arm<&Supervisor::continue_shutdown>(
             loop_, std::chrono::duration_cast<std::chrono::microseconds>(kOperationGrace - view.in_phase) + 1ms, this);
         break;

@@ -25,10 +25,10 @@ constexpr std::chrono::microseconds kFirstPollDelay = 1ms;
 constexpr std::chrono::microseconds kMaxPollDelay = 50ms;
 constexpr auto kProposalRetry = 50ms;
 // After this time a reload counts as applied, so that one slow process cannot keep this instance from following.
-constexpr int64_t kReloadPatienceUs = 1'000'000;
+constexpr int64_t kReloadTimeoutUs = 1'000'000;
 constexpr uint64_t kNotAgreedYet = std::numeric_limits<uint64_t>::max();
-constexpr auto kEarlyLook = 10ms;
-constexpr auto kEarlyPatience = 2s;
+constexpr auto kEarlyPollInterval = 10ms;
+constexpr auto kEarlyTimeout = 2s;
 
 template <class Body> std::span<const std::byte> bytes_of(const Body &body) {
     return std::as_bytes(std::span(&body, 1));
@@ -63,10 +63,10 @@ AnswerBody refusal(uint64_t tag, std::string_view why) {
 WatchdogClient::WatchdogClient(Parts parts)
     : parts_(parts), shared_(parts.shared),
       leader_requests_(parts.loop, parts.nodes, parts.requests, std::bind_front(&WatchdogClient::leads, this),
-                       std::bind_front(&Host::tell_watchdog, &parts.host)),
+                       std::bind_front(&Host::send_to_watchdog, &parts.host)),
       parameters_(std::bind_front(&Host::reload, &parts.host)) {
     read_parameters();
-    parts_.nodes.take_part(NodeTable::Say::follows);
+    parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
     parts_.operations.join(*this);
     parts_.requests.join(*this);
     parts_.scheduler.join(*this);
@@ -83,7 +83,7 @@ bool WatchdogClient::handle(ControlMessage &message) {
     }
     case ControlType::proposed:
         return message.with_body<ProposedBody>([this](const ProposedBody &body) { on_proposed(body); });
-    case ControlType::ask_leader: return leader_requests_.take_question(std::move(message));
+    case ControlType::ask_leader: return leader_requests_.take_request(std::move(message));
     case ControlType::leader_answer: return leader_requests_.take_answer(message);
     default: return false;
     }
@@ -97,10 +97,10 @@ void WatchdogClient::on_watchdog_gone() {
 }
 
 void WatchdogClient::after_turn() {
-    parameters_.look();
+    parameters_.check();
     publish_gap();
     synchronize();
-    leader_requests_.tidy();
+    leader_requests_.free_answered();
     if (leads_ && !leader_timer_.pending()) {
         leader_timer_.arm<&WatchdogClient::poll_as_leader>(parts_.loop, kLeaderPollInterval, this);
     }
@@ -211,7 +211,7 @@ void WatchdogClient::stop_leading() {
 // Adopts the whole agreed state. This instance follows, or has just become the leader.
 void WatchdogClient::adopt_all(bool leads) {
     const ClusterState &state = agreed_.state;
-    parts_.nodes.take_part(NodeTable::Say::follows);
+    parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
     if (agreed_.has("nodes") && agreed_.has("cluster")) {
         adopt_nodes(state.nodes);
         parts_.requests.adopt(state.paused_since_us, state.maintenance_since_us);
@@ -222,17 +222,17 @@ void WatchdogClient::adopt_all(bool leads) {
     }
     parts_.operations.take_over(agreed_operation(), leads);
     if (leads) {
-        parts_.nodes.take_part(NodeTable::Say::leads);
+        parts_.nodes.set_peer_role(NodeTable::PeerRole::leads);
     }
     finish_adoption(leads);
 }
 
 // An established leader adopts only the decisions that must be agreed before they take effect.
 void WatchdogClient::adopt_decisions() {
-    const RememberedNodes &cluster = agreed_.state.nodes;
-    const auto primary = std::ranges::find(cluster.nodes, cluster.primary, &RememberedNode::id);
+    const SavedNodes &cluster = agreed_.state.nodes;
+    const auto primary = std::ranges::find(cluster.nodes, cluster.primary, &SavedNode::id);
     parts_.nodes.agree(primary == cluster.nodes.end() ? -1 : parts_.nodes.find(*primary));
-    parts_.operations.on_verdict(agreed_operation());
+    parts_.operations.on_agreed(agreed_operation());
     finish_adoption(true);
 }
 
@@ -247,7 +247,7 @@ void WatchdogClient::finish_adoption(bool leads) {
     parts_.host.on_nodes_changed();
 }
 
-void WatchdogClient::adopt_nodes(const RememberedNodes &agreed) {
+void WatchdogClient::adopt_nodes(const SavedNodes &agreed) {
     NodeTable::Adoption adoption = parts_.nodes.adopt(agreed);
     if (!adoption.misnumbered.empty() && adoption.misnumbered != misnumbered_) {
         log_at(LogLevel::error,
@@ -315,7 +315,7 @@ void WatchdogClient::adopt_events(const std::vector<AgreedEvent> &events) {
 // Returns the agreed operation, with indexes in the node table instead of node numbers.
 AgreedOperation WatchdogClient::agreed_operation() const {
     AgreedOperation operation = agreed_.state.operation;
-    for (int *node : {&operation.shown.node, &operation.shown.old_primary, &operation.promised}) {
+    for (int *node : {&operation.published.node, &operation.published.old_primary, &operation.promised}) {
         *node = parts_.nodes.find_id(*node);
     }
     return operation;
@@ -350,7 +350,8 @@ void WatchdogClient::propose() {
     }
     const Proposal proposal{.tag = ++last_tag_, .covers = last_change_};
     const auto command = seal_text(write_command(parts, expected, events, self()));
-    if (command && parts_.host.tell_watchdog(ControlType::propose, bytes_of(TagBody{proposal.tag}), command->get())) {
+    if (command &&
+        parts_.host.send_to_watchdog(ControlType::propose, bytes_of(TagBody{proposal.tag}), command->get())) {
         uncommitted_ = proposal;
         proposals_.push_back(proposal);
     }
@@ -395,7 +396,7 @@ void WatchdogClient::propose_again() {
 ClusterState WatchdogClient::local_state() const {
     const ClusterState &agreed = agreed_.state;
     const NodeTable &nodes = parts_.nodes;
-    ClusterState state{.nodes = nodes.remember(),
+    ClusterState state{.nodes = nodes.saved_nodes(),
                        .operation = parts_.operations.record(),
                        .schedules = shared_.schedules(),
                        .last_schedule = agreed.last_schedule,
@@ -403,7 +404,8 @@ ClusterState WatchdogClient::local_state() const {
                        .paused_since_us = parts_.requests.paused_since_us(),
                        .parameters = parameters_.agreed()};
     state.nodes.primary = nodes.id(primary_to_agree());
-    for (int *node : {&state.operation.shown.node, &state.operation.shown.old_primary, &state.operation.promised}) {
+    for (int *node :
+         {&state.operation.published.node, &state.operation.published.old_primary, &state.operation.promised}) {
         *node = nodes.id(*node);
     }
     for (Schedule &schedule : state.schedules) {
@@ -420,7 +422,7 @@ int WatchdogClient::primary_to_agree() const {
     const int agreed = parts_.nodes.agreed_primary();
     NodeSnapshot now;
     const AgreedOperation &operation = parts_.operations.record();
-    const bool promoted = operation.promoted && operation.shown.node == nominee;
+    const bool promoted = operation.promoted && operation.published.node == nominee;
     const bool answers = agreed >= 0 && shared_.read_node(agreed, now) &&
                          (now.status == NodeStatus::up || now.status == NodeStatus::quarantined);
     return agreed < 0 || promoted || answers || majority_finds_lost(agreed) ? nominee : agreed;
@@ -445,7 +447,7 @@ std::vector<Event> WatchdogClient::unproposed_events() const {
 void WatchdogClient::poll_as_leader() {
     if (leads_) {
         publish_hold();
-        parts_.host.look_at_nodes();
+        parts_.host.check_nodes();
     }
 }
 
@@ -470,7 +472,7 @@ void WatchdogClient::report_progress() {
         now.complied = complies() ? agreed_.revision : now.complied;
     }
     if ((now.revision != reported_.revision || now.complied != reported_.complied) &&
-        parts_.host.tell_watchdog(ControlType::in_force, bytes_of(now), -1)) {
+        parts_.host.send_to_watchdog(ControlType::in_force, bytes_of(now), -1)) {
         reported_ = now;
     }
     if (now.complied < agreed_.revision && !poll_timer_.pending()) {
@@ -487,19 +489,19 @@ bool WatchdogClient::is_in_force() {
     }
     const int64_t now_us = monotonic_now_us();
     reloading_since_us_ = reloading_since_us_ == 0 ? now_us : reloading_since_us_;
-    return now_us - reloading_since_us_ >= kReloadPatienceUs;
+    return now_us - reloading_since_us_ >= kReloadTimeoutUs;
 }
 
 // Returns true if no local work that the adopted state holds back is still running.
 bool WatchdogClient::complies() const {
     const AgreedOperation &operation = parts_.operations.record();
-    const bool restarts = operation.shown.kind == OperationKind::restart && operation.hold != 0 &&
-                          operation.shown.node != operation.shown.old_primary;
+    const bool restarts = operation.published.kind == OperationKind::restart && operation.hold != 0 &&
+                          operation.published.node != operation.published.old_primary;
     if (operation.hold == 0 && parts_.nodes.is_draining()) {
         return false; // an unfinished drain delays compliance, but never an operation's hold
     }
     return ((shared_.hold() & kHoldReasons) == 0 || shared_.workers_held()) &&
-           (!restarts || shared_.leases(operation.shown.node).active == 0);
+           (!restarts || shared_.leases(operation.published.node).active == 0);
 }
 
 // Publishes what this instance could not apply. This must precede the report of the applied revision, so that the peers
@@ -531,19 +533,19 @@ std::optional<std::string> LeadershipChange::next(const WatchdogReport &report, 
     const PeerReport *leader = report.leader();
     if (leader != nullptr) {
         vacant_since_us_.reset();
-        if (leader->number == told_) {
+        if (leader->number == reported_) {
             return std::nullopt;
         }
-        told_ = leader->number;
-        const std::string who = leader->number == report.self ? "this pgbalancer" : "pgbalancer";
-        return fmt::format("{} {} ({}) is the leader, term {}", who, leader->number, leader->view.hostname.view(),
+        reported_ = leader->number;
+        const char *subject = leader->number == report.self ? "this pgbalancer" : "pgbalancer";
+        return fmt::format("{} {} ({}) is the leader, term {}", subject, leader->number, leader->view.hostname.view(),
                            report.term);
     }
     vacant_since_us_ = vacant_since_us_.value_or(now_us);
-    if (told_ < 0 || now_us - *vacant_since_us_ < kPatience.count()) {
+    if (reported_ < 0 || now_us - *vacant_since_us_ < kDelay.count()) {
         return std::nullopt;
     }
-    told_ = -1;
+    reported_ = -1;
     return "the watchdog has no leader: " + report.reason;
 }
 
@@ -599,7 +601,7 @@ void AgreedParameters::forget_refused(const std::string &changes) {
     refused_ = left;
 }
 
-void AgreedParameters::look() {
+void AgreedParameters::check() {
     if (again_) {
         take(std::string(refused_));
     }
@@ -614,25 +616,25 @@ std::string AgreedParameters::agreed() const {
 // The Requester for one request that another pgbalancer has forwarded. Sends the answer back through the watchdog.
 class LeaderRequests::Peer final : public Requester {
   public:
-    Peer(const Tell &tell, uint64_t ticket, int peer) : tell_(tell), ticket_(ticket), peer_(peer) {}
+    Peer(const Send &send, uint64_t ticket, int peer) : send_(send), ticket_(ticket), peer_(peer) {}
 
     bool take_answer(const AnswerBody &answer, int text) override {
         answered_ = true;
         const PeerAnswerBody body{.ticket = ticket_, .peer = peer_, .answer = answer};
-        return tell_(ControlType::leader_answer, bytes_of(body), text);
+        return send_(ControlType::leader_answer, bytes_of(body), text);
     }
     bool answered() const { return answered_; }
 
   private:
-    const Tell &tell_;
+    const Send &send_;
     uint64_t ticket_;
     int peer_;
     bool answered_ = false;
 };
 
 LeaderRequests::LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestHandler &requests,
-                               std::function<bool()> leads, Tell tell)
-    : loop_(loop), nodes_(nodes), requests_(requests), leads_(std::move(leads)), tell_(std::move(tell)) {}
+                               std::function<bool()> leads, Send send)
+    : loop_(loop), nodes_(nodes), requests_(requests), leads_(std::move(leads)), send_(std::move(send)) {}
 LeaderRequests::~LeaderRequests() = default;
 
 void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Requester &from) {
@@ -652,11 +654,11 @@ void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Reque
             *node = *node == -1 ? -1 : nodes_.id(*node);
         }
     }
-    if (!tell_(ControlType::ask_leader, bytes_of(body), text.get())) {
+    if (!send_(ControlType::ask_leader, bytes_of(body), text.get())) {
         (void)from.take_answer(refusal(request.tag, "the watchdog process is restarting; try again"), -1);
         return;
     }
-    questions_.push_back({.ticket = body.ticket, .who = &from, .tag = request.tag});
+    forwarded_.push_back({.ticket = body.ticket, .requester = &from, .tag = request.tag});
 }
 
 bool LeaderRequests::take_answer(const ControlMessage &message) {
@@ -664,25 +666,25 @@ bool LeaderRequests::take_answer(const ControlMessage &message) {
     if (!body) {
         return false;
     }
-    const auto found = std::ranges::find(questions_, body->ticket, &Question::ticket);
-    if (found != questions_.end()) {
-        const Question question = *found;
-        questions_.erase(found);
+    const auto found = std::ranges::find(forwarded_, body->ticket, &Forwarded::ticket);
+    if (found != forwarded_.end()) {
+        const Forwarded question = *found;
+        forwarded_.erase(found);
         AnswerBody answer = body->answer;
         answer.tag = question.tag;
         answer.message[sizeof answer.message - 1] = '\0';
-        (void)question.who->take_answer(answer, message.fd.get());
+        (void)question.requester->take_answer(answer, message.fd.get());
     }
     return true;
 }
 
 void LeaderRequests::forget(const Requester &gone) {
-    std::erase_if(questions_, [&gone](const Question &question) { return question.who == &gone; });
+    std::erase_if(forwarded_, [&gone](const Forwarded &question) { return question.requester == &gone; });
 }
 
 void LeaderRequests::on_watchdog_gone() {
-    for (const Question &question : std::exchange(questions_, {})) {
-        (void)question.who->take_answer(
+    for (const Forwarded &question : std::exchange(forwarded_, {})) {
+        (void)question.requester->take_answer(
             refusal(question.tag,
                     "the watchdog process exited before the answer arrived; check whether the request took effect"),
             -1);
@@ -691,47 +693,47 @@ void LeaderRequests::on_watchdog_gone() {
 
 // ---- Requests forwarded to this instance ----
 
-bool LeaderRequests::take_question(ControlMessage message) {
-    const auto question = RequestHandler::read_distant(message);
+bool LeaderRequests::take_request(ControlMessage message) {
+    const auto question = RequestHandler::read_forwarded(message);
     if (!question) {
         return false;
     }
     if (leads_()) {
-        carry_out(*question, message.fd);
+        execute(*question, message.fd);
     } else {
         early_.push_back(
-            {.question = *question, .text = std::move(message.fd), .deadline = monotonic_now() + kEarlyPatience});
-        look_at_early();
+            {.question = *question, .text = std::move(message.fd), .deadline = monotonic_now() + kEarlyTimeout});
+        poll_early();
     }
     return true;
 }
 
-void LeaderRequests::look_at_early() {
+void LeaderRequests::poll_early() {
     const bool leads = leads_();
     for (Early &early : std::exchange(early_, {})) {
         if (leads) {
-            carry_out(early.question, early.text);
+            execute(early.question, early.text);
         } else if (monotonic_now() < early.deadline) {
             early_.push_back(std::move(early));
         } else {
-            Peer refused(tell_, early.question.ticket, early.question.peer);
+            Peer refused(send_, early.question.ticket, early.question.peer);
             (void)refused.take_answer(
                 refusal(early.question.request.tag, "the watchdog has no leader at the moment; try again"), -1);
         }
     }
     if (!early_.empty()) {
-        early_timer_.arm<&LeaderRequests::look_at_early>(loop_, kEarlyLook, this);
+        early_timer_.arm<&LeaderRequests::poll_early>(loop_, kEarlyPollInterval, this);
     }
 }
 
-void LeaderRequests::carry_out(const PeerRequestBody &question, const UniqueFd &text) {
-    Peer &peer = *peers_.emplace_back(std::make_unique<Peer>(tell_, question.ticket, question.peer));
+void LeaderRequests::execute(const PeerRequestBody &question, const UniqueFd &text) {
+    Peer &peer = *peers_.emplace_back(std::make_unique<Peer>(send_, question.ticket, question.peer));
     RequestBody request = question.request;
     RequestHandler::find_nodes(request, nodes_);
     requests_.handle(request, text, peer);
 }
 
-void LeaderRequests::tidy() {
+void LeaderRequests::free_answered() {
     std::erase_if(peers_, [](const auto &peer) { return peer->answered(); });
 }
 

@@ -52,7 +52,7 @@ class AgreedParameters {
     // Called when a request has applied `changes` here. Forgets earlier refused changes of the same parameters.
     void forget_refused(const std::string &changes);
     // Retries refused changes after a reload. Call it after every turn of the event loop.
-    void look();
+    void check();
 
     // Returns the overrides to propose: those in effect here, plus the agreed ones that were refused here.
     std::string agreed() const;
@@ -78,11 +78,11 @@ class AgreedParameters {
 class LeaderRequests {
   public:
     // Sends a message to the watchdog process, with the sealed memfd `text` or -1. Returns false if it cannot be sent.
-    using Tell = std::function<bool(ControlType type, std::span<const std::byte> body, int text)>;
+    using Send = std::function<bool(ControlType type, std::span<const std::byte> body, int text)>;
 
     // The references must outlive this object. `leads` returns whether this instance is the leader.
     LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestHandler &requests, std::function<bool()> leads,
-                   Tell tell);
+                   Send send);
     ~LeaderRequests();
 
     // ---- Requests made here, for the leader ----
@@ -97,15 +97,15 @@ class LeaderRequests {
 
     // ---- Requests forwarded to this instance ----
     // A request that arrives just before this instance learns that it is the leader waits briefly for that.
-    bool take_question(ControlMessage message);
+    bool take_request(ControlMessage message);
     // Frees the forwarded requests that have been answered. Call it periodically.
-    void tidy();
+    void free_answered();
 
   private:
     class Peer;
-    struct Question {
+    struct Forwarded {
         uint64_t ticket;
-        Requester *who;
+        Requester *requester;
         uint64_t tag;
     };
     struct Early {
@@ -114,15 +114,15 @@ class LeaderRequests {
         std::chrono::nanoseconds deadline;
     };
 
-    void look_at_early();
-    void carry_out(const PeerRequestBody &question, const UniqueFd &text);
+    void poll_early();
+    void execute(const PeerRequestBody &question, const UniqueFd &text);
 
     EventLoop &loop_;
     const NodeTable &nodes_;
     RequestHandler &requests_;
     std::function<bool()> leads_;
-    Tell tell_;
-    std::vector<Question> questions_;
+    Send send_;
+    std::vector<Forwarded> forwarded_;
     std::vector<std::unique_ptr<Peer>> peers_; // each waits for one answer
     std::vector<Early> early_;
     TimerEvent early_timer_;
@@ -135,12 +135,12 @@ class LeaderRequests {
 // Describes the change of leader since the last call, if any. Having no leader is reported only after kPatience. Pure.
 class LeadershipChange {
   public:
-    static constexpr std::chrono::microseconds kPatience{3000000};
+    static constexpr std::chrono::microseconds kDelay{3000000};
 
     std::optional<std::string> next(const WatchdogReport &report, int64_t now_us);
 
   private:
-    int told_ = -1; // number of the leader that was last reported; -1 = none
+    int reported_ = -1; // number of the leader that was last reported; -1 = none
     std::optional<int64_t> vacant_since_us_;
 };
 
@@ -154,12 +154,12 @@ class WatchdogClient {
     class Host {
       public:
         // Sends a message to the watchdog process. Returns false if that is not running or not reading.
-        virtual bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) = 0;
+        virtual bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) = 0;
         virtual Status reload(const std::string &changes) = 0; // as RequestHandler::Service::reload()
         virtual bool is_reloading() const = 0;    // some process has not applied the latest configuration yet
         virtual std::string outdated() const = 0; // names the processes that could not apply it
         virtual void on_nodes_changed() = 0;
-        virtual void look_at_nodes() = 0;
+        virtual void check_nodes() = 0;
 
       protected:
         ~Host() = default;
@@ -221,7 +221,7 @@ class WatchdogClient {
     void adopt_all(bool leads);
     void adopt_decisions();
     void finish_adoption(bool leads);
-    void adopt_nodes(const RememberedNodes &agreed);
+    void adopt_nodes(const SavedNodes &agreed);
     void adopt_schedules(const ClusterState &agreed);
     void adopt_events(const std::vector<AgreedEvent> &events);
     AgreedOperation agreed_operation() const;

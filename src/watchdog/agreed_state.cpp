@@ -42,7 +42,7 @@ bool AgreedState::apply(uint64_t index, std::string_view text) {
         events_.push_back({.revision = index, .json = event.dump(JsonStyle::canonical)});
         revision_ = index;
     }
-    while (events_.size() > kMostEvents) {
+    while (events_.size() > kMaxEvents) {
         events_.pop_front();
     }
     return true;
@@ -72,24 +72,24 @@ std::string AgreedState::text() const {
 
 // ---- Proposals ----
 
-void Accord::on_command(uint64_t index, std::string_view command) {
+void ProposalQueue::on_command(uint64_t index, std::string_view command) {
     last_command_ = index;
     last_applied_ = state_.apply(index, command);
 }
 
-uint64_t Accord::number(std::string_view name) const {
+uint64_t ProposalQueue::number(std::string_view name) const {
     const auto value = state_.values().find(name);
     return value == state_.values().end() ? 0 : parse_number<uint64_t>(value->second.json).value_or(0);
 }
 
-uint64_t Accord::revision_of(std::string_view name) const {
+uint64_t ProposalQueue::revision_of(std::string_view name) const {
     const auto value = state_.values().find(name);
     return value == state_.values().end() ? 0 : value->second.revision;
 }
 
-void Accord::propose(Consensus *engine, uint64_t tag, std::string_view command) {
+void ProposalQueue::propose(Consensus *engine, uint64_t tag, std::string_view command) {
     const auto place = proposals_.insert(proposals_.end(), {.tag = tag, .outcome = std::nullopt});
-    if (engine == nullptr || proposals_.size() > kMostProposals) {
+    if (engine == nullptr || proposals_.size() > kMaxProposals) {
         place->outcome = ProposalOutcome::refused;
         return;
     }
@@ -105,7 +105,7 @@ void Accord::propose(Consensus *engine, uint64_t tag, std::string_view command) 
     });
 }
 
-void Accord::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force, const Tell &tell) {
+void ProposalQueue::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force, const Send &send) {
     for (auto proposal = proposals_.begin(); proposal != proposals_.end();) {
         if (!proposal->outcome) {
             ++proposal;
@@ -118,7 +118,7 @@ void Accord::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force
             }
             proposal->outcome = ProposalOutcome::unknown; // only the next leader can know where it is in force
         }
-        if (!tell({.tag = proposal->tag, .outcome = *proposal->outcome, .revision = proposal->revision})) {
+        if (!send({.tag = proposal->tag, .outcome = *proposal->outcome, .revision = proposal->revision})) {
             return;
         }
         proposal = proposals_.erase(proposal);
@@ -127,7 +127,7 @@ void Accord::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force
 
 // ---- The copy on disk ----
 
-std::string AgreedMemory::text() const {
+std::string SavedAgreedState::text() const {
     return PeerMessageWriter(kAgreedLine)
         .put("revision", revision)
         .put("command", command)
@@ -136,7 +136,7 @@ std::string AgreedMemory::text() const {
         .take_with(state);
 }
 
-AgreedMemory AgreedMemory::from_text(std::string_view text) {
+SavedAgreedState SavedAgreedState::from_text(std::string_view text) {
     const PeerMessageReader reader(text);
     if (reader.kind() != kAgreedLine || reader.enclosed().empty()) {
         return {};

@@ -32,7 +32,7 @@ namespace pgbalancer {
 
 class AgreedState {
   public:
-    static constexpr size_t kMostEvents = 256;
+    static constexpr size_t kMaxEvents = 256;
 
     struct Value {
         uint64_t revision = 0; // log index of the command that set the value
@@ -56,7 +56,7 @@ class AgreedState {
 
     uint64_t revision_ = 0;
     std::map<std::string, Value, std::less<>> values_;
-    std::deque<Value> events_; // the latest kMostEvents events
+    std::deque<Value> events_; // the latest kMaxEvents events
 };
 
 // ---- Proposals ----
@@ -66,12 +66,12 @@ class AgreedState {
 // After a change, the supervisor gets the whole state, and only the latest version. A proposal of the supervisor is
 // answered when it is committed and every instance that serves clients has applied it.
 
-class Accord {
+class ProposalQueue {
   public:
     // Proposals beyond this number of pending proposals are refused.
-    static constexpr size_t kMostProposals = 256;
+    static constexpr size_t kMaxProposals = 256;
 
-    using Tell = std::function<bool(const ProposedBody &)>; // returns false if sending must be retried later
+    using Send = std::function<bool(const ProposedBody &)>; // returns false if sending must be retried later
 
     void on_command(uint64_t index, std::string_view command);
     const AgreedState &state() const { return state_; }
@@ -86,7 +86,7 @@ class Accord {
     void propose(Consensus *engine, uint64_t tag, std::string_view command);
     // Answers the finished proposals. `is_in_force` returns whether a revision is in force everywhere. `leads` is true
     // if this pgbalancer is still the leader.
-    void answer(bool leads, const std::function<bool(uint64_t)> &is_in_force, const Tell &tell);
+    void answer(bool leads, const std::function<bool(uint64_t)> &is_in_force, const Send &send);
 
   private:
     struct Proposal {
@@ -108,7 +108,7 @@ class Accord {
 // After a start, the engine knows no committed command until it hears from a leader. A pgbalancer that reaches no
 // leader uses this saved state, because a hold on writes that other peers rely on must survive a restart.
 
-struct AgreedMemory {
+struct SavedAgreedState {
     uint64_t revision = 0; // 0 if nothing is saved
     uint64_t command = 0;  // log index of the last command known to be committed
     bool founded = false;
@@ -116,7 +116,7 @@ struct AgreedMemory {
     std::string state; // AgreedState::text()
 
     std::string text() const;
-    static AgreedMemory from_text(std::string_view text); // returns an empty state if the text is invalid
+    static SavedAgreedState from_text(std::string_view text); // returns an empty state if the text is invalid
 };
 
 } // namespace pgbalancer

@@ -49,10 +49,10 @@ class Consensus {
     virtual ~Consensus() = default;
 
     // Creates a new cluster with this member as the only member. Call before start(), with an empty directory.
-    virtual Status found() = 0;
+    virtual Status bootstrap() = 0;
     // Makes this member continue alone with its whole log, because the other members will never return. Call before
     // start(), with a directory that is not empty.
-    virtual Status outlive() = 0;
+    virtual Status continue_alone() = 0;
     virtual Status start() = 0;
     virtual void stop(std::function<void()> done) = 0;
 
@@ -70,7 +70,7 @@ class Consensus {
 
     // Until this time (monotonic_now_us), this member votes for no other member and does not stand for election, unless
     // the leader itself has asked for a successor. The time can only be extended. Leases depend on this
-    // (lease_policy.h): a promise to a leader must hold regardless of the engine's timers and terms.
+    // (leader_lease.h): a promise to a leader must hold regardless of the engine's timers and terms.
     virtual void abstain(int64_t until_us) = 0;
 
     // -- Requests for the leader. Other members refuse them.

@@ -14,10 +14,10 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMostEngineWaitingBytes = 262144; // in each direction
+constexpr size_t kMaxEngineWaitingBytes = 262144; // in each direction
 
 // C-Raft uses one stream per peer and direction. The others may be dead connections that are not yet detected.
-constexpr long kMostStreamsOfPeer = 4;
+constexpr long kMaxStreamsOfPeer = 4;
 
 EngineTransport *transport_of(raft_uv_transport *transport) { return static_cast<EngineTransport *>(transport->impl); }
 
@@ -96,7 +96,7 @@ void EngineStream::on_bytes(std::string_view text) {
     }
     auto *stream = reinterpret_cast<uv_stream_t *>(pipe_.get());
     start_write<&EngineStream::on_written, EngineStream>(stream, std::string(text));
-    if (stream->write_queue_size > kMostEngineWaitingBytes && !link_paused_) {
+    if (stream->write_queue_size > kMaxEngineWaitingBytes && !link_paused_) {
         link_paused_ = true;
         link_->pause();
     }
@@ -129,7 +129,7 @@ void EngineStream::on_engine_read(ssize_t size, const char *bytes) {
         return;
     }
     link_->write({bytes, static_cast<size_t>(size)});
-    if (link_->waiting_bytes() > kMostEngineWaitingBytes) {
+    if (link_->waiting_bytes() > kMaxEngineWaitingBytes) {
         uv_read_stop(reinterpret_cast<uv_stream_t *>(pipe_.get()));
     }
 }
@@ -194,7 +194,7 @@ void EngineTransport::on_called(raft_uv_connect *request, int peer, PeerCall::Ou
     request->cb(request, stream, stream != nullptr ? 0 : RAFT_NOCONNECTION);
 }
 
-std::string EngineTransport::judge(const Hello &hello) const {
+std::string EngineTransport::check_caller(const Hello &hello) const {
     if (accept_ == nullptr) {
         return "the called peer's consensus engine is not running";
     }
@@ -203,10 +203,10 @@ std::string EngineTransport::judge(const Hello &hello) const {
                : fmt::format("the called peer's consensus engine is member {}, not {}", address_, hello.to_address);
 }
 
-void EngineTransport::on_visitor(PeerDoor::Visitor visitor) {
-    visitor.link->write_frame(Welcome{}.text());
-    const Hello &hello = visitor.hello;
-    uv_stream_t *stream = add_stream(hello.from, true, std::move(visitor.link), visitor.early);
+void EngineTransport::on_accepted(PeerAcceptor::Accepted caller) {
+    caller.link->write_frame(Welcome{}.text());
+    const Hello &hello = caller.hello;
+    uv_stream_t *stream = add_stream(hello.from, true, std::move(caller.link), caller.early);
     if (stream != nullptr) {
         const auto member = MemberAddress::from_text(hello.from_address);
         accept_(&transport_, member->id(), hello.from_address.c_str(), stream);
@@ -215,7 +215,7 @@ void EngineTransport::on_visitor(PeerDoor::Visitor visitor) {
 
 uv_stream_t *EngineTransport::add_stream(int peer, bool called, TlsLinkPtr link, std::string_view early) {
     const auto same = [peer, called](const Stream &stream) { return stream.peer == peer && stream.called == called; };
-    if (std::ranges::count_if(streams_, same) >= kMostStreamsOfPeer) {
+    if (std::ranges::count_if(streams_, same) >= kMaxStreamsOfPeer) {
         streams_.erase(std::ranges::find_if(streams_, same));
     }
     const auto place = streams_.insert(streams_.end(), Stream{peer, called, nullptr});

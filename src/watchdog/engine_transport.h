@@ -26,8 +26,8 @@ class EngineTransport {
     raft_uv_transport *raw() { return &transport_; }
 
     // Returns why a caller with this Hello cannot reach the engine, or an empty string if it can.
-    std::string judge(const Hello &hello) const;
-    void on_visitor(PeerDoor::Visitor visitor);
+    std::string check_caller(const Hello &hello) const;
+    void on_accepted(PeerAcceptor::Accepted caller);
     // Fails all pending connection attempts. C-Raft retries them.
     void end_calls(int status = RAFT_NOCONNECTION);
     // Closes the streams for which `fits` returns false.

@@ -10,35 +10,35 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kUnfitUs = 200'000;
-constexpr int64_t kBlindUs = 1'000'000; // the leader's health check may just be slower than those of its peers
+constexpr int64_t kSeesPrimaryUs = 1'000'000; // the leader's health check may just be slower than those of its peers
 
 // Returns the able peer with the highest priority that `qualifies` accepts, or -1 if there is none.
-template <class Qualifies> int best_of(int self, const PerPeer<LeadContender> &peers, Qualifies qualifies) {
+template <class Qualifies> int best_of(int self, const PerPeer<LeaderCandidate> &peers, Qualifies qualifies) {
     int best = -1;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const LeadContender &peer = peers[static_cast<size_t>(i)];
-        if (i != self && peer.able && qualifies(peer) &&
-            (best < 0 || peer.priority > peers[static_cast<size_t>(best)].priority)) {
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const LeaderCandidate &peer = peers[i];
+        if (i != self && peer.able && qualifies(peer) && (best < 0 || peer.priority > peers[best].priority)) {
             best = i;
         }
     }
     return best;
 }
 
-constexpr int64_t kAddressPatienceUs = 500'000;
+constexpr int64_t kAddressTimeoutUs = 500'000;
 // A requested handover waits at most this long for an operation: a stuck operation may be the reason for the request.
-constexpr int64_t kOperationPatienceUs = 30'000'000;
-constexpr int64_t kLongestCalmUs = 3'600'000'000;
+constexpr int64_t kOperationTimeoutUs = 30'000'000;
+constexpr int64_t kMaxPriorityDelayUs = 3'600'000'000;
 
-const char *text_of(ResignReason reason) {
+const char *text_of(StepDownReason reason) {
     switch (reason) {
-    case ResignReason::none: return "by request";
-    case ResignReason::leaving: return "this pgbalancer is shutting down";
-    case ResignReason::unfit:
+    case StepDownReason::none: return "by request";
+    case StepDownReason::leaving: return "this pgbalancer is shutting down";
+    case StepDownReason::unfit:
         return "this pgbalancer is a witness, cannot hold the virtual address, reaches none of trusted_servers, or has "
                "a stalled supervisor";
-    case ResignReason::sees_more: return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
-    case ResignReason::priority: return "that pgbalancer has a higher priority";
+    case StepDownReason::sees_primary:
+        return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
+    case StepDownReason::priority: return "that pgbalancer has a higher priority";
     }
     return "";
 }
@@ -53,24 +53,24 @@ int64_t leads_until(Voters voters, int self, const PerPeer<int64_t> &bound_until
     }
     PerPeer<int64_t> times{};
     size_t count = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         if ((voters & voter(i)) != 0 && i != self) {
-            times[count++] = bound_until[static_cast<size_t>(i)];
+            times[count++] = bound_until[i];
         }
     }
-    const int64_t own = bound_until[static_cast<size_t>(self)];
+    const int64_t own = bound_until[self];
     const auto others = static_cast<size_t>(majority_of(voters)) - 1;
     std::sort(times.begin(), times.begin() + count, std::greater<>());
     return others == 0 ? own : std::min(own, times[others - 1]);
 }
 
-int64_t nobody_led_at(int self, const PerPeer<Freedom> &peers) {
-    const Freedom &own = peers[static_cast<size_t>(self)];
+int64_t last_leaderless_time(int self, const PerPeer<UnboundPeriod> &peers) {
+    const UnboundPeriod &own = peers[self];
     if (own.voters == voter(self) && (own.planned & ~own.voters) == 0) {
         return kForEver;
     }
     int64_t latest = 0;
-    for (const Freedom &last : peers) {
+    for (const UnboundPeriod &last : peers) {
         const int64_t moment = last.until_us;
         Voters free = 0;
         for (size_t i = 0; i < peers.size(); i++) {
@@ -92,16 +92,16 @@ int64_t nobody_led_at(int self, const PerPeer<Freedom> &peers) {
 int64_t others_lead_ended(Voters voters, int64_t elected_us, const PerPeer<int64_t> &released) {
     PerPeer<int64_t> times{};
     size_t count = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         if ((voters & voter(i)) != 0) {
-            times[count++] = released[static_cast<size_t>(i)];
+            times[count++] = released[i];
         }
     }
     std::sort(times.begin(), times.begin() + count);
     return count == 0 ? elected_us : std::min(elected_us, times[static_cast<size_t>(majority_of(voters)) - 1]);
 }
 
-int64_t address_free(uint64_t term, int64_t others_ended_us, const FormerLead &former) {
+int64_t address_free(uint64_t term, int64_t others_ended_us, const PreviousLeader &former) {
     // If a term lies in between, it may have had a leader that is unknown to this pgbalancer.
     const bool released = former.term != 0 && former.term + 1 == term && !former.has_address;
     return (released ? std::min(former.heard_of_us, others_ended_us) : others_ended_us) + kAddressEndUs;
@@ -109,18 +109,18 @@ int64_t address_free(uint64_t term, int64_t others_ended_us, const FormerLead &f
 
 // ---- The lease ----
 
-void Lead::begin(uint64_t term, int64_t now_us) {
-    *this = Lead();
+void LeaderLease::begin(uint64_t term, int64_t now_us) {
+    *this = LeaderLease();
     term_ = term;
     elected_us_ = now_us;
     since_us_ = now_us;
 }
 
-bool Lead::renew(Voters voters, const PeerTable &peers, int64_t own_us, int64_t now_us) {
+bool LeaderLease::renew(Voters voters, const PeerTable &peers, int64_t own_us, int64_t now_us) {
     PerPeer<int64_t> bound{};
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers[i];
-        bound[static_cast<size_t>(i)] = i == peers.self() ? own_us : peer.bound_term == term_ ? peer.bound_until_us : 0;
+        bound[i] = i == peers.self() ? own_us : peer.bound_term == term_ ? peer.bound_until_us : 0;
     }
     const bool unbroken = holds(now_us);
     if (!unbroken) {
@@ -130,34 +130,35 @@ bool Lead::renew(Voters voters, const PeerTable &peers, int64_t own_us, int64_t 
     return unbroken;
 }
 
-void Lead::consider(int peer, const Following &peer_is, int64_t stamp_us, uint64_t revision, uint64_t hold,
-                    int64_t now_us) {
-    if (holds(now_us) && peer_is.in_force >= revision && (hold == 0 || peer_is.complied >= hold)) {
-        grants_[static_cast<size_t>(peer)] = {.stamp_us = stamp_us, .given_us = now_us};
+void LeaderLease::grant_if_current(int peer, const AppliedRevisions &applied, int64_t stamp_us, uint64_t revision,
+                                   uint64_t hold, int64_t now_us) {
+    if (holds(now_us) && applied.in_force >= revision && (hold == 0 || applied.complied >= hold)) {
+        grants_[peer] = {.stamp_us = stamp_us, .given_us = now_us};
     }
 }
 
-Voters Lead::unable(int self, int64_t now_us) const {
+Voters LeaderLease::unable(int self, int64_t now_us) const {
     Voters peers = 0;
-    for (int i = 0; holds(now_us) && i < static_cast<int>(kPeerPlaces); i++) {
-        const bool writes = now_us < writes_end(grants_[static_cast<size_t>(i)].given_us, since_us_);
+    for (int i = 0; holds(now_us) && i < kPeerNumbers; i++) {
+        const bool writes = now_us < writes_end(grants_[i].given_us, since_us_);
         peers |= i == self || writes ? 0 : voter(i);
     }
     return peers;
 }
 
-bool Lead::is_settled(uint64_t revision, bool held, const PeerTable &peers, const Following &own,
-                      int64_t now_us) const {
+bool LeaderLease::is_settled(uint64_t revision, bool held, const PeerTable &peers, const AppliedRevisions &own,
+                             int64_t now_us) const {
     if (!holds(now_us)) {
         return false;
     }
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers[i];
-        const Following is = i == peers.self() ? own : Following{peer.said.in_force, peer.said.complied};
+        const AppliedRevisions is =
+            i == peers.self() ? own : AppliedRevisions{peer.reported.in_force, peer.reported.complied};
         const bool follows = (held ? is.complied : is.in_force) >= revision;
         const bool exists = peer.configured || peer.heard_us != 0;
-        const bool serves = exists && (i == peers.self() ? !peers.own_config().witness : !peer.said.witness);
-        if (serves && !follows && now_us < writes_end(grants_[static_cast<size_t>(i)].given_us, since_us_)) {
+        const bool serves = exists && (i == peers.self() ? !peers.own_config().witness : !peer.reported.witness);
+        if (serves && !follows && now_us < writes_end(grants_[i].given_us, since_us_)) {
             return false;
         }
     }
@@ -166,85 +167,87 @@ bool Lead::is_settled(uint64_t revision, bool held, const PeerTable &peers, cons
 
 // ---- Giving up the lease ----
 
-Successor choose_successor(int self, Voters voters, const PerPeer<LeadContender> &peers, bool needs_consensus) {
-    const LeadContender &own = peers[static_cast<size_t>(self)];
-    const auto is_fit = [](const LeadContender &peer) { return !peer.unfit; };
-    const auto found = [](ResignReason reason, int successor) {
+Successor choose_successor(int self, Voters voters, const PerPeer<LeaderCandidate> &peers, bool needs_consensus) {
+    const LeaderCandidate &own = peers[self];
+    const auto is_fit = [](const LeaderCandidate &peer) { return !peer.unfit; };
+    const auto found = [](StepDownReason reason, int successor) {
         return successor < 0 ? Successor() : Successor{.reason = reason, .peer = successor};
     };
     if (!own.able) {
         const int fit = best_of(self, peers, is_fit);
-        return found(ResignReason::leaving,
-                     fit >= 0 ? fit : best_of(self, peers, [](const LeadContender &) { return true; }));
+        return found(StepDownReason::leaving,
+                     fit >= 0 ? fit : best_of(self, peers, [](const LeaderCandidate &) { return true; }));
     }
     if (own.unfit) {
-        return found(ResignReason::unfit, best_of(self, peers, is_fit));
+        return found(StepDownReason::unfit, best_of(self, peers, is_fit));
     }
     int lost = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const LeadContender &peer = peers[static_cast<size_t>(i)];
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const LeaderCandidate &peer = peers[i];
         lost += (voters & voter(i)) != 0 && peer.able && peer.primary_lost ? 1 : 0;
     }
     if (needs_consensus && !own.primary_lost && lost >= majority_of(voters)) {
-        return found(ResignReason::sees_more,
-                     best_of(self, peers, [](const LeadContender &peer) { return !peer.unfit && peer.primary_lost; }));
+        return found(StepDownReason::sees_primary, best_of(self, peers, [](const LeaderCandidate &peer) {
+                         return !peer.unfit && peer.primary_lost;
+                     }));
     }
-    return found(ResignReason::priority, best_of(self, peers, [&own](const LeadContender &peer) {
+    return found(StepDownReason::priority, best_of(self, peers, [&own](const LeaderCandidate &peer) {
                      return !peer.unfit && peer.priority > own.priority && peer.primary_lost == own.primary_lost;
                  }));
 }
 
-int64_t patience_us(ResignReason reason, int64_t confirm_us, int64_t calm_us) {
+int64_t delay_us(StepDownReason reason, int64_t confirm_us, int64_t priority_delay_us) {
     switch (reason) {
-    case ResignReason::none:
-    case ResignReason::leaving: return 0;
-    case ResignReason::unfit: return kUnfitUs;
-    case ResignReason::sees_more: return std::max(confirm_us, kBlindUs);
-    case ResignReason::priority: return calm_us;
+    case StepDownReason::none:
+    case StepDownReason::leaving: return 0;
+    case StepDownReason::unfit: return kUnfitUs;
+    case StepDownReason::sees_primary: return std::max(confirm_us, kSeesPrimaryUs);
+    case StepDownReason::priority: return priority_delay_us;
     }
     return 0;
 }
 
-bool Resignation::request(int successor, const View &view) {
+bool StepDown::request(int successor, const View &view) {
     if (successor < 0) {
-        successor = best_of(view.self, view.peers, [](const LeadContender &peer) { return !peer.unfit; });
+        successor = best_of(view.self, view.peers, [](const LeaderCandidate &peer) { return !peer.unfit; });
     }
-    if (resigns() || successor < 0 || successor == view.self || !view.peers[static_cast<size_t>(successor)].able) {
+    if (has_begun() || successor < 0 || successor == view.self || !view.peers[successor].able) {
         return false;
     }
     request_ = {.successor = successor, .at_us = view.now_us};
     return true;
 }
 
-void Resignation::resign(Successor successor, const View &view) {
+void StepDown::begin(Successor successor, const View &view) {
     wanted_ = successor;
-    resigned_us_ = view.now_us;
+    began_us_ = view.now_us;
     lease_until_us_ = view.lease_until_us;
 }
 
-void Resignation::turn(Consensus &engine, const View &view, const std::function<uint64_t(int)> &member_of) {
-    if (!resigns() && request_ && (!view.operation || view.now_us - request_->at_us >= kOperationPatienceUs)) {
-        resign({.reason = ResignReason::none, .peer = request_->successor}, view);
-    } else if (!resigns()) {
+void StepDown::turn(Consensus &engine, const View &view, const std::function<uint64_t(int)> &member_of) {
+    if (!has_begun() && request_ && (!view.operation || view.now_us - request_->at_us >= kOperationTimeoutUs)) {
+        begin({.reason = StepDownReason::none, .peer = request_->successor}, view);
+    } else if (!has_begun()) {
         const Successor now = choose_successor(view.self, view.voters, view.peers, view.needs_consensus);
         if (now.reason != wanted_.reason) {
             since_us_ = view.now_us;
         }
         wanted_ = now;
-        const bool due = now.peer >= 0 && view.now_us - since_us_ >= patience_us(now.reason, view.confirm_us, calm_us_);
+        const bool due =
+            now.peer >= 0 && view.now_us - since_us_ >= delay_us(now.reason, view.confirm_us, priority_delay_us_);
         // A running operation finishes first, unless the leader is shutting down.
-        const bool waits = (view.operation && now.reason != ResignReason::leaving) ||
-                           (view.recovery && now.reason == ResignReason::priority);
+        const bool waits = (view.operation && now.reason != StepDownReason::leaving) ||
+                           (view.recovery && now.reason == StepDownReason::priority);
         if (!due || waits) {
             return;
         }
-        if (now.reason == ResignReason::priority) {
-            calm_us_ = std::min(2 * calm_us_, kLongestCalmUs);
+        if (now.reason == StepDownReason::priority) {
+            priority_delay_us_ = std::min(2 * priority_delay_us_, kMaxPriorityDelayUs);
         }
-        resign(now, view);
+        begin(now, view);
     }
     // An operation that was started under the lease may continue until the lease ends.
-    const bool released = !view.address_here || view.now_us - resigned_us_ >= kAddressPatienceUs;
+    const bool released = !view.address_here || view.now_us - began_us_ >= kAddressTimeoutUs;
     if (asked_ || !released || (view.operation && view.now_us < lease_until_us_)) {
         return;
     }
@@ -258,9 +261,9 @@ void Resignation::turn(Consensus &engine, const View &view, const std::function<
     });
 }
 
-void Resignation::end() {
+void StepDown::end() {
     request_.reset();
-    resigned_us_ = 0;
+    began_us_ = 0;
     since_us_ = 0;
     wanted_ = {};
 }

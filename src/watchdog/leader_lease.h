@@ -4,9 +4,9 @@
 // their rates are assumed to differ by at most 1/16. A process may be suspended at any point for any time. So a lease
 // is an end time, never a state: a process checks the clock right before it acts on a lease.
 //
-// Leading. When a peer gets a pulse from the leader that it follows in the same term, it makes a promise: for 0.8
+// Leading. When a peer gets a heartbeat from the leader that it follows in the same term, it makes a promise: for 0.8
 // election timeouts it will neither vote nor stand for election (Consensus::abstain). The peer is then "bound". The
-// leader counts the promise from when it sent that pulse, which is earlier. The lease ends as soon as fewer than a
+// leader counts the promise from when it sent that heartbeat, which is earlier. The lease ends as soon as fewer than a
 // majority, including the leader, are bound; the leader binds itself before it relies on the lease. A new leader needs
 // the votes of a majority, and any two majorities share a peer, so there is no new leader before the lease ends. A new
 // process waits until all promises that its predecessor may have made have ended. A leader that hands over leadership
@@ -15,7 +15,7 @@
 // Writing. Two peers must never write to different primaries. A node is promoted only by a leader that has led without
 // a gap since `led_since`, and only when each peer either complies with the previously agreed hold on writes or can no
 // longer write. A peer may write until kWriteLeaseUs after
-// a) it sent a pulse that reached a leader during the leader's lease, and that showed that the peer had applied
+// a) it sent a heartbeat that reached a leader during the leader's lease, and that showed that the peer had applied
 //    everything agreed until then and complied with the hold, if any (`granted`); or
 // b) a moment at which there was certainly no leader: the peer and others were all unbound at that moment, and the
 //    remaining peers are no majority. The peer must also have applied everything that any of these unbound peers knows
@@ -35,8 +35,8 @@
 // (CONFIG_HZ=250). All earlier leases had ended once a majority of the peers was no longer bound to another leader; the
 // peers report that time to the new leader. The new leader need not wait for the leader of the directly preceding term,
 // if that peer has reported since the election that it has no address. A peer counts as the leader of that term only if
-// its own pulse said so. A peer reports "no address" only when the kernel has none and the supervisor is not about to
-// set it.
+// its own heartbeat said so. A peer reports "no address" only when the kernel has none and the supervisor is not about
+// to set it.
 #pragma once
 
 #include "shm/watchdog_layout.h"
@@ -59,6 +59,7 @@ using Voters = uint32_t;
 constexpr Voters voter(int number) { return number < 0 ? 0 : Voters{1} << number; }
 constexpr int majority_of(Voters voters) { return std::popcount(voters) / 2 + 1; }
 
+inline constexpr int kPeerNumbers = kPeerPlaces; // as an int, the type of peer numbers
 template <class T> using PerPeer = std::array<T, kPeerPlaces>;
 
 inline constexpr int64_t kWriteLeaseUs = 2'000'000;
@@ -75,7 +76,7 @@ constexpr int64_t trusted_us(int64_t promised_us) { return promised_us - promise
 int64_t leads_until(Voters voters, int self, const PerPeer<int64_t> &bound_until);
 
 // A period in which a peer was certainly bound by no promise, and what the peer knew then.
-struct Freedom {
+struct UnboundPeriod {
     int64_t from_us = 0;
     int64_t until_us = -1; // if before from_us, there is no such period
     Voters voters = 0;
@@ -84,11 +85,11 @@ struct Freedom {
 };
 // Returns the latest time at which no other peer can have been the leader: 0 if unknown, kForEver if `self` is the only
 // voter and no other voter is planned.
-int64_t nobody_led_at(int self, const PerPeer<Freedom> &peers);
+int64_t last_leaderless_time(int self, const PerPeer<UnboundPeriod> &peers);
 
 // Returns the end of this peer's right to write. `granted_us` is its latest time stamp that a leader granted, or 0.
-constexpr int64_t writes_until(int64_t granted_us, int64_t nobody_led_us) {
-    const int64_t from = granted_us > nobody_led_us ? granted_us : nobody_led_us;
+constexpr int64_t writes_until(int64_t granted_us, int64_t leaderless_us) {
+    const int64_t from = granted_us > leaderless_us ? granted_us : leaderless_us;
     return from == kForEver ? kForEver : from > 0 ? from + kWriteLeaseUs : 0;
 }
 
@@ -98,7 +99,7 @@ constexpr int64_t writes_end(int64_t granted_us, int64_t led_since_us) {
 }
 
 // What a new leader knows about the previous leader.
-struct FormerLead {
+struct PreviousLeader {
     uint64_t term = 0; // 0 if no previous leader is known
     int64_t heard_of_us = 0;
     bool has_address = true; // false if the previous leader has reported since the election that it has no address
@@ -107,12 +108,11 @@ struct FormerLead {
 // each peer's last promise to another leader ended, or kForEver if the peer has not reported that.
 int64_t others_lead_ended(Voters voters, int64_t elected_us, const PerPeer<int64_t> &released);
 // For a leader elected in `term`: returns the time after which no other machine can have the virtual address.
-int64_t address_free(uint64_t term, int64_t others_ended_us, const FormerLead &former);
+int64_t address_free(uint64_t term, int64_t others_ended_us, const PreviousLeader &former);
 
 // ---- Promises and the lease ----
 //
-// Promises records until when this pgbalancer's promises bind it to the current leader and to earlier leaders
-// (lease_policy.h).
+// Promises records until when this pgbalancer's promises bind it to the current leader and to earlier leaders.
 
 class Promises {
   public:
@@ -140,20 +140,20 @@ class Promises {
 };
 
 // LeaderLease is the leader's bookkeeping: until when the peers' promises hold, which peers may write, and whether all
-// peers have applied the agreed state. The rules are in lease_policy.h.
+// peers have applied the agreed state. The rules are above.
 
 class PeerTable;
 
-// How far an instance has applied the agreed state; the fields are those of Pulse.
-struct Following {
+// How far an instance has applied the agreed state; the fields are those of PeerHeartbeat.
+struct AppliedRevisions {
     uint64_t in_force = 0;
     uint64_t complied = 0;
 };
 
-class Lead {
+class LeaderLease {
   public:
     void begin(uint64_t term, int64_t now_us);
-    void end() { *this = Lead(); }
+    void end() { *this = LeaderLease(); }
 
     bool begun() const { return term_ != 0; }
     uint64_t term() const { return term_; }
@@ -166,22 +166,21 @@ class Lead {
     bool holds(int64_t now_us) const { return now_us < until_us_; }
 
     // Grants a peer (or the leader itself) the right to write if it has applied `revision` and complies with `hold`.
-    // `stamp_us` is the time stamp of the peer's pulse. `hold` is the revision of a hold on writes, or 0 for none.
-    void consider(int peer, const Following &peer_is, int64_t stamp_us, uint64_t revision, uint64_t hold,
-                  int64_t now_us);
+    // `stamp_us` is the time stamp of the peer's heartbeat. `hold` is the revision of a hold on writes, or 0 for none.
+    void grant_if_current(int peer, const AppliedRevisions &applied, int64_t stamp_us, uint64_t revision, uint64_t hold,
+                          int64_t now_us);
     // Returns the peer's latest time stamp from which it may write for kWriteLeaseUs, or 0 if there is none.
-    int64_t granted(int peer) const { return grants_[static_cast<size_t>(peer)].stamp_us; }
+    int64_t granted(int peer) const { return grants_[peer].stamp_us; }
 
     // Returns true if the peer was up to date with the agreed state within the last kWriteLeaseUs.
-    bool follows(int peer, int64_t now_us) const {
-        return now_us < grants_[static_cast<size_t>(peer)].given_us + kWriteLeaseUs;
-    }
+    bool follows(int peer, int64_t now_us) const { return now_us < grants_[peer].given_us + kWriteLeaseUs; }
     // Returns the peers that cannot write, not counting `self`.
     Voters unable(int self, int64_t now_us) const;
 
     // Returns true if every peer that may write has applied this revision. With `held`, all its workers must also
     // comply with the revision's hold. Witnesses serve no clients and are ignored.
-    bool is_settled(uint64_t revision, bool held, const PeerTable &peers, const Following &own, int64_t now_us) const;
+    bool is_settled(uint64_t revision, bool held, const PeerTable &peers, const AppliedRevisions &own,
+                    int64_t now_us) const;
 
   private:
     struct Grant {
@@ -200,15 +199,15 @@ class Lead {
 //
 // choose_successor() decides when the leader hands over leadership, and to which peer. Pure.
 
-enum class ResignReason : uint8_t {
+enum class StepDownReason : uint8_t {
     none,
-    leaving,   // the leader is shutting down cleanly
-    unfit,     // the leader should not lead if another peer can
-    sees_more, // most peers find the primary lost, but the leader does not, so only they would fail over
+    leaving,      // the leader is shutting down cleanly
+    unfit,        // the leader should not lead if another peer can
+    sees_primary, // most peers find the primary lost, but the leader does not, so only they would fail over
     priority,
 };
 
-struct LeadContender {
+struct LeaderCandidate {
     bool able = false; // the peer votes, is alive, has applied the agreed state, and is not shutting down
     bool unfit = false;
     bool primary_lost = false; // according to the peer's health process
@@ -216,28 +215,28 @@ struct LeadContender {
 };
 
 struct Successor {
-    ResignReason reason = ResignReason::none;
+    StepDownReason reason = StepDownReason::none;
     int peer = -1;
     bool operator==(const Successor &) const = default;
 };
 
 // Returns the current reason for a handover, and the successor. `self` is the leader; its `able` only means that it is
 // not shutting down. `needs_consensus` is failover_require_consensus.
-Successor choose_successor(int self, Voters voters, const PerPeer<LeadContender> &peers, bool needs_consensus);
+Successor choose_successor(int self, Voters voters, const PerPeer<LeaderCandidate> &peers, bool needs_consensus);
 
-// Returns how long a reason must persist before the handover. `confirm_us` is failover_confirm_time. `calm_us` applies
-// if the successor merely has a higher priority.
-int64_t patience_us(ResignReason reason, int64_t confirm_us, int64_t calm_us);
+// Returns how long a reason must persist before the handover. `confirm_us` is failover_confirm_time.
+// `priority_delay_us` applies if the successor merely has a higher priority.
+int64_t delay_us(StepDownReason reason, int64_t confirm_us, int64_t priority_delay_us);
 
 // StepDown hands leadership over cleanly. The virtual address is released first, so that the successor can take it at
 // once.
 
-class Resignation {
+class StepDown {
   public:
     struct View {
         int self;
         Voters voters;
-        PerPeer<LeadContender> peers;
+        PerPeer<LeaderCandidate> peers;
         bool needs_consensus;
         int64_t confirm_us;
         bool operation; // a running operation depends on this leader's lease
@@ -246,7 +245,7 @@ class Resignation {
         int64_t lease_until_us; // the latest end of the lease that may have been relied on
         int64_t now_us;
     };
-    // Requests a handover, which starts once no operation depends on the lease, or after kOperationPatienceUs. A
+    // Requests a handover, which starts once no operation depends on the lease, or after kOperationTimeoutUs. A
     // negative `successor` picks the best peer. Returns false if the successor is not able to lead, or if a handover is
     // already in progress.
     bool request(int successor, const View &view);
@@ -255,22 +254,22 @@ class Resignation {
     void end();
 
     // Returns true once the leader has given up its lease for a handover.
-    bool resigns() const { return resigned_us_ != 0; }
+    bool has_begun() const { return began_us_ != 0; }
 
   private:
     struct Request {
         int successor;
         int64_t at_us;
     };
-    void resign(Successor successor, const View &view);
+    void begin(Successor successor, const View &view);
 
     std::optional<Request> request_;
-    Successor wanted_;        // the successor for which there is currently a reason
-    int64_t since_us_ = 0;    // the reason has held without a gap since this time
-    int64_t resigned_us_ = 0; // 0 if the leader has not resigned
+    Successor wanted_;     // the successor for which there is currently a reason
+    int64_t since_us_ = 0; // the reason has held without a gap since this time
+    int64_t began_us_ = 0; // 0 if the leader has not stepped down
     int64_t lease_until_us_ = 0;
     bool asked_ = false; // the engine has been asked to transfer leadership
-    int64_t calm_us_ = 30'000'000;
+    int64_t priority_delay_us_ = 30'000'000;
 };
 
 } // namespace pgbalancer

@@ -15,13 +15,13 @@ namespace {
 constexpr std::string_view kMemberLine = "pgbalancer member 1";
 
 // A joining peer starts over if it has not been admitted within this time and sees no leader.
-constexpr int64_t kJoinPatienceUs = 5'000'000;
+constexpr int64_t kJoinTimeoutUs = 5'000'000;
 constexpr int64_t kChoiceUs = 1'000'000;
 constexpr int64_t kDiskRetryUs = 10'000'000;
 // In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
 constexpr int64_t kSurvivorUs = 2'000'000;
 
-constexpr int64_t kRosterRetryUs = 200'000;
+constexpr int64_t kChangeRetryUs = 200'000;
 
 const char *verb_of(MemberStep step) {
     switch (step) {
@@ -42,7 +42,7 @@ std::string MemberRecord::text() const {
         .put("cluster", cluster)
         .put("member", member)
         .put("left", left)
-        .put("outlives", outlives)
+        .put("outlives", continues_alone)
         .put("promise_us", promise_us)
         .take();
 }
@@ -52,7 +52,7 @@ std::optional<MemberRecord> MemberRecord::from_text(std::string_view text) {
     MemberRecord record{.cluster = reader.text("cluster"),
                         .member = reader.number<uint64_t>("member"),
                         .left = reader.number<int>("left") == 1,
-                        .outlives = reader.number<int>("outlives") == 1,
+                        .continues_alone = reader.number<int>("outlives") == 1,
                         .promise_us = reader.number<int64_t>("promise_us")};
     if (reader.kind() != kMemberLine || record.cluster.empty() || record.member == 0) {
         return std::nullopt;
@@ -62,27 +62,27 @@ std::optional<MemberRecord> MemberRecord::from_text(std::string_view text) {
 
 int choose_founder(Voters configured, const PerPeer<Founder> &peers) {
     int best = -1;
-    int there = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Founder &peer = peers[static_cast<size_t>(i)];
-        if (peer.there && (configured & voter(i)) != 0) {
-            there++;
-            best = best < 0 || peer.priority > peers[static_cast<size_t>(best)].priority ? i : best;
+    int present = 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const Founder &peer = peers[i];
+        if (peer.present && (configured & voter(i)) != 0) {
+            present++;
+            best = best < 0 || peer.priority > peers[best].priority ? i : best;
         }
     }
-    return there >= majority_of(configured) ? best : -1;
+    return present >= majority_of(configured) ? best : -1;
 }
 
 bool is_chosen(int self, Voters configured, const PerPeer<Founder> &peers) {
-    int voices = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Founder &peer = peers[static_cast<size_t>(i)];
-        voices += peer.there && (configured & voter(i)) != 0 && peer.chosen == self ? 1 : 0;
+    int votes = 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const Founder &peer = peers[i];
+        votes += peer.present && (configured & voter(i)) != 0 && peer.chosen == self ? 1 : 0;
     }
-    return voices >= majority_of(configured);
+    return votes >= majority_of(configured);
 }
 
-bool gives_way(const Founding &own, const Founding &other) {
+bool yields_to(const Founding &own, const Founding &other) {
     if (own.founded || std::popcount(own.voters) > 1) {
         return false;
     }
@@ -100,47 +100,47 @@ Voters voters_among(std::span<const Consensus::Member> members) {
     return voters;
 }
 
-MemberChange next_change(int self, std::span<const Consensus::Member> members, const PerPeer<Presence> &peers) {
+MemberChange next_change(int self, std::span<const Consensus::Member> members, const PerPeer<PeerStatus> &peers) {
     const Voters voters = voters_among(members);
-    const Presence nobody;
-    const auto peer_with = [&](uint64_t id) -> const Presence & {
-        return peer_of(id) < 0 ? nobody : peers[static_cast<size_t>(peer_of(id))];
+    const PeerStatus absent;
+    const auto peer_with = [&](uint64_t id) -> const PeerStatus & {
+        return peer_of(id) < 0 ? absent : peers[peer_of(id)];
     };
     for (const Consensus::Member &member : members) {
-        const Presence &peer = peer_with(member.id);
-        const bool replaced = peer.there && peer.member != member.id;
-        if (peer_of(member.id) != self && (replaced || (peer.dismissed && !peer.there))) {
+        const PeerStatus &peer = peer_with(member.id);
+        const bool replaced = peer.present && peer.member != member.id;
+        if (peer_of(member.id) != self && (replaced || (peer.dismissed && !peer.present))) {
             return {.step = MemberStep::remove, .member = member.id, .voters = voters & ~voter(peer_of(member.id))};
         }
     }
-    const auto is_there = [&](const Consensus::Member &member) {
-        return peer_of(member.id) == self || peer_with(member.id).there;
+    const auto is_present = [&](const Consensus::Member &member) {
+        return peer_of(member.id) == self || peer_with(member.id).present;
     };
     for (const Consensus::Member &member : members) {
-        if (!member.votes || peer_of(member.id) == self || !peer_with(member.id).leaving || !is_there(member)) {
+        if (!member.votes || peer_of(member.id) == self || !peer_with(member.id).leaving || !is_present(member)) {
             continue;
         }
         const Voters rest = voters & ~voter(peer_of(member.id));
         const auto left = std::ranges::count_if(members, [&](const Consensus::Member &one) {
-            return one.votes && (rest & voter(peer_of(one.id))) != 0 && is_there(one);
+            return one.votes && (rest & voter(peer_of(one.id))) != 0 && is_present(one);
         });
         const auto lost =
-            std::ranges::find_if(members, [&](const Consensus::Member &one) { return one.votes && !is_there(one); });
+            std::ranges::find_if(members, [&](const Consensus::Member &one) { return one.votes && !is_present(one); });
         if (left < majority_of(rest) && lost != members.end()) {
             return {.step = MemberStep::remove, .member = lost->id, .voters = voters & ~voter(peer_of(lost->id))};
         }
         return {.step = MemberStep::retire, .member = member.id, .voters = rest};
     }
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Presence &peer = peers[static_cast<size_t>(i)];
-        if (i != self && peer.there && !peer.leaving && peer.member != 0 && (voters & voter(i)) == 0) {
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerStatus &peer = peers[i];
+        if (i != self && peer.present && !peer.leaving && peer.member != 0 && (voters & voter(i)) == 0) {
             return {.step = MemberStep::add, .member = peer.member, .voters = voters | voter(i)};
         }
     }
     return {.step = MemberStep::none, .member = 0, .voters = voters};
 }
 
-void OldLogWatch::look(uint64_t useless, int64_t now_us) {
+void OldLogWatch::update(uint64_t useless, int64_t now_us) {
     constexpr int64_t kPeriodUs = 100'000;
     if (useless == 0 || useless < useless_) {
         *this = {};
@@ -156,27 +156,27 @@ bool OldLogWatch::found() const {
     return periods_ >= kPeriods;
 }
 
-bool can_join_anew(int self, Voters voters, Voters current) {
+bool can_rejoin(int self, Voters voters, Voters current) {
     const Voters others = voters & ~voter(self);
     const int ready = std::popcount(others & current);
-    // In a cluster of two, a peer continues alone when the other has an empty directory; see Enrolment.
+    // In a cluster of two, a peer continues alone when the other has an empty directory; see PeerJoin.
     return ready >= majority_of(voters) || (std::popcount(others) == 1 && ready == 1);
 }
 
 // ---- Joining ----
 
-Enrolment::Enrolment(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us)
-    : parts_(parts), record_(record.value_or(MemberRecord())), started_us_(parts.outside.now_us()),
+PeerJoin::PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us)
+    : parts_(parts), record_(record.value_or(MemberRecord())), started_us_(parts.environment.now_us()),
       unbound_from_us_(started_us_ + record_.promise_us), promise_us_(promise_us) {}
 
-void Enrolment::turn(int64_t now_us) {
+void PeerJoin::turn(int64_t now_us) {
     if (failed_us_ != 0) {
         // Restart from time to time, because the disk problem may have been fixed.
         if (now_us - failed_us_ >= kDiskRetryUs) {
-            parts_.outside.end(Surroundings::End::anew);
+            parts_.environment.end(Surroundings::Exit::restart);
         }
     } else if (engine_) {
-        look_for_others(now_us);
+        check_other_clusters(now_us);
     } else if (record_.cluster.empty()) {
         form(now_us);
     } else {
@@ -184,27 +184,27 @@ void Enrolment::turn(int64_t now_us) {
     }
 }
 
-void Enrolment::form(int64_t now_us) {
+void PeerJoin::form(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     PerPeer<Founder> founders{};
     int known_by = -1;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers[i];
         if (!peers.is_alive(i, now_us) || !peer.configured) {
             continue;
         }
-        if (i != peers.self() && !peer.said.cluster.empty()) {
-            if (peer.said.leads) {
+        if (i != peers.self() && !peer.reported.cluster.empty()) {
+            if (peer.reported.leads) {
                 log_at(LogLevel::notice, "joining the watchdog cluster led by pgbalancer {} ({})", i,
                        peer.config.hostname);
-                begin({.cluster = peer.said.cluster, .member = new_member(peers.self())}, false, now_us);
+                begin({.cluster = peer.reported.cluster, .member = new_member(peers.self())}, false, now_us);
                 return;
             }
             known_by = i;
         }
-        founders[static_cast<size_t>(i)] = {.there = true,
-                                            .priority = peer.config.priority,
-                                            .chosen = i == peers.self() ? founder_ : peer.said.founder};
+        founders[i] = {.present = true,
+                       .priority = peer.config.priority,
+                       .chosen = i == peers.self() ? founder_ : peer.reported.founder};
     }
     if (known_by >= 0) {
         founder_ = -1;
@@ -217,7 +217,7 @@ void Enrolment::form(int64_t now_us) {
         founder_ = choose_founder(peers.configured(), founders);
         chosen_us_ = now_us;
     }
-    founders[static_cast<size_t>(peers.self())].chosen = founder_;
+    founders[peers.self()].chosen = founder_;
     if (founder_ < 0) {
         obstacle_ = fmt::format(
             "a new watchdog cluster needs {} of the {} configured pgbalancers, and {} can be reached",
@@ -231,7 +231,7 @@ void Enrolment::form(int64_t now_us) {
     }
 }
 
-void Enrolment::resume(int64_t now_us) {
+void PeerJoin::resume(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     // The previous process may have promised a leader not to vote, and such promises are not saved.
     if (now_us < unbound_from_us_) {
@@ -241,28 +241,28 @@ void Enrolment::resume(int64_t now_us) {
     // After a clean shutdown, wait for a leader to readmit this pgbalancer. Also start if another peer already counts
     // it as a voter: the readmission has then begun, and may need this pgbalancer's vote.
     bool wanted = false;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Pulse &said = peers[i].said;
-        wanted = wanted || (i != peers.self() && peers.is_alive(i, now_us) && said.cluster == record_.cluster &&
-                            (said.leads || (said.voters & voter(peers.self())) != 0));
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers[i].reported;
+        wanted = wanted || (i != peers.self() && peers.is_alive(i, now_us) && reported.cluster == record_.cluster &&
+                            (reported.leads || (reported.voters & voter(peers.self())) != 0));
     }
-    if (record_.left && !wanted && !record_.outlives) {
+    if (record_.left && !wanted && !record_.continues_alone) {
         obstacle_ = "this pgbalancer shut down cleanly, and is waiting for a pgbalancer that shut down later";
         return;
     }
     begin(record_, false, now_us);
 }
 
-void Enrolment::begin(MemberRecord record, bool founds, int64_t now_us) {
-    const bool outlives = std::exchange(record.outlives, false);
+void PeerJoin::begin(MemberRecord record, bool founds, int64_t now_us) {
+    const bool continues_alone = std::exchange(record.continues_alone, false);
     record.promise_us = promise_us_;
-    record.left = record.left && !outlives;
-    if (Status kept = parts_.outside.remember(record); !kept) {
+    record.left = record.left && !continues_alone;
+    if (Status kept = parts_.environment.save_member(record); !kept) {
         fail(kept.error(), now_us);
         return;
     }
     record_ = std::move(record);
-    auto engine = parts_.outside.open_engine(record_.member, parts_.observer);
+    auto engine = parts_.environment.open_engine(record_.member, parts_.observer);
     if (!engine) {
         fail(engine.error(), now_us);
         return;
@@ -271,7 +271,7 @@ void Enrolment::begin(MemberRecord record, bool founds, int64_t now_us) {
     engine_since_us_ = now_us;
     founder_ = -1;
     obstacle_.clear();
-    Status status = founds ? engine_->found() : outlives ? engine_->outlive() : Ok{};
+    Status status = founds ? engine_->bootstrap() : continues_alone ? engine_->continue_alone() : Ok{};
     if (status) {
         status = engine_->start();
     }
@@ -280,95 +280,99 @@ void Enrolment::begin(MemberRecord record, bool founds, int64_t now_us) {
     }
 }
 
-void Enrolment::fail(const Error &why, int64_t now_us) {
+void PeerJoin::fail(const Error &why, int64_t now_us) {
     log_at(LogLevel::error, "could not save the watchdog state on this machine's disk: {}", why.message);
     obstacle_ = why.message;
     failed_us_ = now_us;
 }
 
 // Handles peers that belong to another cluster, or to none.
-void Enrolment::look_for_others(int64_t now_us) {
+void PeerJoin::check_other_clusters(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     const Voters voters = voters_among(engine_->members());
-    const bool founded = parts_.accord.number("founded") != 0;
+    const bool founded = parts_.proposal_queue.number("founded") != 0;
     bool led = engine_->role() == Consensus::Role::leader;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers[i];
         if (i == peers.self() || !peers.is_alive(i, now_us)) {
             continue;
         }
-        if (peer.said.cluster.empty()) {
+        if (peer.reported.cluster.empty()) {
             // The peer has lost its identity and cannot vote. With two voters, it cannot have committed anything alone.
             if (voters == (voter(i) | voter(peers.self())) && !led && !record_.left &&
                 now_us - std::max(peer.alive_since_us, engine_since_us_) >= kSurvivorUs) {
                 log_at(LogLevel::notice,
                        "pgbalancer {} has lost its watchdog directory; continuing with this pgbalancer's state", i);
-                outlive();
+                continue_alone();
                 return;
             }
             continue;
         }
-        if (peer.said.cluster == record_.cluster) {
-            led = led || peer.said.leads;
+        if (peer.reported.cluster == record_.cluster) {
+            led = led || peer.reported.leads;
             continue;
         }
-        const bool mine_ends = gives_way(
+        const bool mine_ends = yields_to(
             {.founded = founded, .voters = voters, .priority = peers.own_config().priority, .number = peers.self()},
-            {.founded = peer.said.founded, .voters = peer.said.voters, .priority = peer.config.priority, .number = i});
+            {.founded = peer.reported.founded,
+             .voters = peer.reported.voters,
+             .priority = peer.config.priority,
+             .number = i});
         if (mine_ends && voters == voter(peers.self())) {
             log_at(LogLevel::notice, "pgbalancer {} has also created a watchdog cluster; joining that cluster", i);
-            parts_.outside.end(Surroundings::End::forget);
+            parts_.environment.end(Surroundings::Exit::reset);
             return;
         }
-        if (founded && peer.said.founded && strangers_.allow()) {
+        if (founded && peer.reported.founded && other_cluster_log_.allow()) {
             log_at(LogLevel::error,
                    "pgbalancer {} ({}) belongs to another watchdog cluster ({}) than this pgbalancer ({}). Stop the "
                    "pgbalancer whose state you want to discard, remove the directory \"watchdog\" in its work_dir, and "
                    "start it again",
-                   i, peer.config.hostname, peer.said.cluster, record_.cluster);
+                   i, peer.config.hostname, peer.reported.cluster, record_.cluster);
         }
     }
-    if (voters == 0 && !led && now_us - engine_since_us_ > kJoinPatienceUs) {
+    if (voters == 0 && !led && now_us - engine_since_us_ > kJoinTimeoutUs) {
         log_at(LogLevel::notice,
                "the watchdog cluster lost its leader while this pgbalancer was joining; starting over");
-        parts_.outside.end(Surroundings::End::forget);
+        parts_.environment.end(Surroundings::Exit::reset);
     }
 }
 
-void Enrolment::remember() {
-    if (Status kept = parts_.outside.remember(record_); !kept) {
+void PeerJoin::save_member() {
+    if (Status kept = parts_.environment.save_member(record_); !kept) {
         log_at(LogLevel::error, "{}", kept.error().message);
     }
 }
 
-void Enrolment::set_left(bool left) {
+void PeerJoin::set_left(bool left) {
     record_.left = left;
-    remember();
+    save_member();
 }
 
-void Enrolment::outlive() {
-    record_.outlives = true;
-    remember();
-    parts_.outside.end(Surroundings::End::anew);
+void PeerJoin::continue_alone() {
+    record_.continues_alone = true;
+    save_member();
+    parts_.environment.end(Surroundings::Exit::restart);
 }
 
 // ---- Managing the members ----
 
-void Roster::turn(Consensus &engine, const std::string &cluster, int64_t now_us) {
+void PeerList::turn(Consensus &engine, const std::string &cluster, int64_t now_us) {
     if (busy_ || now_us < not_before_us_) {
         return;
     }
     const std::vector<Consensus::Member> members = engine.members();
-    const PerPeer<Presence> peers = presences(cluster, now_us);
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        dismissed_ &= peers[static_cast<size_t>(i)].there ? ~voter(i) : ~Voters{0}; // a dismissed peer has returned
+    const PerPeer<PeerStatus> peers = peer_statuses(cluster, now_us);
+    for (int i = 0; i < kPeerNumbers; i++) {
+        dismissed_ &= peers[i].present ? ~voter(i) : ~Voters{0}; // a dismissed peer has returned
     }
-    if (accord_.number("founded") == 0 && std::popcount(voters_among(members)) >= majority_of(peers_.configured())) {
+    if (proposal_queue_.number("founded") == 0 &&
+        std::popcount(voters_among(members)) >= majority_of(peers_.configured())) {
         propose(engine, "founded", 1, now_us);
         return;
     }
     const MemberChange change = next_change(peers_.self(), members, peers);
-    if (accord_.number("voters") != change.voters) {
+    if (proposal_queue_.number("voters") != change.voters) {
         propose(engine, "voters", change.voters, now_us);
         return;
     }
@@ -389,43 +393,42 @@ void Roster::turn(Consensus &engine, const std::string &cluster, int64_t now_us)
     }
 }
 
-PerPeer<Presence> Roster::presences(const std::string &cluster, int64_t now_us) const {
-    PerPeer<Presence> presences{};
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+PerPeer<PeerStatus> PeerList::peer_statuses(const std::string &cluster, int64_t now_us) const {
+    PerPeer<PeerStatus> peer_statuses{};
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
-        presences[static_cast<size_t>(i)] = {.there = peers_.is_alive(i, now_us) && peer.said.cluster == cluster &&
-                                                      peer.said.member != 0,
-                                             .member = peer.said.member,
-                                             .leaving = peer.said.leaving,
-                                             .dismissed = (dismissed_ & voter(i)) != 0};
+        peer_statuses[i] = {.present = peers_.is_alive(i, now_us) && peer.reported.cluster == cluster &&
+                                       peer.reported.member != 0,
+                            .member = peer.reported.member,
+                            .leaving = peer.reported.leaving,
+                            .dismissed = (dismissed_ & voter(i)) != 0};
     }
-    return presences;
+    return peer_statuses;
 }
 
 // Returns true if a majority of the current voters knows the planned set of voters.
-bool Roster::is_announced(std::span<const Consensus::Member> members, const PerPeer<Presence> &peers) const {
-    const uint64_t revision = accord_.revision_of("voters");
+bool PeerList::is_announced(std::span<const Consensus::Member> members, const PerPeer<PeerStatus> &peers) const {
+    const uint64_t revision = proposal_queue_.revision_of("voters");
     int informed = 0;
     for (const Consensus::Member &member : members) {
         const int number = peer_of(member.id);
         const bool knows =
-            number >= 0 && (number == peers_.self() || (peers[static_cast<size_t>(number)].there &&
-                                                        peers[static_cast<size_t>(number)].member == member.id &&
-                                                        peers_[number].said.revision >= revision));
+            number >= 0 && (number == peers_.self() || (peers[number].present && peers[number].member == member.id &&
+                                                        peers_[number].reported.revision >= revision));
         informed += member.votes && knows ? 1 : 0;
     }
     return informed >= majority_of(voters_among(members));
 }
 
-void Roster::propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us) {
+void PeerList::propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us) {
     busy_ = true;
     engine.propose(fmt::format(R"({{"set":{{"{}":{}}}}})", name, value), done(now_us));
 }
 
-Consensus::Done Roster::done(int64_t now_us) {
+Consensus::Done PeerList::done(int64_t now_us) {
     return [this, now_us](Consensus::Outcome outcome) {
         busy_ = false;
-        not_before_us_ = outcome == Consensus::Outcome::committed ? 0 : now_us + kRosterRetryUs;
+        not_before_us_ = outcome == Consensus::Outcome::committed ? 0 : now_us + kChangeRetryUs;
     };
 }
 

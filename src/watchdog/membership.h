@@ -25,10 +25,10 @@ namespace pgbalancer {
 // A MemberRecord is this pgbalancer's cluster membership, as saved in work_dir/watchdog/member. Pure.
 
 struct MemberRecord {
-    std::string cluster;    // empty if this pgbalancer belongs to no cluster yet
-    uint64_t member = 0;    // this pgbalancer's identity in the cluster
-    bool left = false;      // this pgbalancer shut down cleanly, and does not vote until it is readmitted
-    bool outlives = false;  // the other members will never return: continue without them at the next start
+    std::string cluster;          // empty if this pgbalancer belongs to no cluster yet
+    uint64_t member = 0;          // this pgbalancer's identity in the cluster
+    bool left = false;            // this pgbalancer shut down cleanly, and does not vote until it is readmitted
+    bool continues_alone = false; // the other members will never return: continue without them at the next start
     int64_t promise_us = 0; // how long the saving process's promises to a leader last; the next start waits this long
 
     bool operator==(const MemberRecord &) const = default;
@@ -50,24 +50,25 @@ class Surroundings {
     // Called once per process. The returned engine is not started yet.
     virtual Result<std::unique_ptr<Consensus>> open_engine(uint64_t member, Consensus::Observer &observer) = 0;
 
-    virtual Status remember(const MemberRecord &record) = 0;
+    virtual Status save_member(const MemberRecord &record) = 0;
     // Saves the current agreed state, for use after a restart in which no peer can be reached.
-    virtual Status remember_agreed(std::string_view text) = 0;
+    virtual Status save_agreed(std::string_view text) = 0;
 
     // Sends a message to the supervisor. Returns false if the supervisor cannot take it now.
-    virtual bool tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) = 0;
+    virtual bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
+                                    std::optional<std::string_view> text) = 0;
     template <class Body>
-    bool tell_body(ControlType type, const Body &body, std::optional<std::string_view> text = std::nullopt) {
-        return tell(type, std::as_bytes(std::span(&body, 1)), text);
+    bool send_body(ControlType type, const Body &body, std::optional<std::string_view> text = std::nullopt) {
+        return send_to_supervisor(type, std::as_bytes(std::span(&body, 1)), text);
     }
 
-    // end() makes the process exit after this turn, cleanly (`ordered`) or to be restarted (`anew`). `forget` is like
-    // `anew`, but also deletes this pgbalancer's saved state of the cluster.
-    enum class End : uint8_t { ordered, anew, forget };
-    virtual void end(End how) = 0;
+    // end() makes the process exit after this turn, cleanly (`normal`) or to be restarted (`restart`). `reset` is like
+    // `restart`, but also deletes this pgbalancer's saved state of the cluster.
+    enum class Exit : uint8_t { normal, restart, reset };
+    virtual void end(Exit how) = 0;
 
     // Wakes the workers, which may be waiting for permission to acknowledge writes.
-    virtual void ring() {}
+    virtual void wake_workers() {}
 
   protected:
     ~Surroundings() = default;
@@ -77,7 +78,7 @@ class Surroundings {
 
 // A peer that is reachable and belongs to no cluster yet.
 struct Founder {
-    bool there = false;
+    bool present = false;
     int priority = 1;
     int chosen = -1; // the peer that this peer wants as founder
 };
@@ -86,20 +87,20 @@ struct Founder {
 int choose_founder(Voters configured, const PerPeer<Founder> &peers);
 bool is_chosen(int self, Voters configured, const PerPeer<Founder> &peers);
 
-// Two peers that could not reach each other may each have founded a cluster. gives_way() decides if `own` is given up.
+// Two peers that could not reach each other may each have founded a cluster. yields_to() decides if `own` is given up.
 struct Founding {
     bool founded = false; // the cluster is already operating
     Voters voters = 0;
     int priority = 1;
     int number = -1;
 };
-bool gives_way(const Founding &own, const Founding &other);
+bool yields_to(const Founding &own, const Founding &other);
 
 // ---- Changes of members ----
 
 // The leader's view of a peer.
-struct Presence {
-    bool there = false;     // the peer belongs to this cluster, and has sent a pulse recently
+struct PeerStatus {
+    bool present = false;   // the peer belongs to this cluster, and has sent a heartbeat recently
     uint64_t member = 0;    // the peer's identity; 0 if unknown
     bool leaving = false;   // the peer wants to shut down cleanly
     bool dismissed = false; // an operator has declared that the peer will not return
@@ -114,7 +115,7 @@ struct MemberChange {
 // Returns the next change; members change one at a time. A peer that lost its directory returns with a new identity,
 // and its old identity, which cannot vote, is removed first. A clean shutdown must not leave the others without a
 // majority, so lost members are removed while the leaving peer still votes. They are added again when they return.
-MemberChange next_change(int self, std::span<const Consensus::Member> members, const PerPeer<Presence> &peers);
+MemberChange next_change(int self, std::span<const Consensus::Member> members, const PerPeer<PeerStatus> &peers);
 
 Voters voters_among(std::span<const Consensus::Member> members);
 
@@ -125,7 +126,7 @@ Voters voters_among(std::span<const Consensus::Member> members);
 class OldLogWatch {
   public:
     // Call at every turn with Consensus::useless_appends().
-    void look(uint64_t useless, int64_t now_us);
+    void update(uint64_t useless, int64_t now_us);
     // Returns true if useless appends have lasted longer than a leader needs to find the end of a log that just lags.
     bool found() const;
 
@@ -137,7 +138,7 @@ class OldLogWatch {
 
 // Returns true if the others can replace this member's identity without its vote. `voters` is the leader's view.
 // `current` holds the other peers that are alive and as up to date as the leader, including the leader.
-bool can_join_anew(int self, Voters voters, Voters current);
+bool can_rejoin(int self, Voters voters, Voters current);
 
 // ---- Joining ----
 //
@@ -148,16 +149,16 @@ bool can_join_anew(int self, Voters voters, Voters current);
 // operating (`founded` in the agreed state) when a majority of the configured peers votes in it. Each peer belongs to
 // one cluster, so two clusters never operate at once. A cluster that is not yet operating gives way to a better one.
 
-class Enrolment {
+class PeerJoin {
   public:
     struct Parts {
-        Surroundings &outside;
+        Surroundings &environment;
         Consensus::Observer &observer;
         const PeerTable &peers;
-        const Accord &accord;
+        const ProposalQueue &proposal_queue;
     };
     // `promise_us` is the duration of the longest promise that this process will make.
-    Enrolment(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us);
+    PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us);
 
     void turn(int64_t now_us);
 
@@ -167,8 +168,8 @@ class Enrolment {
     const std::string &cluster() const { return record_.cluster; }
     uint64_t member() const { return engine_ ? record_.member : 0; }
     bool has_left() const { return record_.left; }
-    // Returns true if this pgbalancer has state with which it could continue alone; see outlive().
-    bool can_outlive() const { return engine_ || record_.left; }
+    // Returns true if this pgbalancer has state with which it could continue alone; see continue_alone().
+    bool can_continue_alone() const { return engine_ || record_.left; }
     int founder() const { return founder_; } // the peer that this pgbalancer wants as founder; -1 = none
     // Returns a message that explains why this pgbalancer does not take part yet, or an empty string if it does.
     const std::string &obstacle() const { return obstacle_; }
@@ -179,15 +180,15 @@ class Enrolment {
     // Records on disk that this pgbalancer no longer votes and is shutting down, or that the leader has readmitted it.
     void set_left(bool left);
     // Restarts the process to continue without the other voters, which are lost permanently.
-    void outlive();
+    void continue_alone();
 
   private:
     void form(int64_t now_us);
     void resume(int64_t now_us);
     void begin(MemberRecord record, bool founds, int64_t now_us);
     void fail(const Error &why, int64_t now_us);
-    void look_for_others(int64_t now_us);
-    void remember();
+    void check_other_clusters(int64_t now_us);
+    void save_member();
 
     Parts parts_;
     MemberRecord record_;
@@ -200,20 +201,20 @@ class Enrolment {
     int founder_ = -1;
     int64_t chosen_us_ = 0;
     std::string obstacle_;
-    LogThrottle strangers_{60'000};
+    LogThrottle other_cluster_log_{60'000};
 };
 
 // ---- Managing the members ----
 //
-// PeerList is the leader's management of members: admits new peers, retires leaving peers, and marks the cluster as
-// founded.
+// On the leader, PeerList admits new peers, retires leaving peers, and marks the cluster as founded.
 //
 // Before the voters change, the new set is published (`voters` in the agreed state), and a majority of the current
-// voters must have received it. lease_policy.h explains why.
+// voters must have received it. leader_lease.h explains why.
 
-class Roster {
+class PeerList {
   public:
-    Roster(const PeerTable &peers, const Accord &accord) : peers_(peers), accord_(accord) {}
+    PeerList(const PeerTable &peers, const ProposalQueue &proposal_queue)
+        : peers_(peers), proposal_queue_(proposal_queue) {}
 
     // Call at every turn while this pgbalancer leads and has applied all earlier commands.
     void turn(Consensus &engine, const std::string &cluster, int64_t now_us);
@@ -221,13 +222,13 @@ class Roster {
     bool is_busy() const { return busy_; }
 
   private:
-    PerPeer<Presence> presences(const std::string &cluster, int64_t now_us) const;
-    bool is_announced(std::span<const Consensus::Member> members, const PerPeer<Presence> &peers) const;
+    PerPeer<PeerStatus> peer_statuses(const std::string &cluster, int64_t now_us) const;
+    bool is_announced(std::span<const Consensus::Member> members, const PerPeer<PeerStatus> &peers) const;
     void propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us);
     Consensus::Done done(int64_t now_us);
 
     const PeerTable &peers_;
-    const Accord &accord_;
+    const ProposalQueue &proposal_queue_;
     Voters dismissed_ = 0;
     bool busy_ = false;
     int64_t not_before_us_ = 0;

@@ -19,8 +19,8 @@ namespace {
 
 constexpr size_t kEncryptAtOnceBytes = 65536;
 constexpr size_t kRecordBytes = 16384;
-constexpr size_t kStrangerReadBytes = 4096;
-constexpr uint64_t kMostHandshakeBytes = 40960; // with certificates; a few hundred without
+constexpr size_t kHandshakeReadBytes = 4096;
+constexpr uint64_t kMaxHandshakeBytes = 40960; // with certificates; a few hundred without
 
 // A reset counts as a normal close, because closing a connection with unread data resets it.
 Error network_error(int status) {
@@ -38,7 +38,7 @@ std::string other_address(uv_tcp_t *socket) {
     return read ? read->text() : "?";
 }
 
-constexpr size_t kMostAddresses = 8;
+constexpr size_t kMaxAddresses = 8;
 
 // The minimum retransmission timeout. It allows several retries within a lease of half a second. By default the kernel
 // would wait 200 ms, then 400 ms, and so on.
@@ -52,7 +52,7 @@ bool read_numeric(const PeerHost &host, sockaddr_storage &address) {
            uv_ip6_addr(host.name.c_str(), host.port, reinterpret_cast<sockaddr_in6 *>(&address)) == 0;
 }
 
-constexpr int kMostAcceptsPerTurn = 8; // lets other events run in between
+constexpr int kMaxAcceptsPerTurn = 8; // lets other events run in between
 
 } // namespace
 
@@ -80,7 +80,7 @@ void TlsLink::resume() {
         reinterpret_cast<uv_stream_t *>(socket_.get()),
         [](uv_handle_t *handle, size_t size, uv_buf_t *room) noexcept {
             const auto *link = static_cast<TlsLink *>(handle->data);
-            size = link != nullptr && link->open_ ? size : kStrangerReadBytes;
+            size = link != nullptr && link->open_ ? size : kHandshakeReadBytes;
             *room = uv_buf_init(static_cast<char *>(malloc(size)), static_cast<unsigned>(size));
         },
         [](uv_stream_t *stream, ssize_t size, const uv_buf_t *bytes) noexcept {
@@ -99,7 +99,7 @@ void TlsLink::on_read(ssize_t size, const char *bytes) {
     }
     received_ += static_cast<uint64_t>(size);
     heard_at_ms_ = uv_now(loop_);
-    if (!open_ && received_ > kMostHandshakeBytes) {
+    if (!open_ && received_ > kMaxHandshakeBytes) {
         end(Error{"the handshake is too long"});
         return;
     }
@@ -198,19 +198,19 @@ void TlsLink::end(const Error &why) {
 // ---- Connecting by TCP ----
 
 // The connect timeout is short: the kernel resends a lost first packet only after a second, so a new attempt is faster.
-PeerPatience PeerPatience::within(std::chrono::milliseconds election_timeout) {
-    PeerPatience patience;
-    patience.address =
+PeerTimeouts PeerTimeouts::within(std::chrono::milliseconds election_timeout) {
+    PeerTimeouts timeouts;
+    timeouts.address =
         std::clamp(election_timeout / 2, std::chrono::milliseconds(100), std::chrono::milliseconds(1000));
-    patience.silence = election_timeout * 3 / 2;
-    return patience;
+    timeouts.silence = election_timeout * 3 / 2;
+    return timeouts;
 }
 
-void set_peer_socket_options(int fd, const PeerPatience &patience) {
+void set_peer_socket_options(int fd, const PeerTimeouts &timeouts) {
     const int on = 1;
     const int seconds = 1;
     const int probes = 3;
-    const auto silence = static_cast<unsigned>(patience.silence.count());
+    const auto silence = static_cast<unsigned>(timeouts.silence.count());
     // Errors are ignored: if the kernel lacks an option, losses are only detected later.
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     setsockopt(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, &on, sizeof on);
@@ -228,8 +228,8 @@ struct PeerDial::Lookup {
     PeerDial *dial = nullptr; // null if the PeerDial has been destroyed
 };
 
-PeerDial::PeerDial(uv_loop_t *loop, PeerHost &host, const PeerPatience &patience, Done done)
-    : loop_(loop), host_(host), patience_(patience), done_(std::move(done)) {
+PeerDial::PeerDial(uv_loop_t *loop, PeerHost &host, const PeerTimeouts &timeouts, Done done)
+    : loop_(loop), host_(host), timeouts_(timeouts), done_(std::move(done)) {
     sockaddr_storage numeric{};
     if (read_numeric(host_, numeric)) {
         addresses_ = {numeric};
@@ -269,7 +269,7 @@ void PeerDial::look_up() {
         return;
     }
     lookup_ = lookup.release();
-    timer_.arm<&PeerDial::on_time_out>(loop_, patience_.lookup, this);
+    timer_.arm<&PeerDial::on_time_out>(loop_, timeouts_.lookup, this);
 }
 
 void PeerDial::on_found(int status, const addrinfo *found) {
@@ -278,7 +278,7 @@ void PeerDial::on_found(int status, const addrinfo *found) {
     }
     if (status == 0) {
         host_.known.clear();
-        for (; found != nullptr && host_.known.size() < kMostAddresses; found = found->ai_next) {
+        for (; found != nullptr && host_.known.size() < kMaxAddresses; found = found->ai_next) {
             memcpy(&host_.known.emplace_back(), found->ai_addr, found->ai_addrlen);
         }
     } else {
@@ -304,7 +304,7 @@ void PeerDial::try_next() {
         socket_->data = this;
         uv_os_fd_t fd = -1;
         uv_fileno(reinterpret_cast<uv_handle_t *>(socket_.get()), &fd);
-        set_peer_socket_options(fd, patience_);
+        set_peer_socket_options(fd, timeouts_);
         auto request = std::make_unique<uv_connect_t>();
         status = uv_tcp_connect(request.get(), socket_.get(), reinterpret_cast<const sockaddr *>(&address),
                                 [](uv_connect_t *request, int result) noexcept {
@@ -315,7 +315,7 @@ void PeerDial::try_next() {
                                 });
         if (status == 0) {
             (void)request.release(); // the callback frees the request
-            timer_.arm<&PeerDial::on_time_out>(loop_, patience_.address, this);
+            timer_.arm<&PeerDial::on_time_out>(loop_, timeouts_.address, this);
             return;
         }
     }
@@ -350,8 +350,8 @@ void PeerDial::on_time_out() {
 // ---- Calling a peer ----
 
 PeerCall::PeerCall(uv_loop_t *loop, const PeerCredentials &credentials, PeerContact &contact, Hello hello,
-                   const PeerPatience &patience, Done done)
-    : loop_(loop), credentials_(credentials), contact_(contact), hello_(std::move(hello)), patience_(patience),
+                   const PeerTimeouts &timeouts, Done done)
+    : loop_(loop), credentials_(credentials), contact_(contact), hello_(std::move(hello)), timeouts_(timeouts),
       done_(std::move(done)) {
     dial();
 }
@@ -359,7 +359,7 @@ PeerCall::PeerCall(uv_loop_t *loop, const PeerCredentials &credentials, PeerCont
 void PeerCall::dial() {
     timer_.disarm();
     dial_ = std::make_unique<PeerDial>(
-        loop_, contact_.host, patience_,
+        loop_, contact_.host, timeouts_,
         [this](UvHandle<uv_tcp_t> socket, const std::string &why) { on_dialled(std::move(socket), why); });
 }
 
@@ -370,8 +370,8 @@ void PeerCall::on_dialled(UvHandle<uv_tcp_t> socket, const std::string &why) {
         return;
     }
     frames_ = {};
-    link_.reset(new TlsLink(std::move(socket), credentials_.call(contact_.config.id, contact_.way), *this));
-    timer_.arm<&PeerCall::on_time_out>(loop_, patience_.greeting, this);
+    link_.reset(new TlsLink(std::move(socket), credentials_.call(contact_.config.id, contact_.key_index), *this));
+    timer_.arm<&PeerCall::on_time_out>(loop_, timeouts_.greeting, this);
     link_->start();
 }
 
@@ -386,7 +386,7 @@ void PeerCall::on_open() {
 void PeerCall::on_bytes(std::string_view bytes) {
     frames_.add(bytes);
     std::string_view frame;
-    const FrameReader::Found found = frames_.next(kMostHelloBytes, frame);
+    const FrameReader::Found found = frames_.next(kMaxHelloBytes, frame);
     if (found == FrameReader::Found::nothing) {
         return;
     }
@@ -394,7 +394,7 @@ void PeerCall::on_bytes(std::string_view bytes) {
     if (!welcome) {
         fail("the answer does not come from a pgbalancer", true);
     } else if (!welcome->refusal.empty()) {
-        fail(std::string(kItRefuses) + welcome->refusal, true);
+        fail(std::string(kRefusalPrefix) + welcome->refusal, true);
     } else {
         timer_.disarm();
         const Done done = std::move(done_);
@@ -404,8 +404,8 @@ void PeerCall::on_bytes(std::string_view bytes) {
 
 // A peer that does not know the key sends a TLS alert. A peer that just closes the connection may be shutting down.
 void PeerCall::on_end(const Error &why) {
-    if (++ways_tried_ < credentials_.ways()) {
-        contact_.way = (contact_.way + 1) % credentials_.ways();
+    if (++keys_tried_ < credentials_.key_count()) {
+        contact_.key_index = (contact_.key_index + 1) % credentials_.key_count();
         link_.reset();
         dial();
         return;
@@ -427,12 +427,12 @@ void PeerCall::fail(const std::string &problem, bool refused) {
 
 // ---- Accepting callers ----
 
-class PeerDoor::Stranger final : private TlsLink::Owner {
+class PeerAcceptor::PendingCaller final : private TlsLink::Owner {
   public:
-    Stranger(PeerDoor &door, UvHandle<uv_tcp_t> socket)
-        : door_(door), link_(new TlsLink(std::move(socket), door.credentials_->answer(), *this)),
+    PendingCaller(PeerAcceptor &acceptor, UvHandle<uv_tcp_t> socket)
+        : acceptor_(acceptor), link_(new TlsLink(std::move(socket), acceptor.credentials_->answer(), *this)),
           address_(link_->address()) {
-        timer_.arm<&Stranger::on_time_out>(door.loop_, door.patience_.greeting, this);
+        timer_.arm<&PendingCaller::on_time_out>(acceptor.loop_, acceptor.timeouts_.greeting, this);
         link_->start();
     }
     const std::string &address() const { return address_; }
@@ -441,47 +441,47 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
     void on_bytes(std::string_view bytes) override {
         frames_.add(bytes);
         std::string_view frame;
-        const FrameReader::Found found = frames_.next(kMostHelloBytes, frame);
+        const FrameReader::Found found = frames_.next(kMaxHelloBytes, frame);
         if (found == FrameReader::Found::nothing) {
             return;
         }
         const auto hello = found == FrameReader::Found::frame ? Hello::from_text(frame) : std::nullopt;
         const std::string refusal =
-            hello ? door_.owner_.judge(*hello, *link_) : "the caller is not a compatible pgbalancer";
+            hello ? acceptor_.owner_.check_caller(*hello, *link_) : "the caller is not a compatible pgbalancer";
         if (!refusal.empty()) {
             refuse(refusal);
             return;
         }
-        Visitor visitor{.hello = *hello, .link = std::move(link_), .early = frames_.take_rest()};
-        PeerDoor &door = door_;
-        door.remove(*this);
-        door.owner_.on_visitor(std::move(visitor));
+        Accepted caller{.hello = *hello, .link = std::move(link_), .early = frames_.take_rest()};
+        PeerAcceptor &acceptor = acceptor_;
+        acceptor.remove(*this);
+        acceptor.owner_.on_accepted(std::move(caller));
     }
     // Sends the reason to the caller, which has until the greeting timeout to read it.
     void refuse(const std::string &why) {
         link_->write_frame(Welcome{.refusal = why}.text());
         link_->finish();
         refused_ = true;
-        door_.owner_.on_refused(address_, why, true);
+        acceptor_.owner_.on_refused(address_, why, true);
     }
     void on_end(const Error &why) override {
-        const std::string &problem = link_->session().introduction().problem;
+        const std::string &problem = link_->session().handshake().problem;
         leave(!problem.empty() || why.message.empty() ? problem : "the handshake failed: " + why.message);
     }
     void on_time_out() { leave("the caller did not identify itself in time"); }
     // Drops the caller. `why` is empty if the caller closed the connection itself, as a port check does.
     void leave(const std::string &why) {
-        PeerDoor &door = door_;
+        PeerAcceptor &acceptor = acceptor_;
         const std::string address = address_;
-        const bool is_news = !refused_ && !why.empty();
-        const bool is_peer = link_ && !link_->session().introduction().problem.empty();
-        door.remove(*this);
-        if (is_news) {
-            door.owner_.on_refused(address, why, is_peer);
+        const bool is_new = !refused_ && !why.empty();
+        const bool is_peer = link_ && !link_->session().handshake().problem.empty();
+        acceptor.remove(*this);
+        if (is_new) {
+            acceptor.owner_.on_refused(address, why, is_peer);
         }
     }
 
-    PeerDoor &door_;
+    PeerAcceptor &acceptor_;
     TlsLinkPtr link_;
     std::string address_;
     FrameReader frames_;
@@ -489,21 +489,21 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
     UvTimer timer_;
 };
 
-PeerDoor::PeerDoor(uv_loop_t *loop, const std::vector<int> &listeners, Owner &owner)
+PeerAcceptor::PeerAcceptor(uv_loop_t *loop, const std::vector<int> &listeners, Owner &owner)
     : loop_(loop), owner_(owner), listeners_(listeners) {}
 
-PeerDoor::~PeerDoor() = default;
+PeerAcceptor::~PeerAcceptor() = default;
 
-void PeerDoor::use(const PeerCredentials &credentials, const PeerPatience &patience) {
-    strangers_.clear();
+void PeerAcceptor::use(const PeerCredentials &credentials, const PeerTimeouts &timeouts) {
+    pending_.clear();
     credentials_ = &credentials;
-    patience_ = patience;
+    timeouts_ = timeouts;
     if (polls_.empty()) {
         listen();
     }
 }
 
-void PeerDoor::listen() {
+void PeerAcceptor::listen() {
     for (const int listener : listeners_) {
         auto poll = std::make_unique<uv_poll_t>();
         if (uv_poll_init(loop_, poll.get(), listener) != 0) {
@@ -514,25 +514,25 @@ void PeerDoor::listen() {
         uv_poll_start(added.get(), UV_READABLE, [](uv_poll_t *ready, int, int) noexcept {
             uv_os_fd_t fd = -1;
             uv_fileno(reinterpret_cast<uv_handle_t *>(ready), &fd);
-            if (auto *door = static_cast<PeerDoor *>(ready->data); door != nullptr) {
-                door->accept_some(fd);
+            if (auto *acceptor = static_cast<PeerAcceptor *>(ready->data); acceptor != nullptr) {
+                acceptor->accept_some(fd);
             }
         });
     }
 }
 
-void PeerDoor::accept_some(int listener) {
-    for (int i = 0; i < kMostAcceptsPerTurn; i++) {
+void PeerAcceptor::accept_some(int listener) {
+    for (int i = 0; i < kMaxAcceptsPerTurn; i++) {
         UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
         if (!fd) {
             if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
                 polls_.clear(); // the listener would stay readable, and the loop would spin
-                pause_.arm<&PeerDoor::listen>(loop_, std::chrono::milliseconds(100), this);
+                pause_.arm<&PeerAcceptor::listen>(loop_, std::chrono::milliseconds(100), this);
             }
             return;
         }
         make_room();
-        set_peer_socket_options(fd.get(), patience_);
+        set_peer_socket_options(fd.get(), timeouts_);
         auto socket = std::make_unique<uv_tcp_t>();
         if (uv_tcp_init(loop_, socket.get()) != 0) {
             return;
@@ -540,26 +540,26 @@ void PeerDoor::accept_some(int listener) {
         UvHandle<uv_tcp_t> owned(socket.release());
         if (uv_tcp_open(owned.get(), fd.get()) == 0) {
             fd.release();
-            strangers_.push_back(std::make_unique<Stranger>(*this, std::move(owned)));
+            pending_.push_back(std::make_unique<PendingCaller>(*this, std::move(owned)));
         }
     }
 }
 
-void PeerDoor::make_room() {
-    if (strangers_.size() < kMostStrangers) {
+void PeerAcceptor::make_room() {
+    if (pending_.size() < kMaxPendingCallers) {
         return;
     }
     std::map<std::string_view, size_t> count;
-    for (const auto &stranger : strangers_) {
-        count[stranger->address()]++;
+    for (const auto &caller : pending_) {
+        count[caller->address()]++;
     }
     const auto most = std::ranges::max_element(count, {}, [](const auto &entry) { return entry.second; });
-    strangers_.erase(
-        std::ranges::find_if(strangers_, [&](const auto &stranger) { return stranger->address() == most->first; }));
+    pending_.erase(
+        std::ranges::find_if(pending_, [&](const auto &caller) { return caller->address() == most->first; }));
 }
 
-void PeerDoor::remove(const Stranger &stranger) {
-    strangers_.remove_if([&stranger](const auto &other) { return other.get() == &stranger; });
+void PeerAcceptor::remove(const PendingCaller &caller) {
+    pending_.remove_if([&caller](const auto &other) { return other.get() == &caller; });
 }
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// peer_connection.h: one encrypted connection between two peers, on libuv. PeerCall opens it, PeerListener accepts it,
+// peer_connection.h: one encrypted connection between two peers, on libuv. PeerCall opens it, PeerAcceptor accepts it,
 // and TlsLink then carries its bytes. peer_network.h decides which connections exist. Runs in the watchdog process;
 // nothing blocks.
 #pragma once
@@ -19,8 +19,6 @@
 namespace pgbalancer {
 
 // ---- Handles of libuv ----
-//
-// These are owning pointers for libuv's handles.
 //
 // libuv uses a handle's memory for a while after the handle is closed. So each handle has its own allocation, which is
 // freed in the close callback. The handle's `data` becomes null when the owner releases it, and a callback that finds
@@ -180,17 +178,17 @@ using TlsLinkPtr = RetiredPtr<TlsLink>;
 // The addresses are tried in order. If the lookup fails or hangs, the addresses of the last successful lookup are used.
 
 // Timeouts for connections between peers.
-struct PeerPatience {
+struct PeerTimeouts {
     std::chrono::milliseconds lookup{500};
     std::chrono::milliseconds address{500};   // for one address to accept the connection
     std::chrono::milliseconds greeting{2000}; // then, for the TLS handshake and the first frame of each side
     std::chrono::milliseconds silence{900};   // for TCP to acknowledge sent data
 
-    static PeerPatience within(std::chrono::milliseconds election_timeout);
+    static PeerTimeouts within(std::chrono::milliseconds election_timeout);
 };
 
 // Configures a socket between peers to send data at once, and to detect a dead connection quickly.
-void set_peer_socket_options(int fd, const PeerPatience &patience);
+void set_peer_socket_options(int fd, const PeerTimeouts &timeouts);
 
 struct PeerHost {
     std::string name; // or a numeric address
@@ -204,7 +202,7 @@ class PeerDial {
     using Done = std::function<void(UvHandle<uv_tcp_t> socket, const std::string &why)>;
 
     // `host` must outlive this object.
-    PeerDial(uv_loop_t *loop, PeerHost &host, const PeerPatience &patience, Done done);
+    PeerDial(uv_loop_t *loop, PeerHost &host, const PeerTimeouts &timeouts, Done done);
     ~PeerDial();
     PeerDial(const PeerDial &) = delete;
     PeerDial &operator=(const PeerDial &) = delete;
@@ -220,7 +218,7 @@ class PeerDial {
 
     uv_loop_t *loop_;
     PeerHost &host_;
-    PeerPatience patience_;
+    PeerTimeouts timeouts_;
     Done done_;
     Lookup *lookup_ = nullptr; // the lookup in progress; its callback frees it
     std::vector<sockaddr_storage> addresses_;
@@ -232,19 +230,19 @@ class PeerDial {
 
 // ---- Calling a peer ----
 //
-// A PeerCall is an outgoing connection to a peer: connects, sets up TLS, and authenticates both sides.
+// A PeerCall is an outgoing connection to a peer. It connects, sets up TLS, and authenticates both sides.
 
 // How to reach a peer.
 struct PeerContact {
     PeerConfig config;
     PeerHost host;
-    size_t way = 0; // the index of the key that was used last; see PeerCredentials::ways()
+    size_t key_index = 0; // the index of the key that was used last; see PeerCredentials::key_count()
 
     explicit PeerContact(const PeerConfig &peer) : config(peer), host{peer.hostname, peer.wd_port, {}} {}
 };
 
 // This prefix is followed by the peer's reason.
-inline constexpr std::string_view kItRefuses = "the peer refuses: ";
+inline constexpr std::string_view kRefusalPrefix = "the peer refuses: ";
 
 class PeerCall final : private TlsLink::Owner {
   public:
@@ -259,7 +257,7 @@ class PeerCall final : private TlsLink::Owner {
     // `done` is called once, from the loop, and may destroy the call. `loop`, `credentials` and `contact` must outlive
     // the call.
     PeerCall(uv_loop_t *loop, const PeerCredentials &credentials, PeerContact &contact, Hello hello,
-             const PeerPatience &patience, Done done);
+             const PeerTimeouts &timeouts, Done done);
 
   private:
     void dial();
@@ -274,9 +272,9 @@ class PeerCall final : private TlsLink::Owner {
     const PeerCredentials &credentials_;
     PeerContact &contact_;
     Hello hello_;
-    PeerPatience patience_;
+    PeerTimeouts timeouts_;
     Done done_;
-    size_t ways_tried_ = 0;
+    size_t keys_tried_ = 0;
     std::unique_ptr<PeerDial> dial_;
     TlsLinkPtr link_;
     FrameReader frames_;
@@ -285,16 +283,16 @@ class PeerCall final : private TlsLink::Owner {
 
 // ---- Accepting callers ----
 //
-// PeerListener accepts connections from other peers, and passes them on once the caller is authenticated.
+// PeerAcceptor accepts connections from other peers, and passes them on once the caller is authenticated.
 //
-// A caller that is not yet authenticated is a Stranger. When there are too many, the oldest Stranger from the address
-// with the most Strangers is dropped.
+// A caller that is not yet authenticated is a PendingCaller. When there are too many, the oldest PendingCaller from the
+// address with the most PendingCallers is dropped.
 
-class PeerDoor {
+class PeerAcceptor {
   public:
-    static constexpr size_t kMostStrangers = 32;
+    static constexpr size_t kMaxPendingCallers = 32;
 
-    struct Visitor {
+    struct Accepted {
         Hello hello;
         TlsLinkPtr link;   // the owner must send a Welcome on this link
         std::string early; // data that arrived after the Hello
@@ -302,8 +300,8 @@ class PeerDoor {
     class Owner {
       public:
         // Returns why the caller with this Hello and link is refused, or an empty string to accept it.
-        virtual std::string judge(const Hello &hello, const TlsLink &link) = 0;
-        virtual void on_visitor(Visitor visitor) = 0;
+        virtual std::string check_caller(const Hello &hello, const TlsLink &link) = 0;
+        virtual void on_accepted(Accepted caller) = 0;
         // `is_peer` is true if the caller behaves like a pgbalancer. Other programs also connect to open ports.
         virtual void on_refused(const std::string &address, const std::string &why, bool is_peer) = 0;
 
@@ -312,30 +310,30 @@ class PeerDoor {
     };
 
     // The descriptors in `listeners` are not taken over. They, `loop` and `owner` must outlive this object.
-    PeerDoor(uv_loop_t *loop, const std::vector<int> &listeners, Owner &owner);
-    ~PeerDoor();
-    PeerDoor(const PeerDoor &) = delete;
-    PeerDoor &operator=(const PeerDoor &) = delete;
+    PeerAcceptor(uv_loop_t *loop, const std::vector<int> &listeners, Owner &owner);
+    ~PeerAcceptor();
+    PeerAcceptor(const PeerAcceptor &) = delete;
+    PeerAcceptor &operator=(const PeerAcceptor &) = delete;
 
     // Uses these credentials from now on. Callers that are still in the handshake are dropped and must reconnect.
-    void use(const PeerCredentials &credentials, const PeerPatience &patience);
+    void use(const PeerCredentials &credentials, const PeerTimeouts &timeouts);
 
   private:
-    class Stranger;
+    class PendingCaller;
 
     void listen();
     void accept_some(int listener);
     void make_room();
-    void remove(const Stranger &stranger);
+    void remove(const PendingCaller &caller);
 
     uv_loop_t *loop_;
     const PeerCredentials *credentials_ = nullptr;
-    PeerPatience patience_;
+    PeerTimeouts timeouts_;
     Owner &owner_;
     std::vector<int> listeners_;
     std::vector<UvHandle<uv_poll_t>> polls_;
-    UvTimer pause_;                                  // resumes listening after descriptors or memory ran out
-    std::list<std::unique_ptr<Stranger>> strangers_; // the oldest first
+    UvTimer pause_;                                     // resumes listening after descriptors or memory ran out
+    std::list<std::unique_ptr<PendingCaller>> pending_; // the oldest first
 };
 
 } // namespace pgbalancer

@@ -11,66 +11,66 @@ namespace pgbalancer {
 namespace {
 
 // One list of fields serves both writing and reading, so that neither can miss a field.
-template <class Each> void for_each_field(Each each, auto &pulse) {
-    each("version", pulse.version);
-    each("cluster", pulse.cluster);
-    each("member", pulse.member);
-    each("process", pulse.process);
-    each("sent", pulse.sent_us);
-    each("wall", pulse.wall_us);
-    each("to_process", pulse.to_process);
-    each("echo", pulse.echo_us);
-    each("leads", pulse.leads);
-    each("term", pulse.term);
-    each("leader", pulse.leader);
-    each("promise", pulse.promise_us);
-    each("released", pulse.released_us);
-    each("free", pulse.free_us);
-    each("voters", pulse.voters);
-    each("planned", pulse.planned);
-    each("granted", pulse.granted_us);
-    each("speaks", pulse.speaks);
-    each("silence", pulse.silence_us);
-    each("unable", pulse.unable);
-    each("founded", pulse.founded);
-    each("revision", pulse.revision);
-    each("in_force", pulse.in_force);
-    each("complied", pulse.complied);
-    each("gap", pulse.gap);
-    each("witness", pulse.witness);
-    each("address", pulse.address);
-    each("unfit", pulse.unfit);
-    each("no_disk", pulse.no_disk);
-    each("leaving", pulse.leaving);
-    each("founder", pulse.founder);
-    each("lost_0", pulse.lost[0]);
-    each("lost_1", pulse.lost[1]);
-    each("known_0", pulse.known[0]);
-    each("known_1", pulse.known[1]);
+template <class Each> void for_each_field(Each each, auto &heartbeat) {
+    each("version", heartbeat.version);
+    each("cluster", heartbeat.cluster);
+    each("member", heartbeat.member);
+    each("process", heartbeat.process);
+    each("sent", heartbeat.sent_us);
+    each("wall", heartbeat.wall_us);
+    each("to_process", heartbeat.to_process);
+    each("echo", heartbeat.echo_us);
+    each("leads", heartbeat.leads);
+    each("term", heartbeat.term);
+    each("leader", heartbeat.leader);
+    each("promise", heartbeat.promise_us);
+    each("released", heartbeat.released_us);
+    each("free", heartbeat.free_us);
+    each("voters", heartbeat.voters);
+    each("planned", heartbeat.planned);
+    each("granted", heartbeat.granted_us);
+    each("speaks", heartbeat.speaks);
+    each("silence", heartbeat.silence_us);
+    each("unable", heartbeat.unable);
+    each("founded", heartbeat.founded);
+    each("revision", heartbeat.revision);
+    each("in_force", heartbeat.in_force);
+    each("complied", heartbeat.complied);
+    each("gap", heartbeat.gap);
+    each("witness", heartbeat.witness);
+    each("address", heartbeat.address);
+    each("unfit", heartbeat.unfit);
+    each("no_disk", heartbeat.no_disk);
+    each("leaving", heartbeat.leaving);
+    each("founder", heartbeat.founder);
+    each("lost_0", heartbeat.lost[0]);
+    each("lost_1", heartbeat.lost[1]);
+    each("known_0", heartbeat.known[0]);
+    each("known_1", heartbeat.known[1]);
 }
 
 // No peer makes a longer promise. A longer reported promise is cut to this length.
-constexpr int64_t kLongestPromiseUs = 60'000'000;
+constexpr int64_t kMaxPromiseUs = 60'000'000;
 constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
 
 } // namespace
 
 // ---- The message ----
 
-std::string Pulse::text() const {
-    PeerMessageWriter writer(kPulseKind);
+std::string PeerHeartbeat::text() const {
+    PeerMessageWriter writer(kHeartbeatKind);
     for_each_field([&writer](const char *name, const auto &value) { writer.put(name, value); }, *this);
     return writer.take();
 }
 
-std::optional<Pulse> Pulse::from_text(std::string_view text) {
+std::optional<PeerHeartbeat> PeerHeartbeat::from_text(std::string_view text) {
     const PeerMessageReader reader(text);
-    if (reader.kind() != kPulseKind) {
+    if (reader.kind() != kHeartbeatKind) {
         return std::nullopt;
     }
-    Pulse pulse;
-    for_each_field([&reader](const char *name, auto &value) { reader.read(name, value); }, pulse);
-    return pulse;
+    PeerHeartbeat heartbeat;
+    for_each_field([&reader](const char *name, auto &value) { reader.read(name, value); }, heartbeat);
+    return heartbeat;
 }
 
 // ---- The peers ----
@@ -97,7 +97,7 @@ void PeerTable::configure(const Config &config) {
 
 Voters PeerTable::configured() const {
     Voters all = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         all |= (*this)[i].configured ? voter(i) : 0;
     }
     return all;
@@ -108,22 +108,22 @@ int64_t clock_ahead(int64_t theirs, int64_t ours, int64_t round_trip_us) {
     return least > 0 ? least : std::min<int64_t>(least + round_trip_us, 0);
 }
 
-void PeerTable::on_pulse(int number, Pulse pulse, int64_t now_us, int64_t wall_us) {
+void PeerTable::on_heartbeat(int number, PeerHeartbeat heartbeat, int64_t now_us, int64_t wall_us) {
     PeerRecord &peer = at(number);
-    if (!is_alive(number, now_us) || peer.said.process != pulse.process) {
+    if (!is_alive(number, now_us) || peer.reported.process != heartbeat.process) {
         peer.alive_since_us = now_us;
     }
-    peer.said = std::move(pulse);
+    peer.reported = std::move(heartbeat);
     peer.heard_us = now_us;
     const int64_t answered = answered_us(number);
-    if (answered > 0 && peer.said.wall_us > 0) {
-        peer.clock_ahead_us = clock_ahead(peer.said.wall_us, wall_us, now_us - answered);
+    if (answered > 0 && peer.reported.wall_us > 0) {
+        peer.clock_ahead_us = clock_ahead(peer.reported.wall_us, wall_us, now_us - answered);
     }
-    if (answered > 0 && peer.said.promise_us > 0) {
-        const int64_t until = answered + trusted_us(std::min(peer.said.promise_us, kLongestPromiseUs));
-        peer.bound_until_us = peer.bound_term == peer.said.term ? std::max(peer.bound_until_us, until) : until;
-        peer.bound_term = peer.said.term;
-        const int64_t ago = std::clamp(peer.said.released_us, -kLongestPromiseUs, now_us);
+    if (answered > 0 && peer.reported.promise_us > 0) {
+        const int64_t until = answered + trusted_us(std::min(peer.reported.promise_us, kMaxPromiseUs));
+        peer.bound_until_us = peer.bound_term == peer.reported.term ? std::max(peer.bound_until_us, until) : until;
+        peer.bound_term = peer.reported.term;
+        const int64_t ago = std::clamp(peer.reported.released_us, -kMaxPromiseUs, now_us);
         peer.released_us = now_us - (ago > 0 ? trusted_us(ago) : ago + ago / 16);
     }
 }
@@ -135,15 +135,15 @@ bool PeerTable::is_alive(int number, int64_t now_us) const {
 
 Voters PeerTable::alive(int64_t now_us) const {
     Voters all = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         all |= is_alive(i, now_us) ? voter(i) : 0;
     }
     return all;
 }
 
-bool PeerTable::note_silence(int64_t now_us) {
+bool PeerTable::expire_silent_peers(int64_t now_us) {
     bool silent = false;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         if (at(i).alive_since_us != 0 && !is_alive(i, now_us)) {
             at(i).alive_since_us = 0;
             silent = true;
@@ -154,31 +154,32 @@ bool PeerTable::note_silence(int64_t now_us) {
 
 int64_t PeerTable::answered_us(int number) const {
     const PeerRecord &peer = (*this)[number];
-    const bool ours = peer.said.to_process == process_ && peer.said.echo_us >= started_us_;
-    return ours && peer.said.echo_us <= peer.heard_us ? peer.said.echo_us : 0;
+    const bool ours = peer.reported.to_process == process_ && peer.reported.echo_us >= started_us_;
+    return ours && peer.reported.echo_us <= peer.heard_us ? peer.reported.echo_us : 0;
 }
 
-Freedom PeerTable::freedom_of(int number) const {
+UnboundPeriod PeerTable::unbound_period(int number) const {
     const PeerRecord &peer = (*this)[number];
     const int64_t answered = answered_us(number);
-    if (answered == 0 || peer.said.free_us < 0) {
+    if (answered == 0 || peer.reported.free_us < 0) {
         return {};
     }
-    // The peer had been unbound for `free_us` when it sent the pulse, at some time between `answered` and `heard_us`.
-    return {.from_us = peer.heard_us - trusted_us(std::min(peer.said.free_us, peer.heard_us)),
+    // The peer had been unbound for `free_us` when it sent the heartbeat, at some time between `answered` and
+    // `heard_us`.
+    return {.from_us = peer.heard_us - trusted_us(std::min(peer.reported.free_us, peer.heard_us)),
             .until_us = answered,
-            .voters = peer.said.voters,
-            .planned = peer.said.planned,
-            .revision = peer.said.revision};
+            .voters = peer.reported.voters,
+            .planned = peer.reported.planned,
+            .revision = peer.reported.revision};
 }
 
 // ---- Votes on lost nodes ----
 
-NodeVotes::Found NodeVotes::look(int64_t now_us) {
+NodeVotes::Found NodeVotes::update(int64_t now_us) {
     Found found;
     starting_since_us_.resize(static_cast<size_t>(shared_.node_count()));
     for (int i = 0; i < shared_.node_count(); i++) {
-        int64_t &starting_since = starting_since_us_[static_cast<size_t>(i)];
+        int64_t &starting_since = starting_since_us_[i];
         NodeObservation seen;
         NodeSnapshot node;
         const bool known = shared_.read_observation(i, seen) && seen.outcome != ProbeOutcome::none &&

@@ -19,16 +19,15 @@ namespace pgbalancer {
 // ---- The message ----
 //
 // A PeerHeartbeat is the status message that a pgbalancer sends to each peer periodically, and at once after a change.
-// Pure.
 //
-// Every pulse repeats the whole status, so a lost pulse does no harm. A promise or grant in a pulse counts from a time
-// stamp of the receiver: the stamp of the latest pulse that the sender got from the receiver. So a delayed message is
-// never taken for newer than it is, and no two clocks are compared.
+// Every heartbeat repeats the whole status, so a lost heartbeat does no harm. A promise or grant in a heartbeat counts
+// from a time stamp of the receiver: the stamp of the latest heartbeat that the sender got from the receiver. So a
+// delayed message is never taken for newer than it is, and no two clocks are compared.
 //
 // Versions differ during an upgrade, so a field never changes its meaning. A new field needs a value for "not sent"
 // that is as safe as not having the field. Any other change needs a new kPeerProtocol.
 
-struct Pulse {
+struct PeerHeartbeat {
     // The sender.
     std::string version;  // of the program
     std::string cluster;  // the cluster that the sender belongs to; empty if none yet
@@ -37,22 +36,23 @@ struct Pulse {
     int64_t sent_us = 0;  // by the sender's clock
     int64_t wall_us = 0;  // the sender's wall clock; 0 if not sent
 
-    // The pulse that this pulse answers.
+    // The heartbeat that this heartbeat answers.
     uint64_t to_process = 0;
-    int64_t echo_us = 0; // sent_us of the last pulse from the receiver; 0 = there was none
+    int64_t echo_us = 0; // sent_us of the last heartbeat from the receiver; 0 = there was none
 
     // Leadership, as the sender sees it.
     bool leads = false;
     uint64_t term = 0;
-    uint64_t leader = 0;     // identity; 0 = none
-    int64_t promise_us = 0;  // to the receiver as leader: how long the sender abstains after the echoed pulse arrived
+    uint64_t leader = 0; // identity; 0 = none
+    int64_t promise_us =
+        0; // to the receiver as leader: how long the sender abstains after the echoed heartbeat arrived
     int64_t released_us = 0; // time since the sender's last promise to another leader ended; negative if it still holds
     int64_t free_us = -1;    // how long the sender has been bound by no promise; negative if it is bound
     Voters voters = 0;       // the voters, as far as the sender knows; 0 if unknown
     Voters planned = 0;      // the voters after the planned change of members
     int64_t granted_us = 0;  // the receiver may write for kWriteLeaseUs from this time stamp of its own; 0 = no grant
 
-    // Acknowledgement of writes to clients; see silence.h.
+    // Acknowledgement of writes to clients; see commit_notice.h.
     bool speaks = false;
     int64_t silence_us = 0; // duration of the silence promised to the receiver; counted like promise_us
     Voters unable = 0;      // the peers that cannot write, according to the leader
@@ -74,16 +74,16 @@ struct Pulse {
     std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it checks
     std::array<uint64_t, 2> known{};
 
-    bool operator==(const Pulse &) const = default;
+    bool operator==(const PeerHeartbeat &) const = default;
     std::string text() const;
-    static std::optional<Pulse> from_text(std::string_view text);
+    static std::optional<PeerHeartbeat> from_text(std::string_view text);
 };
 
-inline constexpr std::string_view kPulseKind = "pulse";
+inline constexpr std::string_view kHeartbeatKind = "pulse";
 
 // ---- The peers ----
 //
-// PeerTable holds what this pgbalancer knows about its peers, from their last pulses.
+// PeerTable holds what this pgbalancer knows about its peers, from their last heartbeats.
 //
 // Times are microseconds of CLOCK_MONOTONIC; the caller supplies the current time.
 
@@ -91,7 +91,7 @@ inline constexpr std::string_view kPulseKind = "pulse";
 // and a peer chooses new ones when it has lost its directory.
 constexpr int peer_of(uint64_t member) { // -1 if the identity belongs to no peer
     const int number = static_cast<int>(member % 256) - 1;
-    return number < static_cast<int>(kPeerPlaces) ? number : -1;
+    return number < kPeerNumbers ? number : -1;
 }
 uint64_t new_member(int peer);
 std::string member_address(uint64_t member);
@@ -100,8 +100,8 @@ struct PeerRecord {
     bool configured = false;
     PeerConfig config;
     bool connected = false;
-    Pulse said;                 // the peer's last pulse
-    int64_t heard_us = 0;       // when that pulse arrived; 0 if none has arrived since the start
+    PeerHeartbeat reported;     // the peer's last heartbeat
+    int64_t heard_us = 0;       // when that heartbeat arrived; 0 if none has arrived since the start
     int64_t alive_since_us = 0; // alive without a gap since this time; 0 if the peer is not alive
     int64_t clock_ahead_us = 0; // the peer's wall clock is at least this far ahead of ours; negative if it is behind
     int64_t bound_until_us = 0; // end of the peer's promise to this pgbalancer in `bound_term`
@@ -119,29 +119,30 @@ class PeerTable {
     void configure(const Config &config);
 
     int self() const { return self_; }
-    const PeerConfig &own_config() const { return peers_[static_cast<size_t>(self_)].config; }
-    const PeerRecord &operator[](int number) const { return peers_[static_cast<size_t>(number)]; }
+    const PeerConfig &own_config() const { return peers_[self_].config; }
+    const PeerRecord &operator[](int number) const { return peers_[number]; }
     const PerPeer<PeerRecord> &all() const { return peers_; }
     Voters configured() const;
 
     void on_connected(int number) { at(number).connected = true; }
     void on_lost(int number) { at(number).connected = false; }
-    // Records a peer's pulse. A promise in the pulse counts only if the pulse echoes a time stamp of this process.
-    void on_pulse(int number, Pulse pulse, int64_t now_us, int64_t wall_us);
+    // Records a peer's heartbeat. A promise in the heartbeat counts only if the heartbeat echoes a time stamp of this
+    // process.
+    void on_heartbeat(int number, PeerHeartbeat heartbeat, int64_t now_us, int64_t wall_us);
 
-    // Returns true if the peer has sent a pulse within the last 1.5 election timeouts.
+    // Returns true if the peer has sent a heartbeat within the last 1.5 election timeouts.
     bool is_alive(int number, int64_t now_us) const;
     Voters alive(int64_t now_us) const; // includes this pgbalancer
     // Returns true if a peer has stopped being alive since the last call.
-    bool note_silence(int64_t now_us);
+    bool expire_silent_peers(int64_t now_us);
 
-    // Returns the time stamp of this process that the peer's last pulse echoed, or 0 if there is none.
+    // Returns the time stamp of this process that the peer's last heartbeat echoed, or 0 if there is none.
     int64_t answered_us(int number) const;
-    // Returns the period, by the local clock, in which the peer was certainly unbound according to its last pulse.
-    Freedom freedom_of(int number) const;
+    // Returns the period, by the local clock, in which the peer was certainly unbound according to its last heartbeat.
+    UnboundPeriod unbound_period(int number) const;
 
   private:
-    PeerRecord &at(int number) { return peers_[static_cast<size_t>(number)]; }
+    PeerRecord &at(int number) { return peers_[number]; }
 
     PerPeer<PeerRecord> peers_;
     int self_;
@@ -175,7 +176,7 @@ class NodeVotes {
     explicit NodeVotes(const SharedState &shared) : shared_(shared) {}
     void configure(std::chrono::microseconds startup_grace) { startup_grace_ = startup_grace; }
 
-    Found look(int64_t now_us);
+    Found update(int64_t now_us);
     // Returns the number of the current primary, or else of the last primary; -1 if neither is known.
     int primary() const;
 

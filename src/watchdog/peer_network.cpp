@@ -18,12 +18,12 @@ namespace {
 
 using std::chrono::milliseconds;
 
-constexpr milliseconds kLeastRetryDelay{20};
-constexpr milliseconds kMostRetryDelay{1000};
+constexpr milliseconds kMinRetryDelay{20};
+constexpr milliseconds kMaxRetryDelay{1000};
 constexpr milliseconds kCountsPeriod{60000};
 // A connection that lasted this long counts as a success, and resets the retry delay.
 constexpr uint64_t kSuccessMs = 1000;
-constexpr const char *kItself = "this pgbalancer has connected to itself";
+constexpr const char *kSelfConnection = "this pgbalancer has connected to itself";
 
 // The connection that carries messages to and from one peer. The observer gets the messages.
 class MessageLink final : private TlsLink::Owner {
@@ -41,7 +41,7 @@ class MessageLink final : private TlsLink::Owner {
 
     // Returns false if the link is closed, the message is too long, or the peer has too much unread data.
     bool send(std::string_view message) {
-        if (!link_ || std::max(message.size(), link_->waiting_bytes()) > PeerNetwork::kMostMessageBytes) {
+        if (!link_ || std::max(message.size(), link_->waiting_bytes()) > PeerNetwork::kMaxMessageBytes) {
             return false;
         }
         link_->write_frame(message);
@@ -58,7 +58,7 @@ class MessageLink final : private TlsLink::Owner {
         frames_.add(text);
         std::string_view frame;
         while (link_) { // the observer may close the link at any message
-            const FrameReader::Found found = frames_.next(PeerNetwork::kMostMessageBytes, frame);
+            const FrameReader::Found found = frames_.next(PeerNetwork::kMaxMessageBytes, frame);
             if (found == FrameReader::Found::too_long) {
                 link_.reset();
                 on_broken_(peer_, "the peer sent a message that is too long");
@@ -82,7 +82,7 @@ class MessageLink final : private TlsLink::Owner {
 
 using MessageLinkPtr = RetiredPtr<MessageLink>;
 
-class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner {
+class TlsPeerNetwork final : public PeerNetwork, private PeerAcceptor::Owner {
   public:
     TlsPeerNetwork(uv_loop_t *loop, const Config &config, std::unique_ptr<PeerCredentials> credentials,
                    const std::vector<int> &listeners, Observer &observer);
@@ -95,7 +95,7 @@ class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner {
 
   private:
     // The connection state for another peer. The peer with the lower number opens the connection.
-    struct Partner {
+    struct RemotePeer {
         TlsPeerNetwork &network;
         PeerContact contact;
         std::unique_ptr<PeerCall> call;
@@ -105,111 +105,112 @@ class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner {
         MessageLinkPtr messages;
         uint64_t connected_ms = 0;
 
-        Partner(TlsPeerNetwork &owner, const PeerConfig &peer) : network(owner), contact(peer) {}
+        RemotePeer(TlsPeerNetwork &owner, const PeerConfig &peer) : network(owner), contact(peer) {}
         void on_retry() { network.call(*this); }
     };
 
-    bool is_caller(int peer) const { return self_ < peer || (self_ == peer && !met_itself_); }
-    void set_partners(const std::vector<PeerConfig> &peers);
-    void call(Partner &partner);
-    void on_called(Partner &partner, PeerCall::Outcome outcome);
-    void retry(Partner &partner);
+    bool is_caller(int peer) const { return self_ < peer || (self_ == peer && !reached_self_); }
+    void set_remotes(const std::vector<PeerConfig> &peers);
+    void call(RemotePeer &remote);
+    void on_called(RemotePeer &remote, PeerCall::Outcome outcome);
+    void retry(RemotePeer &remote);
     void connect(int peer, uint64_t process, TlsLinkPtr link, std::string_view early);
     void lose(int peer);
     std::unique_ptr<PeerCall> new_call(int peer, Hello hello, PeerCall::Done done);
 
-    std::string judge(const Hello &hello, const TlsLink &link) override;
-    void on_visitor(PeerDoor::Visitor visitor) override;
+    std::string check_caller(const Hello &hello, const TlsLink &link) override;
+    void on_accepted(PeerAcceptor::Accepted caller) override;
     void on_refused(const std::string &address, const std::string &why, bool is_peer) override;
     void on_broken(int peer, const std::string &why);
-    void tell_counts();
+    void log_refusal_counts();
 
     uv_loop_t *loop_;
     Observer &observer_;
     int self_;
     uint64_t process_ = random_u64();
-    bool met_itself_ = false; // connecting to its own hostnameN has reached this very process
-    PeerPatience patience_;
+    bool reached_self_ = false; // connecting to its own hostnameN has reached this very process
+    PeerTimeouts timeouts_;
     std::vector<PeerConfig> peers_;
     std::unique_ptr<PeerCredentials> credentials_;
     RefusalLog refusals_;
     UvTimer counts_;
-    std::map<int, Partner> partners_;
+    std::map<int, RemotePeer> remotes_;
     EngineTransport engines_;
-    std::unique_ptr<PeerDoor> door_;
+    std::unique_ptr<PeerAcceptor> acceptor_;
 };
 
 TlsPeerNetwork::TlsPeerNetwork(uv_loop_t *loop, const Config &config, std::unique_ptr<PeerCredentials> credentials,
                                const std::vector<int> &listeners, Observer &observer)
     : loop_(loop), observer_(observer), self_(config.pgbalancer_node_id),
-      patience_(PeerPatience::within(config.wd_election_timeout)), credentials_(std::move(credentials)),
-      engines_(loop, std::bind_front(&TlsPeerNetwork::new_call, this)), door_(new PeerDoor(loop, listeners, *this)) {
-    counts_.arm<&TlsPeerNetwork::tell_counts>(loop_, kCountsPeriod, this, true);
-    door_->use(*credentials_, patience_);
-    set_partners(config.peers);
+      timeouts_(PeerTimeouts::within(config.wd_election_timeout)), credentials_(std::move(credentials)),
+      engines_(loop, std::bind_front(&TlsPeerNetwork::new_call, this)),
+      acceptor_(new PeerAcceptor(loop, listeners, *this)) {
+    counts_.arm<&TlsPeerNetwork::log_refusal_counts>(loop_, kCountsPeriod, this, true);
+    acceptor_->use(*credentials_, timeouts_);
+    set_remotes(config.peers);
 }
 
-void TlsPeerNetwork::set_partners(const std::vector<PeerConfig> &peers) {
+void TlsPeerNetwork::set_remotes(const std::vector<PeerConfig> &peers) {
     peers_ = peers;
     for (const PeerConfig &peer : peers_) {
-        const auto [place, added] = partners_.try_emplace(peer.id, *this, peer);
-        Partner &partner = place->second;
-        if (!added && partner.contact.config != peer) {
-            partner.contact = PeerContact(peer);
+        const auto [place, added] = remotes_.try_emplace(peer.id, *this, peer);
+        RemotePeer &remote = place->second;
+        if (!added && remote.contact.config != peer) {
+            remote.contact = PeerContact(peer);
         }
-        if (is_caller(peer.id) && !partner.messages) {
-            partner.retry_delay = milliseconds(0);
-            retry(partner);
+        if (is_caller(peer.id) && !remote.messages) {
+            remote.retry_delay = milliseconds(0);
+            retry(remote);
         }
     }
 }
 
-void TlsPeerNetwork::call(Partner &partner) {
-    partner.called_ms = uv_now(loop_);
-    partner.call = new_call(partner.contact.config.id, Hello(),
-                            [this, &partner](PeerCall::Outcome outcome) { on_called(partner, std::move(outcome)); });
+void TlsPeerNetwork::call(RemotePeer &remote) {
+    remote.called_ms = uv_now(loop_);
+    remote.call = new_call(remote.contact.config.id, Hello(),
+                           [this, &remote](PeerCall::Outcome outcome) { on_called(remote, std::move(outcome)); });
 }
 
-void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
-    partner.call.reset();
-    const PeerConfig &peer = partner.contact.config;
-    if (peer.id == self_ && !outcome.problem.starts_with(kItRefuses)) {
-        retry(partner); // if other peers cannot reach this address, they log it themselves
+void TlsPeerNetwork::on_called(RemotePeer &remote, PeerCall::Outcome outcome) {
+    remote.call.reset();
+    const PeerConfig &peer = remote.contact.config;
+    if (peer.id == self_ && !outcome.problem.starts_with(kRefusalPrefix)) {
+        retry(remote); // if other peers cannot reach this address, they log it themselves
         return;
     }
     if (!is_caller(peer.id)) {
         return;
     }
-    const std::string whom =
+    const std::string peer_text =
         fmt::format("no connection to peer {} at {}", peer.id, host_and_port(peer.hostname, peer.wd_port));
     if (outcome.link) {
-        refusals_.forget(whom);
+        refusals_.forget(peer_text);
         connect(peer.id, 0, std::move(outcome.link), outcome.early);
         return;
     }
-    if (const std::string text = refusals_.note(uv_now(loop_), whom, outcome.problem); !text.empty()) {
+    if (const std::string text = refusals_.note(uv_now(loop_), peer_text, outcome.problem); !text.empty()) {
         log_at(outcome.refused ? LogLevel::warning : LogLevel::notice, "{}", text);
     }
-    retry(partner);
+    retry(remote);
     if (outcome.refused) {
-        observer_.on_refusal(fmt::format("{}: {}", whom, outcome.problem));
+        observer_.on_refusal(fmt::format("{}: {}", peer_text, outcome.problem));
     }
 }
 
 // The delay counts from the start of the last attempt, so an attempt that gets no answer costs no more time than a
 // refused attempt.
-void TlsPeerNetwork::retry(Partner &partner) {
+void TlsPeerNetwork::retry(RemotePeer &remote) {
     const uint64_t now = uv_now(loop_);
-    const uint64_t due = partner.called_ms + static_cast<uint64_t>(partner.retry_delay.count());
-    partner.retry.arm<&Partner::on_retry>(loop_, milliseconds(due > now ? due - now : 0), &partner);
-    partner.retry_delay = std::clamp(partner.retry_delay * 2, kLeastRetryDelay, kMostRetryDelay);
+    const uint64_t due = remote.called_ms + static_cast<uint64_t>(remote.retry_delay.count());
+    remote.retry.arm<&RemotePeer::on_retry>(loop_, milliseconds(due > now ? due - now : 0), &remote);
+    remote.retry_delay = std::clamp(remote.retry_delay * 2, kMinRetryDelay, kMaxRetryDelay);
 }
 
 // Any call to the observer may remove the peer from the configuration.
 void TlsPeerNetwork::connect(int peer, uint64_t process, TlsLinkPtr link, std::string_view early) {
     lose(peer);
-    const auto found = partners_.find(peer);
-    if (found == partners_.end()) {
+    const auto found = remotes_.find(peer);
+    if (found == remotes_.end()) {
         return;
     }
     auto *messages =
@@ -221,46 +222,46 @@ void TlsPeerNetwork::connect(int peer, uint64_t process, TlsLinkPtr link, std::s
 }
 
 void TlsPeerNetwork::lose(int peer) {
-    Partner &partner = partners_.at(peer);
-    if (partner.messages) {
-        partner.messages.reset();
+    RemotePeer &remote = remotes_.at(peer);
+    if (remote.messages) {
+        remote.messages.reset();
         observer_.on_lost(peer);
     }
 }
 
 std::unique_ptr<PeerCall> TlsPeerNetwork::new_call(int peer, Hello hello, PeerCall::Done done) {
-    const auto found = partners_.find(peer);
-    if (found == partners_.end()) {
+    const auto found = remotes_.find(peer);
+    if (found == remotes_.end()) {
         return nullptr;
     }
     hello.from = self_;
     hello.to = peer;
     hello.process = process_;
-    return std::make_unique<PeerCall>(loop_, *credentials_, found->second.contact, std::move(hello), patience_,
+    return std::make_unique<PeerCall>(loop_, *credentials_, found->second.contact, std::move(hello), timeouts_,
                                       std::move(done));
 }
 
-std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
+std::string TlsPeerNetwork::check_caller(const Hello &hello, const TlsLink &link) {
     if (hello.from == self_ && hello.process == process_) {
-        met_itself_ = met_itself_ || hello.to == self_;
+        reached_self_ = reached_self_ || hello.to == self_;
         return hello.to == self_
-                   ? kItself
+                   ? kSelfConnection
                    : fmt::format("another peer's hostnameN and wd_portN lead back to this pgbalancer, which is peer {}",
                                  self_);
     }
-    if (std::string refusal = judge_hello(hello, self_, peers_); !refusal.empty()) {
+    if (std::string refusal = check_hello(hello, self_, peers_); !refusal.empty()) {
         return refusal;
     }
     if (const Status known = credentials_->check(link.session(), *find_peer(peers_, hello.from)); !known) {
         return known.error().message;
     }
     if (hello.purpose == Hello::Purpose::engine) {
-        return engines_.judge(hello);
+        return engines_.check_caller(hello);
     }
     // The peer's previous process may have died silently, but a process that has just sent data is alive.
-    const auto &present = partners_.at(hello.from).messages;
-    const auto silence = present ? milliseconds(uv_now(loop_) - present->link().heard_at_ms()) : patience_.silence;
-    if (silence < patience_.silence && present->process() != hello.process) {
+    const auto &present = remotes_.at(hello.from).messages;
+    const auto silence = present ? milliseconds(uv_now(loop_) - present->link().heard_at_ms()) : timeouts_.silence;
+    if (silence < timeouts_.silence && present->process() != hello.process) {
         return fmt::format(
             "another peer {} is already connected, from {}; check that each pgbalancer_node_id is unique", hello.from,
             present->link().address());
@@ -268,17 +269,17 @@ std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
     return {};
 }
 
-void TlsPeerNetwork::on_visitor(PeerDoor::Visitor visitor) {
-    if (visitor.hello.purpose == Hello::Purpose::engine) {
-        engines_.on_visitor(std::move(visitor));
+void TlsPeerNetwork::on_accepted(PeerAcceptor::Accepted caller) {
+    if (caller.hello.purpose == Hello::Purpose::engine) {
+        engines_.on_accepted(std::move(caller));
         return;
     }
-    visitor.link->write_frame(Welcome{}.text());
-    connect(visitor.hello.from, visitor.hello.process, std::move(visitor.link), visitor.early);
+    caller.link->write_frame(Welcome{}.text());
+    connect(caller.hello.from, caller.hello.process, std::move(caller.link), caller.early);
 }
 
 void TlsPeerNetwork::on_refused(const std::string &address, const std::string &why, bool is_peer) {
-    if (why == kItself) {
+    if (why == kSelfConnection) {
         return;
     }
     if (const std::string text = refusals_.note(uv_now(loop_), "refused a watchdog connection from " + address, why);
@@ -290,32 +291,32 @@ void TlsPeerNetwork::on_refused(const std::string &address, const std::string &w
     }
 }
 
-void TlsPeerNetwork::tell_counts() {
+void TlsPeerNetwork::log_refusal_counts() {
     for (std::string text = refusals_.due(uv_now(loop_)); !text.empty(); text = refusals_.due(uv_now(loop_))) {
         log_at(LogLevel::warning, "{}", text);
     }
 }
 
 void TlsPeerNetwork::on_broken(int peer, const std::string &why) {
-    Partner &partner = partners_.at(peer);
+    RemotePeer &remote = remotes_.at(peer);
     log_at(LogLevel::notice, "connection to peer {} lost{}{}", peer, why.empty() ? "" : ": ", why);
-    if (uv_now(loop_) - partner.connected_ms >= kSuccessMs) {
-        partner.retry_delay = milliseconds(0);
+    if (uv_now(loop_) - remote.connected_ms >= kSuccessMs) {
+        remote.retry_delay = milliseconds(0);
     }
     if (self_ < peer) {
-        retry(partner);
+        retry(remote);
     }
     lose(peer);
 }
 
 bool TlsPeerNetwork::is_connected(int peer) const {
-    const auto found = partners_.find(peer);
-    return found != partners_.end() && found->second.messages != nullptr;
+    const auto found = remotes_.find(peer);
+    return found != remotes_.end() && found->second.messages != nullptr;
 }
 
 bool TlsPeerNetwork::send(int peer, std::string_view message) {
-    const auto found = partners_.find(peer);
-    return found != partners_.end() && found->second.messages && found->second.messages->send(message);
+    const auto found = remotes_.find(peer);
+    return found != remotes_.end() && found->second.messages && found->second.messages->send(message);
 }
 
 Status TlsPeerNetwork::configure(const Config &config) {
@@ -325,11 +326,11 @@ Status TlsPeerNetwork::configure(const Config &config) {
     }
     // Abort the handshakes in progress, because they use the old credentials.
     engines_.end_calls();
-    for (auto &[id, partner] : partners_) {
-        partner.call.reset();
+    for (auto &[id, remote] : remotes_) {
+        remote.call.reset();
     }
-    patience_ = PeerPatience::within(config.wd_election_timeout);
-    door_->use(**credentials, patience_);
+    timeouts_ = PeerTimeouts::within(config.wd_election_timeout);
+    acceptor_->use(**credentials, timeouts_);
     credentials_ = std::move(*credentials);
     const auto fits = [&](int number, const TlsSession &session) {
         const PeerConfig *peer = find_peer(config.peers, number);
@@ -337,14 +338,14 @@ Status TlsPeerNetwork::configure(const Config &config) {
     };
     engines_.close_unless(fits);
     std::vector<int> lost;
-    for (auto &[id, partner] : partners_) {
-        if (partner.messages && !fits(id, partner.messages->link().session())) {
-            partner.messages.reset();
+    for (auto &[id, remote] : remotes_) {
+        if (remote.messages && !fits(id, remote.messages->link().session())) {
+            remote.messages.reset();
             lost.push_back(id);
         }
     }
-    std::erase_if(partners_, [&](const auto &entry) { return find_peer(config.peers, entry.first) == nullptr; });
-    set_partners(config.peers);
+    std::erase_if(remotes_, [&](const auto &entry) { return find_peer(config.peers, entry.first) == nullptr; });
+    set_remotes(config.peers);
     for (const int peer : lost) {
         observer_.on_lost(peer);
     }
@@ -354,10 +355,10 @@ Status TlsPeerNetwork::configure(const Config &config) {
 // `done` runs from the close callback of a final timer. By then libuv has freed all handles closed earlier.
 void TlsPeerNetwork::close(std::function<void()> done) {
     counts_.disarm();
-    door_.reset();
+    acceptor_.reset();
     engines_.end_calls(RAFT_CANCELED);
     engines_.close_unless([](int, const TlsSession &) { return false; });
-    partners_.clear();
+    remotes_.clear();
     auto last = open_handle(uv_timer_init, loop_, new std::function<void()>(std::move(done)));
     uv_timer_start(
         last.release(),
@@ -387,10 +388,10 @@ Result<std::unique_ptr<PeerNetwork>> PeerNetwork::create(uv_loop_t *loop, const 
 
 // ---- Refused connections ----
 
-std::string RefusalLog::note(uint64_t now_ms, const std::string &whom, const std::string &why) {
-    std::string text = fmt::format("{}: {}", whom, why);
+std::string RefusalLog::note(uint64_t now_ms, const std::string &peer_text, const std::string &why) {
+    std::string text = fmt::format("{}: {}", peer_text, why);
     auto found = kinds_.find(text);
-    if (found == kinds_.end() && kinds_.size() >= kMostKinds) {
+    if (found == kinds_.end() && kinds_.size() >= kMaxKinds) {
         text = "further watchdog connections were refused for other reasons";
         found = kinds_.find(text);
     }
@@ -398,43 +399,43 @@ std::string RefusalLog::note(uint64_t now_ms, const std::string &whom, const std
         found->second.since++;
         return {};
     }
-    kinds_.emplace(text, Kind{.said_ms = now_ms});
+    kinds_.emplace(text, Kind{.logged_ms = now_ms});
     return text;
 }
 
 std::string RefusalLog::due(uint64_t now_ms) {
     for (auto at = kinds_.begin(); at != kinds_.end();) {
         auto &[text, kind] = *at;
-        if (now_ms - kind.said_ms < kIntervalMs) {
+        if (now_ms - kind.logged_ms < kIntervalMs) {
             ++at;
         } else if (kind.since == 0) {
             at = kinds_.erase(at);
         } else {
             std::string again = fmt::format("{} ({} more times)", text, kind.since);
-            kind = Kind{.said_ms = now_ms};
+            kind = Kind{.logged_ms = now_ms};
             return again;
         }
     }
     return {};
 }
 
-void RefusalLog::forget(const std::string &whom) {
-    std::erase_if(kinds_, [&whom](const auto &kind) { return kind.first.starts_with(whom + ": "); });
+void RefusalLog::forget(const std::string &peer_text) {
+    std::erase_if(kinds_, [&peer_text](const auto &kind) { return kind.first.starts_with(peer_text + ": "); });
 }
 
-void KeptOut::note(std::string_view refusal, int64_t now_us) {
-    std::erase_if(refusals_, [now_us](const auto &known) { return now_us - known.second.last_us >= kOverUs; });
+void RecentRefusals::note(std::string_view refusal, int64_t now_us) {
+    std::erase_if(refusals_, [now_us](const auto &known) { return now_us - known.second.last_us >= kForgetUs; });
     if (const auto found = refusals_.find(refusal); found != refusals_.end()) {
         found->second.last_us = now_us;
-    } else if (refusals_.size() < kMost) {
+    } else if (refusals_.size() < kMaxRefusals) {
         refusals_.emplace(refusal, Period{.since_us = now_us, .last_us = now_us});
     }
 }
 
-std::string KeptOut::text(int64_t now_us) const {
+std::string RecentRefusals::text(int64_t now_us) const {
     std::string all;
     for (const auto &[refusal, period] : refusals_) {
-        if (now_us - period.last_us < kOverUs && period.last_us - period.since_us >= kPassingUs) {
+        if (now_us - period.last_us < kForgetUs && period.last_us - period.since_us >= kPersistentUs) {
             all += (all.empty() ? "" : "; ") + refusal;
         }
     }

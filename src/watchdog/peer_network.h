@@ -45,7 +45,7 @@ class PeerNetwork {
     };
 
     // A longer message is not sent. Receiving a longer message closes the connection.
-    static constexpr size_t kMostMessageBytes = 4 << 20;
+    static constexpr size_t kMaxMessageBytes = 4 << 20;
 
     // `loop`, `observer` and the descriptors must outlive the network. Fails if the key or a certificate is unusable.
     static Result<std::unique_ptr<PeerNetwork>> create(uv_loop_s *loop, const Config &config,
@@ -60,7 +60,7 @@ class PeerNetwork {
     virtual Status configure(const Config &config) = 0;
 
     // The transport for the consensus engine; it lives as long as the network. Close the engine before the network.
-    // Addresses and identities are those of MemberAddress (peer_frames.h).
+    // Addresses and identities are those of MemberAddress (peer_protocol.h).
     virtual raft_uv_transport *engine_transport() = 0;
     // The observer gets no further calls. `done` may destroy the network.
     virtual void close(std::function<void()> done) = 0;
@@ -70,39 +70,39 @@ class PeerNetwork {
 //
 // RefusalLog logs a repeated refusal once, and later logs how often it has occurred since.
 //
-// Memory is bounded: beyond kMostKinds different refusals, the rest are counted together.
+// Memory is bounded: beyond kMaxKinds different refusals, the rest are counted together.
 
 class RefusalLog {
   public:
     static constexpr uint64_t kIntervalMs = 600000;
-    static constexpr size_t kMostKinds = 64;
+    static constexpr size_t kMaxKinds = 64;
 
     // Records a refusal. Returns the text to log now, or an empty string if the refusal is only counted.
-    std::string note(uint64_t now_ms, const std::string &whom, const std::string &why);
+    std::string note(uint64_t now_ms, const std::string &peer_text, const std::string &why);
     // Call periodically. Returns a line with a count that is due for logging, or an empty string.
     std::string due(uint64_t now_ms);
-    // Call after a successful connection to `whom`, so that its next refusal is logged again.
-    void forget(const std::string &whom);
+    // Call after a successful connection to `peer_text`, so that its next refusal is logged again.
+    void forget(const std::string &peer_text);
 
   private:
     struct Kind {
-        uint64_t said_ms = 0;
-        uint64_t since = 0; // occurrences since said_ms
+        uint64_t logged_ms = 0;
+        uint64_t since = 0; // occurrences since logged_ms
     };
-    std::map<std::string, Kind, std::less<>> kinds_; // by "WHOM: WHY"
+    std::map<std::string, Kind, std::less<>> kinds_; // by "PEER: WHY"
 };
 
 // RecentRefusals tracks repeatedly refused connections between this pgbalancer and its peers, with the reasons. Pure.
 //
-// A refusal is reported only after it has recurred for kPassingUs. Brief refusals are normal: a peer may have restarted
-// before the others noticed that it had stopped.
+// A refusal is reported only after it has recurred for kPersistentUs. Brief refusals are normal: a peer may have
+// restarted before the others noticed that it had stopped.
 
-class KeptOut {
+class RecentRefusals {
   public:
-    static constexpr int64_t kPassingUs = 2'000'000;
+    static constexpr int64_t kPersistentUs = 2'000'000;
     // A refusal is forgotten if it does not recur within this time. A refused peer retries sooner.
-    static constexpr int64_t kOverUs = 5'000'000;
-    static constexpr size_t kMost = 4; // different refusals tracked at a time
+    static constexpr int64_t kForgetUs = 5'000'000;
+    static constexpr size_t kMaxRefusals = 4; // different refusals tracked at a time
 
     void note(std::string_view refusal, int64_t now_us);
     // Returns all persistent refusals, or an empty string if there are none.

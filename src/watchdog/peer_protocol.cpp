@@ -15,8 +15,8 @@ namespace {
 
 constexpr size_t kLengthBytes = 4;
 constexpr std::string_view kProduct = "pgbalancer";
-constexpr int kMostMemberNumbers = 255; // the number must fit into one byte of an identity
-constexpr uint64_t kMostIncarnations = uint64_t{1} << 48;
+constexpr int kMaxMemberNumbers = 255; // the number must fit into one byte of an identity
+constexpr uint64_t kMaxIncarnations = uint64_t{1} << 48;
 
 // Removes the first line and returns its protocol version, or nullopt if the line is not a pgbalancer greeting.
 std::optional<uint16_t> take_protocol(std::string_view &text) {
@@ -25,7 +25,7 @@ std::optional<uint16_t> take_protocol(std::string_view &text) {
 }
 
 // The reader stops after this many fields; no valid message has more.
-constexpr size_t kMostFields = 256;
+constexpr size_t kMaxFields = 256;
 
 } // namespace
 
@@ -133,7 +133,7 @@ std::optional<Welcome> Welcome::from_text(std::string_view text) {
 std::optional<MemberAddress> MemberAddress::from_text(std::string_view text) {
     const auto number = parse_number<int>(take_until(text, '/'));
     const auto incarnation = parse_number<uint64_t>(take_until(text, '/'));
-    if (!number || !incarnation || *number < 0 || *number >= kMostMemberNumbers || *incarnation > kMostIncarnations) {
+    if (!number || !incarnation || *number < 0 || *number >= kMaxMemberNumbers || *incarnation > kMaxIncarnations) {
         return std::nullopt;
     }
     return MemberAddress{.number = *number, .incarnation = *incarnation};
@@ -146,7 +146,7 @@ const PeerConfig *find_peer(const std::vector<PeerConfig> &peers, int number) {
     return found != peers.end() ? &*found : nullptr;
 }
 
-std::string judge_hello(const Hello &hello, int self, const std::vector<PeerConfig> &peers) {
+std::string check_hello(const Hello &hello, int self, const std::vector<PeerConfig> &peers) {
     const int from = hello.from;
     if (hello.protocol != kPeerProtocol) {
         return fmt::format("the caller uses version {} of the watchdog protocol, but peer {} uses version {}",
@@ -195,7 +195,7 @@ PeerMessageWriter &PeerMessageWriter::put(std::string_view name, double value) {
 }
 
 PeerMessageReader::PeerMessageReader(std::string_view text) : kind_(take_until(text, '\n')) {
-    while (!text.empty() && fields_.size() < kMostFields) {
+    while (!text.empty() && fields_.size() < kMaxFields) {
         if (text.front() == '\n') {
             enclosed_ = text.substr(1);
             return;

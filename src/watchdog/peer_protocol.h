@@ -20,8 +20,7 @@ namespace pgbalancer {
 
 // ---- Frames, Hello and Welcome ----
 //
-// A frame is a four-byte length (big-endian) followed
-// by that many bytes. Pure.
+// A frame is a four-byte length (big-endian) followed by that many bytes.
 //
 // The caller's first frame is a Hello, and the other side answers with a Welcome. On a connection for messages, each
 // further frame is a message. On a connection for the consensus engine, the engine's raw bytes follow.
@@ -31,7 +30,7 @@ namespace pgbalancer {
 // Peers with different protocol versions cannot work together. An addition that older releases may ignore does not
 // change the version.
 inline constexpr uint16_t kPeerProtocol = 1;
-inline constexpr size_t kMostHelloBytes = 1024;
+inline constexpr size_t kMaxHelloBytes = 1024;
 
 void append_frame(std::string &out, std::string_view payload);
 
@@ -92,7 +91,7 @@ struct MemberAddress {
 const PeerConfig *find_peer(const std::vector<PeerConfig> &peers, int number);
 
 // Returns the reason for a refusal, for the caller and the log. If it is empty, the caller must still prove its claims.
-std::string judge_hello(const Hello &hello, int self, const std::vector<PeerConfig> &peers);
+std::string check_hello(const Hello &hello, int self, const std::vector<PeerConfig> &peers);
 
 // ---- Messages ----
 //

@@ -165,15 +165,15 @@ void set_message(AnswerBody &answer, std::string_view text) {
 // ---- Forwarding ----
 
 void PeerRequests::ask(const PeerRequestBody &request, std::string_view text) {
-    if (waiting_.size() >= kMostWaiting || text.size() > kMostTextBytes) {
-        refuse(request.ticket, text.size() > kMostTextBytes ? "the request is too long to be forwarded to the leader"
-                                                            : "too many requests are waiting for the leader's answer");
+    if (waiting_.size() >= kMaxWaiting || text.size() > kMaxTextBytes) {
+        refuse(request.ticket, text.size() > kMaxTextBytes ? "the request is too long to be forwarded to the leader"
+                                                           : "too many requests are waiting for the leader's answer");
         return;
     }
     waiting_.push_back({.ticket = request.ticket,
                         .request = request.request,
                         .text = std::string(text),
-                        .since_us = outside_.now_us()});
+                        .since_us = environment_.now_us()});
 }
 
 void PeerRequests::answer(const PeerAnswerBody &answer, std::string_view text) {
@@ -191,7 +191,7 @@ void PeerRequests::answer(const PeerAnswerBody &answer, std::string_view text) {
 void PeerRequests::cancel(const DistantCancelBody &request) {
     const std::string message =
         PeerMessageWriter(kCancel).put("pid", request.key_pid).put("secret", request.key_secret).take();
-    for (int peer = 0; peer < static_cast<int>(kPeerPlaces); peer++) {
+    for (int peer = 0; peer < kPeerNumbers; peer++) {
         send_(peer, message);
     }
 }
@@ -201,9 +201,9 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
     if (message.kind() == kAsk) {
         const std::optional<RequestBody> request = request_of(message);
         const bool passed =
-            request && outside_.tell_body(ControlType::ask_leader,
-                                          PeerRequestBody{.ticket = ticket, .peer = peer, .request = *request},
-                                          optional_text(message.enclosed()));
+            request && environment_.send_body(ControlType::ask_leader,
+                                              PeerRequestBody{.ticket = ticket, .peer = peer, .request = *request},
+                                              optional_text(message.enclosed()));
         if (!passed) {
             answer(
                 {.ticket = ticket,
@@ -226,9 +226,9 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
     }
     if (message.kind() == kCancel) {
         // If the supervisor cannot take the request now, it is dropped: cancel requests are best effort.
-        (void)outside_.tell_body(ControlType::distant_cancel,
-                                 DistantCancelBody{.key_pid = message.number<uint32_t>("pid"),
-                                                   .key_secret = message.number<uint32_t>("secret")});
+        (void)environment_.send_body(ControlType::distant_cancel,
+                                     DistantCancelBody{.key_pid = message.number<uint32_t>("pid"),
+                                                       .key_secret = message.number<uint32_t>("secret")});
         return true;
     }
     return false;
@@ -244,12 +244,12 @@ void PeerRequests::on_lost(int peer) {
 }
 
 void PeerRequests::turn(int leader, int self, std::string_view why_none) {
-    const int64_t now = outside_.now_us();
+    const int64_t now = environment_.now_us();
     for (auto waiting = waiting_.begin(); waiting != waiting_.end();) {
         if (waiting->asked < 0 && leader >= 0) {
-            pass_on(*waiting, leader, self);
+            forward(*waiting, leader, self);
         }
-        if (waiting->asked >= 0 || now - waiting->since_us < kPatienceUs) {
+        if (waiting->asked >= 0 || now - waiting->since_us < kTimeoutUs) {
             ++waiting;
             continue;
         }
@@ -260,16 +260,16 @@ void PeerRequests::turn(int leader, int self, std::string_view why_none) {
 }
 
 void PeerRequests::deliver() {
-    while (!answers_.empty() && outside_.tell_body(ControlType::leader_answer, answers_.front().first,
-                                                   optional_text(answers_.front().second))) {
+    while (!answers_.empty() && environment_.send_body(ControlType::leader_answer, answers_.front().first,
+                                                       optional_text(answers_.front().second))) {
         answers_.pop_front();
     }
 }
 
-void PeerRequests::pass_on(Waiting &waiting, int leader, int self) {
+void PeerRequests::forward(Waiting &waiting, int leader, int self) {
     if (leader == self) {
         const PeerRequestBody request{.ticket = waiting.ticket, .peer = -1, .request = waiting.request};
-        if (outside_.tell_body(ControlType::ask_leader, request, optional_text(waiting.text))) {
+        if (environment_.send_body(ControlType::ask_leader, request, optional_text(waiting.text))) {
             waiting.asked = self;
         }
         return;

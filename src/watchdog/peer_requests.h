@@ -18,13 +18,13 @@ namespace pgbalancer {
 
 class PeerRequests {
   public:
-    static constexpr size_t kMostWaiting = 256;
-    static constexpr size_t kMostTextBytes = 1 << 20;
-    static constexpr int64_t kPatienceUs = 2'500'000; // how long a request waits for a reachable leader
+    static constexpr size_t kMaxWaiting = 256;
+    static constexpr size_t kMaxTextBytes = 1 << 20;
+    static constexpr int64_t kTimeoutUs = 2'500'000; // how long a request waits for a reachable leader
 
     using Send = std::function<bool(int peer, std::string_view message)>;
 
-    PeerRequests(Surroundings &outside, Send send) : outside_(outside), send_(std::move(send)) {}
+    PeerRequests(Surroundings &environment, Send send) : environment_(environment), send_(std::move(send)) {}
 
     // Messages from the local supervisor.
     void ask(const PeerRequestBody &request, std::string_view text);
@@ -49,10 +49,10 @@ class PeerRequests {
         int asked = -1; // the peer that the request was forwarded to; -1 if not forwarded yet
     };
 
-    void pass_on(Waiting &waiting, int leader, int self);
+    void forward(Waiting &waiting, int leader, int self);
     void refuse(uint64_t ticket, std::string_view why);
 
-    Surroundings &outside_;
+    Surroundings &environment_;
     Send send_;
     std::deque<Waiting> waiting_;
     std::deque<std::pair<PeerAnswerBody, std::string>> answers_; // not yet accepted by the supervisor
@@ -60,9 +60,9 @@ class PeerRequests {
 
 // ---- The format ----
 //
-// These functions encodes operators' requests to the leader, and the leader's answers, as peer messages. Pure.
+// These functions encode operators' requests to the leader, and the leader's answers, as peer messages. Pure.
 //
-// Another release may have other requests and fields, so request kinds and fields are sent by name (peer_message.h).
+// Another release may have other requests and fields, so request kinds and fields are sent by name (peer_protocol.h).
 
 void put_request(PeerMessageWriter &writer, const RequestBody &request);
 // Returns nullopt if this release does not know the kind of request.

@@ -33,7 +33,7 @@ constexpr uint64_t kWritesPerKey = 1 << 20;
 constexpr char kCipher[] = "TLS_AES_128_GCM_SHA256"; // its digest must match the digest of the keys
 constexpr unsigned char kCipherCode[] = {0x13, 0x01};
 constexpr unsigned char kSessionContext[] = "pgbalancer";
-constexpr long kMostCertificateBytes = 16384;
+constexpr long kMaxCertificateBytes = 16384;
 
 Error credentials_error(const std::string &what) { return make_error("{} ({})", what, tls_problem()); }
 
@@ -51,33 +51,33 @@ std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
 
 // OpenSSL callback on the calling side: supplies the key to use. Returning 0 aborts the handshake.
 int offer_key(SSL *ssl, const EVP_MD *, const unsigned char **id, size_t *size, SSL_SESSION **session) noexcept {
-    const auto *introduction = static_cast<const TlsIntroduction *>(SSL_get_app_data(ssl));
-    if (!introduction->name) {
+    const auto *handshake = static_cast<const TlsHandshake *>(SSL_get_app_data(ssl));
+    if (!handshake->name) {
         return 1; // only certificates
     }
-    const auto secret = introduction->keys->secret(*introduction->name);
+    const auto secret = handshake->keys->secret(*handshake->name);
     *session = secret ? key_session(ssl, *secret).release() : nullptr;
-    *id = reinterpret_cast<const unsigned char *>(introduction->name_text.data());
-    *size = introduction->name_text.size();
+    *id = reinterpret_cast<const unsigned char *>(handshake->name_text.data());
+    *size = handshake->name_text.size();
     return *session != nullptr ? 1 : 0;
 }
 
 // OpenSSL callback on the answering side: finds the key that the caller named. Without it, certificates may still work.
 int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **session) noexcept {
-    auto *introduction = static_cast<TlsIntroduction *>(SSL_get_app_data(ssl));
+    auto *handshake = static_cast<TlsHandshake *>(SSL_get_app_data(ssl));
     const auto name = PeerKeyName::from_text({reinterpret_cast<const char *>(id), size});
     *session = nullptr;
     if (!name) {
-        introduction->problem = "the peer is another program or an incompatible pgbalancer version";
+        handshake->problem = "the peer is another program or an incompatible pgbalancer version";
         return 1;
     }
-    const auto secret = introduction->keys->secret(*name);
+    const auto secret = handshake->keys->secret(*name);
     if (!secret) {
-        introduction->problem = "the peer has a different wd_authkey";
+        handshake->problem = "the peer has a different wd_authkey";
         return 1;
     }
-    introduction->problem.clear();
-    introduction->name = name;
+    handshake->problem.clear();
+    handshake->name = name;
     *session = key_session(ssl, *secret).release();
     return *session != nullptr ? 1 : 0;
 }
@@ -163,8 +163,8 @@ std::optional<Key> PeerKeys::secret(const PeerKeyName &name) const {
 
 // ---- Sessions ----
 
-TlsSession::TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsIntroduction> introduction)
-    : introduction_(std::move(introduction)), ssl_(std::move(ssl)) {
+TlsSession::TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsHandshake> handshake)
+    : handshake_(std::move(handshake)), ssl_(std::move(ssl)) {
     BIO *in = BIO_new(BIO_s_mem());
     BIO *out = BIO_new(BIO_s_mem());
     if (in == nullptr || out == nullptr) {
@@ -172,7 +172,7 @@ TlsSession::TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsInt
     }
     BIO_set_mem_eof_return(in, -1); // an empty buffer means "retry later", not end-of-file
     SSL_set_bio(ssl_.get(), in, out);
-    SSL_set_app_data(ssl_.get(), introduction_.get());
+    SSL_set_app_data(ssl_.get(), handshake_.get());
 }
 
 void TlsSession::receive(std::string_view bytes) {
@@ -244,7 +244,7 @@ Status PeerCredentials::make_context(const Config &config) {
     SSL_CTX_set_num_tickets(context, 0);
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
-    SSL_CTX_set_max_cert_list(context, kMostCertificateBytes);
+    SSL_CTX_set_max_cert_list(context, kMaxCertificateBytes);
     // OpenSSL treats a key as a session, and uses a session only in the context that it was made for.
     SSL_CTX_set_session_id_context(context, kSessionContext, sizeof kSessionContext);
     SSL_CTX_set_psk_use_session_callback(context, offer_key);
@@ -255,29 +255,29 @@ Status PeerCredentials::make_context(const Config &config) {
     return config.wd_ssl ? load_certificates(context, config) : Ok{};
 }
 
-TlsSession PeerCredentials::session(std::unique_ptr<TlsIntroduction> introduction) const {
+TlsSession PeerCredentials::session(std::unique_ptr<TlsHandshake> handshake) const {
     std::unique_ptr<SSL, FreeSsl> ssl(SSL_new(context_.get()));
     if (!ssl) {
         abort(); // out of memory
     }
-    introduction->keys = &keys_;
-    return {std::move(ssl), std::move(introduction)};
+    handshake->keys = &keys_;
+    return {std::move(ssl), std::move(handshake)};
 }
 
-TlsSession PeerCredentials::call(int peer, size_t way) const {
-    auto introduction = std::make_unique<TlsIntroduction>();
+TlsSession PeerCredentials::call(int peer, size_t key_index) const {
+    auto handshake = std::make_unique<TlsHandshake>();
     if (keys_.count() > 0) {
-        introduction->name = keys_.name(way % keys_.count(), self_, peer);
-        introduction->name_text = introduction->name->text();
+        handshake->name = keys_.name(key_index % keys_.count(), self_, peer);
+        handshake->name_text = handshake->name->text();
     }
-    TlsSession made = session(std::move(introduction));
-    made.will_call();
+    TlsSession made = session(std::move(handshake));
+    made.set_client();
     return made;
 }
 
 TlsSession PeerCredentials::answer() const {
-    TlsSession made = session(std::make_unique<TlsIntroduction>());
-    made.will_answer();
+    TlsSession made = session(std::make_unique<TlsHandshake>());
+    made.set_server();
     return made;
 }
 
@@ -285,18 +285,18 @@ std::string PeerCredentials::refused_text() const {
     const char *what = keys_.count() == 0  ? "certificate"
                        : has_certificates_ ? "wd_authkey or certificate"
                                            : "wd_authkey";
-    return std::string("the peer rejects this pgbalancer's ") + what;
+    return fmt::format("the peer rejects this pgbalancer's {}", what);
 }
 
 Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer) const {
     if (!session.by_key()) {
         return check_certificate(session, peer);
     }
-    const std::optional<PeerKeyName> &name = session.introduction().name;
+    const std::optional<PeerKeyName> &name = session.handshake().name;
     if (!name || !keys_.has(name->key)) {
         return Error{"the peer has a different wd_authkey"};
     }
-    // judge_hello() checks earlier which peer the caller wants, because it can explain that mistake to the caller.
+    // check_hello() checks earlier which peer the caller wants, because it can explain that mistake to the caller.
     const bool answers = SSL_is_server(session.raw()) == 1;
     const int other = answers ? name->from : name->to;
     if (other != peer.id || (answers ? name->to : name->from) != self_) {
@@ -317,8 +317,8 @@ Status PeerCredentials::check_certificate(const TlsSession &session, const PeerC
         return credentials_error("could not verify the peer's certificate");
     }
     if (X509_verify_cert(chain.get()) != 1) {
-        return Error{std::string("the peer's certificate is not trusted: ") +
-                     X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get()))};
+        return make_error("the peer's certificate is not trusted: {}",
+                          X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get())));
     }
     if (!certificate_names(certificate, peer.hostname)) {
         return make_error("the peer's certificate does not name \"{}\" (hostname{})", peer.hostname, peer.id);

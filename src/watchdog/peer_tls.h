@@ -73,7 +73,7 @@ struct FreeSsl {
 };
 
 // Input and results of the handshake's callbacks.
-struct TlsIntroduction {
+struct TlsHandshake {
     const PeerKeys *keys = nullptr;  // valid until the handshake is over
     std::optional<PeerKeyName> name; // the key in use, as chosen by the caller
     std::string name_text;           // as sent
@@ -82,10 +82,10 @@ struct TlsIntroduction {
 
 class TlsSession {
   public:
-    TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsIntroduction> introduction);
+    TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsHandshake> handshake);
 
-    void will_call() { SSL_set_connect_state(ssl_.get()); }
-    void will_answer() { SSL_set_accept_state(ssl_.get()); }
+    void set_client() { SSL_set_connect_state(ssl_.get()); }
+    void set_server() { SSL_set_accept_state(ssl_.get()); }
 
     // Takes bytes from the network. Afterwards call read() until it returns 0.
     void receive(std::string_view bytes);
@@ -99,12 +99,12 @@ class TlsSession {
     std::string take_outgoing();
 
     const SSL *raw() const { return ssl_.get(); }
-    const TlsIntroduction &introduction() const { return *introduction_; }
+    const TlsHandshake &handshake() const { return *handshake_; }
     // Returns true if a pre-shared key authenticated the session, and false if certificates did.
     bool by_key() const { return SSL_session_reused(ssl_.get()) == 1; }
 
   private:
-    std::unique_ptr<TlsIntroduction> introduction_;
+    std::unique_ptr<TlsHandshake> handshake_;
     std::unique_ptr<SSL, FreeSsl> ssl_;
     uint64_t writes_ = 0;
 };
@@ -125,9 +125,9 @@ class PeerCredentials {
     PeerCredentials &operator=(const PeerCredentials &) = delete;
 
     // The number of keys to try, at least 1. A refused caller tries the next key, and after the last key the first.
-    size_t ways() const { return keys_.count() == 0 ? 1 : keys_.count(); }
+    size_t key_count() const { return keys_.count() == 0 ? 1 : keys_.count(); }
     // The returned sessions must finish their handshake, or be destroyed, before this object is destroyed.
-    TlsSession call(int peer, size_t way) const;
+    TlsSession call(int peer, size_t key_index) const;
     TlsSession answer() const;
 
     // Returns the message to log when a peer aborts the handshake; the peer itself gives no reason.
@@ -140,7 +140,7 @@ class PeerCredentials {
   private:
     PeerCredentials(int self, PeerKeys keys) : self_(self), keys_(std::move(keys)) {}
     Status make_context(const Config &config);
-    TlsSession session(std::unique_ptr<TlsIntroduction> introduction) const;
+    TlsSession session(std::unique_ptr<TlsHandshake> handshake) const;
     Status check_certificate(const TlsSession &session, const PeerConfig &peer) const;
 
     int self_;

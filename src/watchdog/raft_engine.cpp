@@ -21,7 +21,7 @@ namespace {
 
 // C-Raft creates two log files of 8 MB, and a third before the first is full.
 constexpr uintmax_t kFreeBytesToStart = 32 << 20;
-constexpr size_t kMostCallsPerTurn = 1000;
+constexpr size_t kMaxCallsPerTurn = 1000;
 
 // Pads a command to a multiple of 8 bytes, because C-Raft loses other entries. The last byte is the padding's length.
 raft_buffer padded(std::string_view command) {
@@ -46,7 +46,7 @@ raft_time milliseconds_now(raft_io *) { return static_cast<raft_time>(monotonic_
 
 // The disk counts as failed if no write finishes for this many heartbeat intervals. The limit is high because a
 // checkpoint of a server on the same machine may keep the disk busy for seconds.
-constexpr unsigned kMostTicksForWrite = 300;
+constexpr unsigned kMaxTicksForWrite = 300;
 
 const struct raft *engine_of(const raft_io *io) { return static_cast<const struct raft *>(io->data); }
 
@@ -170,7 +170,7 @@ Status RaftEngine::open(const Options &options) {
     return Ok{};
 }
 
-Status RaftEngine::found() {
+Status RaftEngine::bootstrap() {
     raft_configuration members{};
     raft_configuration_init(&members);
     int status = raft_configuration_add(&members, raft_.id, raft_.address, RAFT_VOTER);
@@ -179,12 +179,12 @@ Status RaftEngine::found() {
     return check(status);
 }
 
-Status RaftEngine::outlive() {
+Status RaftEngine::continue_alone() {
     if (count_entries() == 0) {
         return error("the Raft log is empty");
     }
-    outlives_ = true;
-    guard_.outlive();
+    continues_alone_ = true;
+    guard_.continue_alone();
     return Ok{};
 }
 
@@ -223,7 +223,7 @@ Status RaftEngine::start() {
     }
     uv_prepare_start(turn_.get(),
                      [](uv_prepare_t *turn) noexcept { static_cast<RaftEngine *>(turn->data)->on_turn(); });
-    if (outlives_) {
+    if (continues_alone_) {
         remove_others();
     }
     return Ok{};
@@ -257,7 +257,7 @@ void RaftEngine::later(std::function<void()> call) {
 }
 
 void RaftEngine::on_calls() {
-    for (size_t left = kMostCallsPerTurn; left > 0 && !calls_.empty(); left--) {
+    for (size_t left = kMaxCallsPerTurn; left > 0 && !calls_.empty(); left--) {
         const std::function<void()> call = std::move(calls_.front());
         calls_.pop_front();
         const bool last = stopping_;
@@ -279,8 +279,8 @@ void RaftEngine::answer(Done done, Outcome outcome) {
 
 void RaftEngine::on_message(int level, std::string_view message) {
     log_at(level <= 2 ? LogLevel::warning : LogLevel::debug, "raft: {}", message.data());
-    // This member's log conflicts with the committed log, because the others continued without it (outlive()). C-Raft
-    // only logs this. After a restart, this member takes over the others' log.
+    // This member's log conflicts with the committed log, because the others continued without it (continue_alone()).
+    // C-Raft only logs this. After a restart, this member takes over the others' log.
     if (message.ends_with("-> shutdown")) {
         guard_.fail("the local Raft log conflicts with the log of the other pgbalancers");
     }
@@ -296,8 +296,8 @@ void RaftEngine::on_turn() {
         seen_ = now;
         observer_.on_change();
     }
-    if (!stopping_ && !failure_told_ && !guard_.failure().empty()) {
-        failure_told_ = true;
+    if (!stopping_ && !failure_reported_ && !guard_.failure().empty()) {
+        failure_reported_ = true;
         observer_.on_failure(error(guard_.failure()));
     }
 }
@@ -334,7 +334,7 @@ void RaftEngine::abstain(int64_t until_us) { guard_.abstain(static_cast<raft_tim
 bool RaftEngine::can_submit() const { return !stopping_ && raft_.state == RAFT_LEADER && raft_transferee(&raft_) == 0; }
 
 void RaftEngine::propose(std::string_view command, Done done) {
-    if (!can_submit() || command.size() > kMostCommandBytes) {
+    if (!can_submit() || command.size() > kMaxCommandBytes) {
         answer(std::move(done), Outcome::refused);
         return;
     }
@@ -570,11 +570,11 @@ int RaftIoGuard::load(raft_io *io, raft_term *term, raft_id *vote, raft_snapshot
     bool alone = true;
     for (raft_server &server : std::span(members.servers, members.n)) {
         const bool own = server.id == engine_of(io)->id;
-        server.role = !guard.outlives_ ? server.role : own ? RAFT_VOTER : RAFT_SPARE;
+        server.role = !guard.continues_alone_ ? server.role : own ? RAFT_VOTER : RAFT_SPARE;
         alone = alone && own == (server.role == RAFT_VOTER);
     }
     raft_buffer written{};
-    if (guard.outlives_ && raft_configuration_encode(&members, &written) == 0) {
+    if (guard.continues_alone_ && raft_configuration_encode(&members, &written) == 0) {
         std::copy_n(static_cast<const char *>(written.base), latest->buf.len, static_cast<char *>(latest->buf.base));
         raft_free(written.base);
     }
@@ -597,7 +597,7 @@ int RaftIoGuard::start(raft_io *io, unsigned interval, raft_io_tick_cb tick, raf
 
 void RaftIoGuard::on_tick(raft_io *io) {
     RaftIoGuard &guard = of(io);
-    if (guard.writes_ > 0 && ++guard.ticks_waited_ > kMostTicksForWrite) {
+    if (guard.writes_ > 0 && ++guard.ticks_waited_ > kMaxTicksForWrite) {
         guard.fail("the disk is full, or a write does not finish");
     }
     // On a member that is not the leader, a tick can only start an election, so skip it while abstaining.

@@ -13,7 +13,7 @@
 // - Adding a member that is far behind may need several attempts. Each attempt continues where the last one ended.
 // - The leader must give up its lease before it calls transfer(), because the successor may lead at once.
 // - The leader can be neither retired nor removed; it must transfer leadership first. So there is always a voter. If
-//   the last voter is lost permanently, another member can continue only through outlive().
+//   the last voter is lost permanently, another member can continue only through continue_alone().
 #pragma once
 
 #include "common/unique_fd.h"
@@ -73,7 +73,7 @@ class RaftIoGuard {
     // Call before raft_start(). Makes this member the only voter, in memory only; it must then remove the others to
     // make that durable. (raft_recover() would add a log entry for which the others may have a different entry in the
     // same term.)
-    void outlive() { outlives_ = true; }
+    void continue_alone() { continues_alone_ = true; }
 
     raft_index last_command_at_start() const { return last_command_; }
     uint64_t useless_appends() const { return useless_appends_; }
@@ -110,7 +110,7 @@ class RaftIoGuard {
     raft_io_recv_cb receive_ = nullptr;
     raft_time abstains_until_ = 0;
     raft_term asked_for_ = 0; // the term in which the leader has asked this member to succeed it
-    bool outlives_ = false;
+    bool continues_alone_ = false;
     unsigned writes_ = 0;       // in progress
     unsigned ticks_waited_ = 0; // since a write last finished, or since the disk was idle
     std::string failure_;
@@ -121,7 +121,7 @@ class RaftIoGuard {
 class RaftEngine final : public Consensus {
   public:
     // Longer commands are refused.
-    static constexpr size_t kMostCommandBytes = 200 << 10;
+    static constexpr size_t kMaxCommandBytes = 200 << 10;
 
     struct Options {
         uv_loop_t *loop;              // runs until stop() is done
@@ -140,8 +140,8 @@ class RaftEngine final : public Consensus {
     // Destroy the engine only after the callback of stop() has run.
     ~RaftEngine() override;
 
-    Status found() override;
-    Status outlive() override;
+    Status bootstrap() override;
+    Status continue_alone() override;
     Status start() override;
     void stop(std::function<void()> done) override;
 
@@ -214,9 +214,9 @@ class RaftEngine final : public Consensus {
     UvHandle<uv_idle_t> calling_; // active while there are calls
     std::deque<std::function<void()>> calls_;
     Seen seen_;
-    bool outlives_ = false;
+    bool continues_alone_ = false;
     bool stopping_ = false;
-    bool failure_told_ = false;
+    bool failure_reported_ = false;
     std::function<void()> stopped_;
 
     std::list<Proposal> proposals_; // not committed yet, in their order

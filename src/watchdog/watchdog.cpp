@@ -21,7 +21,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr std::chrono::milliseconds kLongestEnd{1000};
+constexpr std::chrono::milliseconds kStopTimeout{1000};
 
 class WatchdogProcess final : private ControlLoop, private Surroundings {
   public:
@@ -43,15 +43,15 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
             log_at(LogLevel::error, "could not use directory \"{}\": {}", directory_, failure.message());
             return kExitDoNotRestart;
         }
-        participant_.emplace(Participant::Start{.config = config_, .record = recall(), .agreed = read("agreed")},
-                             shared_, static_cast<Surroundings &>(*this));
-        auto network = PeerNetwork::create(&loop_, config_, listeners_, *participant_);
+        core_.emplace(WatchdogCore::Start{.config = config_, .record = load_member(), .agreed = read("agreed")},
+                      shared_, static_cast<Surroundings &>(*this));
+        auto network = PeerNetwork::create(&loop_, config_, listeners_, *core_);
         if (!network) {
             log_at(LogLevel::error, "{}", network.error().message);
             return kExitDoNotRestart;
         }
         network_ = std::move(*network);
-        participant_->use(*network_);
+        core_->use(*network_);
         watch();
         if (!control_.send(ControlType::ready)) {
             return kExitRestart;
@@ -80,7 +80,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         uv_prepare_start(before_waiting_.get(), [](uv_prepare_t *event) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_turn_end();
         });
-        tick_.arm<&WatchdogProcess::on_tick>(&loop_, Participant::kTick, this, true);
+        tick_.arm<&WatchdogProcess::on_tick>(&loop_, WatchdogCore::kTick, this, true);
     }
 
     void on_tick() {
@@ -89,19 +89,19 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     }
 
     void on_turn_end() {
-        if (participant_->has_news()) {
+        if (core_->has_events()) {
             turn();
         }
     }
 
     void on_bell() {
         answer_bell(bell_);
-        participant_->on_bell();
+        core_->on_bell();
     }
 
     void turn() {
         if (!exiting()) {
-            participant_->turn();
+            core_->turn();
         }
     }
 
@@ -110,23 +110,21 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     void on_control() { read_control(control_); }
 
     bool on_message(const ControlMessage &message) override {
-        Participant &participant = *participant_;
+        WatchdogCore &core = *core_;
         const std::string text = message.fd ? text_of(message.fd) : std::string();
         switch (message.type) {
-        case ControlType::leave: participant.on_leave(); return message.body.empty();
+        case ControlType::leave: core.on_leave(); return message.body.empty();
         case ControlType::in_force:
-            return message.with_body<InForceBody>([&](const InForceBody &body) { participant.on_in_force(body); });
+            return message.with_body<InForceBody>([&](const InForceBody &body) { core.on_in_force(body); });
         case ControlType::propose:
-            return message.with_body<TagBody>([&](const TagBody &body) { participant.on_proposal(body.tag, text); });
+            return message.with_body<TagBody>([&](const TagBody &body) { core.on_proposal(body.tag, text); });
         case ControlType::ask_leader:
             return message.with_body<PeerRequestBody>(
-                [&](const PeerRequestBody &body) { participant.on_question(body, text); });
+                [&](const PeerRequestBody &body) { core.on_request(body, text); });
         case ControlType::leader_answer:
-            return message.with_body<PeerAnswerBody>(
-                [&](const PeerAnswerBody &body) { participant.on_answer(body, text); });
+            return message.with_body<PeerAnswerBody>([&](const PeerAnswerBody &body) { core.on_answer(body, text); });
         case ControlType::distant_cancel:
-            return message.with_body<DistantCancelBody>(
-                [&](const DistantCancelBody &body) { participant.on_cancel(body); });
+            return message.with_body<DistantCancelBody>([&](const DistantCancelBody &body) { core.on_cancel(body); });
         default: return false;
         }
     }
@@ -147,7 +145,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
             return;
         }
         config_ = config;
-        participant_->configure(config_);
+        core_->configure(config_);
         reconfigure_log(config_);
         if (!control_.send(ControlType::reload_done)) {
             log_at(LogLevel::warning, "reload: finished, but could not notify the supervisor");
@@ -174,12 +172,13 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         return std::unique_ptr<Consensus>(std::move(*engine));
     }
 
-    Status remember(const MemberRecord &record) override {
+    Status save_member(const MemberRecord &record) override {
         return replace_file(directory_ + "/member", record.text(), 0600);
     }
-    Status remember_agreed(std::string_view text) override { return replace_file(directory_ + "/agreed", text, 0600); }
+    Status save_agreed(std::string_view text) override { return replace_file(directory_ + "/agreed", text, 0600); }
 
-    bool tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) override {
+    bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
+                            std::optional<std::string_view> text) override {
         if (!text) {
             return control_.send(type, body);
         }
@@ -187,15 +186,15 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         return sealed && control_.send(type, body, sealed->get());
     }
 
-    void ring() override {
+    void wake_workers() override {
         for (const int bell : worker_bells_) {
-            pgbalancer::ring(bell);
+            ring(bell);
         }
     }
 
-    void end(End how) override {
-        forgets_ = how == End::forget;
-        finish(how == End::ordered ? kExitNormal : kExitRestart);
+    void end(Exit how) override {
+        forgets_ = how == Exit::reset;
+        finish(how == Exit::normal ? kExitNormal : kExitRestart);
     }
 
     // ---- The disk ----
@@ -208,7 +207,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         return text && *text ? std::move(**text) : std::string();
     }
 
-    std::optional<MemberRecord> recall() {
+    std::optional<MemberRecord> load_member() {
         const std::string text = read("member");
         std::optional<MemberRecord> record = MemberRecord::from_text(text);
         if (record && peer_of(record->member) == config_.pgbalancer_node_id) {
@@ -239,8 +238,8 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         }
         ControlLoop::finish(code);
         shared_.watchdog().leads_until_us = 0;
-        tick_.arm<&WatchdogProcess::stop>(&loop_, kLongestEnd, this);
-        if (Consensus *engine = participant_->engine(); engine != nullptr) {
+        tick_.arm<&WatchdogProcess::stop>(&loop_, kStopTimeout, this);
+        if (Consensus *engine = core_->engine(); engine != nullptr) {
             engine->stop([this] { close_network(); });
         } else {
             close_network();
@@ -267,7 +266,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     const std::vector<int> worker_bells_;
     uv_loop_t loop_;
     std::unique_ptr<PeerNetwork> network_;
-    std::optional<Participant> participant_;
+    std::optional<WatchdogCore> core_;
     UvHandle<uv_poll_t> control_event_;
     UvHandle<uv_poll_t> bell_event_;
     UvHandle<uv_prepare_t> before_waiting_;

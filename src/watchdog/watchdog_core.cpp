@@ -10,17 +10,17 @@
 
 namespace pgbalancer {
 
-Participant::Participant(Start start, SharedState &shared, Surroundings &outside)
-    : config_(std::move(start.config)), shared_(shared), shm_(shared.watchdog()), outside_(outside),
-      process_(random_u64() | 1), started_us_(outside.now_us()), now_us_(started_us_),
+WatchdogCore::WatchdogCore(Start start, SharedState &shared, Surroundings &environment)
+    : config_(std::move(start.config)), shared_(shared), shm_(shared.watchdog()), environment_(environment),
+      process_(random_u64() | 1), started_us_(environment.now_us()), now_us_(started_us_),
       peers_(config_, process_, now_us_),
-      enrolment_({.outside = outside, .observer = *this, .peers = peers_, .accord = accord_}, start.record,
-                 promise_us()),
-      roster_(peers_, accord_),
-      requests_(outside, [this](int peer, std::string_view message) { return network_->send(peer, message); }),
-      node_votes_(shared), majority_seen_us_(started_us_), shown_us_(started_us_),
-      promises_(enrolment_.unbound_from_us()) {
-    memory_ = AgreedMemory::from_text(start.agreed);
+      join_({.environment = environment, .observer = *this, .peers = peers_, .proposal_queue = proposal_queue_},
+            start.record, promise_us()),
+      peer_list_(peers_, proposal_queue_),
+      requests_(environment, [this](int peer, std::string_view message) { return network_->send(peer, message); }),
+      node_votes_(shared), majority_seen_us_(started_us_), published_us_(started_us_),
+      promises_(join_.unbound_from_us()) {
+    saved_ = SavedAgreedState::from_text(start.agreed);
     node_votes_.configure(config_.startup_grace);
     // This process does not maintain the guarantees that the previous watchdog process published.
     shm_.leads_until_us = 0;
@@ -32,180 +32,180 @@ Participant::Participant(Start start, SharedState &shared, Surroundings &outside
     }
 }
 
-void Participant::configure(const Config &config) {
+void WatchdogCore::configure(const Config &config) {
     config_ = config;
     peers_.configure(config_);
     node_votes_.configure(config_.startup_grace);
-    news_ = true;
+    has_events_ = true;
 }
 
-void Participant::turn() {
-    now_us_ = outside_.now_us();
-    news_ = false;
-    peers_.note_silence(now_us_);
-    enrolment_.turn(now_us_);
+void WatchdogCore::turn() {
+    now_us_ = environment_.now_us();
+    has_events_ = false;
+    peers_.expire_silent_peers(now_us_);
+    join_.turn(now_us_);
     follow_engine();
     replace_old_log();
-    remember_agreed();
+    save_agreed();
     renew_leases();
-    if (lead_.begun()) {
-        lead();
+    if (lease_.begun()) {
+        act_as_leader();
     }
     if (leaving_) {
         leave();
     }
-    keep_silence();
+    update_commit_notice();
     requests_.turn(leader(), peers_.self(), "the watchdog has no leader: " + obstacle());
-    send_pulses();
-    show();
-    tell_supervisor(); // last: once the supervisor learns that a change is in force, all its data is published
+    send_heartbeats();
+    publish_status();
+    send_to_supervisor(); // last: once the supervisor learns that a change is in force, all its data is published
 }
 
 // ---- Events ----
 
-void Participant::on_connected(int peer) {
+void WatchdogCore::on_connected(int peer) {
     peers_.on_connected(peer);
     answers_due_ |= voter(peer);
-    news_ = true;
+    has_events_ = true;
 }
 
-void Participant::on_lost(int peer) {
+void WatchdogCore::on_lost(int peer) {
     peers_.on_lost(peer);
     requests_.on_lost(peer);
-    news_ = true;
+    has_events_ = true;
 }
 
-void Participant::on_message(int peer, std::string_view message) {
-    news_ = true;
-    if (std::optional<Pulse> pulse = Pulse::from_text(message)) {
-        hear(peer, *std::move(pulse));
+void WatchdogCore::on_message(int peer, std::string_view message) {
+    has_events_ = true;
+    if (std::optional<PeerHeartbeat> heartbeat = PeerHeartbeat::from_text(message)) {
+        on_heartbeat(peer, *std::move(heartbeat));
         return;
     }
     const PeerMessageReader reader(message);
     const std::optional<RequestBody> request = request_of(reader);
     if (request && is_about_peers(request->kind)) {
-        requests_.answer({.ticket = reader.number<uint64_t>("ticket"), .peer = peer, .answer = carry_out(*request)},
-                         {});
+        requests_.answer({.ticket = reader.number<uint64_t>("ticket"), .peer = peer, .answer = execute(*request)}, {});
     } else if (!requests_.on_message(peer, reader)) {
         log_at(LogLevel::debug, "pgbalancer {} sent a message that this version does not support", peer);
     }
 }
 
-void Participant::hear(int number, Pulse pulse) {
-    now_us_ = outside_.now_us();
-    const bool related = !enrolment_.cluster().empty() && pulse.cluster == enrolment_.cluster();
+void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
+    now_us_ = environment_.now_us();
+    const bool related = !join_.cluster().empty() && heartbeat.cluster == join_.cluster();
     if (!related) {
         // The peer is not in a cluster with this pgbalancer, so its promises and revisions do not apply here.
-        pulse.promise_us = 0;
-        pulse.free_us = -1;
-        pulse.revision = pulse.in_force = pulse.complied = 0;
+        heartbeat.promise_us = 0;
+        heartbeat.free_us = -1;
+        heartbeat.revision = heartbeat.in_force = heartbeat.complied = 0;
     }
-    peers_.on_pulse(number, std::move(pulse), now_us_, outside_.wall_us());
-    const Pulse &said = peers_[number].said;
-    promised_[static_cast<size_t>(number)] = false;
+    peers_.on_heartbeat(number, std::move(heartbeat), now_us_, environment_.wall_us());
+    const PeerHeartbeat &reported = peers_[number].reported;
+    promised_[number] = false;
     if (!related) {
         return;
     }
-    // Only the leader's own pulse proves who leads a term. The engine may still name the previous term's leader.
-    if (said.leads && said.term > former_.term) {
-        former_ = {.term = said.term, .heard_of_us = now_us_};
+    // Only the leader's own heartbeat proves who leads a term. The engine may still name the previous term's leader.
+    if (reported.leads && reported.term > former_.term) {
+        former_ = {.term = reported.term, .heard_of_us = now_us_};
         former_leader_ = number;
     }
-    const Consensus *engine = enrolment_.engine();
-    if (said.leads && !joins_anew_ && engine != nullptr && engine->leader() == said.member &&
-        engine->term() == said.term) {
-        promises_.make(said.member, now_us_ + promise_us());
-        enrolment_.engine()->abstain(promises_.bound_until_us());
-        promised_[static_cast<size_t>(number)] = true;
+    const Consensus *engine = join_.engine();
+    if (reported.leads && !rejoins_ && engine != nullptr && engine->leader() == reported.member &&
+        engine->term() == reported.term) {
+        promises_.make(reported.member, now_us_ + promise_us());
+        join_.engine()->abstain(promises_.bound_until_us());
+        promised_[number] = true;
         answers_due_ |= voter(number);
     }
     // Ignore a grant to an earlier process. It may have been for another instance, which knew state that this instance
     // still has to learn.
-    if (said.granted_us >= started_us_ && said.granted_us <= now_us_) {
-        granted_us_ = std::max(granted_us_, said.granted_us);
+    if (reported.granted_us >= started_us_ && reported.granted_us <= now_us_) {
+        granted_us_ = std::max(granted_us_, reported.granted_us);
     }
     const int64_t answered_us = peers_.answered_us(number);
-    if (silence_.hear(number, {.sent_us = said.sent_us, .silence_us = said.silence_us, .answered_us = answered_us},
-                      leads(), now_us_)) {
+    if (commit_notice_.on_heartbeat(
+            number, {.sent_us = reported.sent_us, .silence_us = reported.silence_us, .answered_us = answered_us},
+            leads(), now_us_)) {
         answers_due_ |= voter(number);
     }
-    if (said.leads) {
-        silence_.hear_of(said.unable, answered_us, promise_us(), now_us_);
+    if (reported.leads) {
+        commit_notice_.on_leader_report(reported.unable, answered_us, promise_us(), now_us_);
     }
-    if (said.leads && said.voters != 0) {
-        const bool votes = (said.voters & voter(peers_.self())) != 0;
+    if (reported.leads && reported.voters != 0) {
+        const bool votes = (reported.voters & voter(peers_.self())) != 0;
         if (leaving_ && !votes) {
-            enrolment_.set_left(true);
-            outside_.end(Surroundings::End::ordered);
-        } else if (enrolment_.has_left() && votes && (voters() & voter(peers_.self())) != 0 && !leaving_) {
-            enrolment_.set_left(false);
+            join_.set_left(true);
+            environment_.end(Surroundings::Exit::normal);
+        } else if (join_.has_left() && votes && (voters() & voter(peers_.self())) != 0 && !leaving_) {
+            join_.set_left(false);
         }
     }
     if (leads()) {
-        lead_.consider(number, {.in_force = said.in_force, .complied = said.complied}, said.sent_us, accord_.revision(),
-                       final_hold(), now_us_);
+        lease_.grant_if_current(number, {.in_force = reported.in_force, .complied = reported.complied},
+                                reported.sent_us, proposal_queue_.revision(), final_hold(), now_us_);
     }
 }
 
-void Participant::on_command(uint64_t index, std::string_view command) {
-    accord_.on_command(index, command);
-    news_ = true;
+void WatchdogCore::on_command(uint64_t index, std::string_view command) {
+    proposal_queue_.on_command(index, command);
+    has_events_ = true;
 }
 
-void Participant::on_failure(const Error &why) {
+void WatchdogCore::on_failure(const Error &why) {
     log_at(LogLevel::error, "{}; restarting the watchdog process", why.message);
-    outside_.end(Surroundings::End::anew);
+    environment_.end(Surroundings::Exit::restart);
 }
 
 // ---- The supervisor ----
 
-void Participant::on_in_force(const InForceBody &body) {
+void WatchdogCore::on_in_force(const InForceBody &body) {
     own_ = {.in_force = body.revision, .complied = body.complied};
-    news_ = true;
+    has_events_ = true;
 }
 
-void Participant::on_proposal(uint64_t tag, std::string_view command) {
-    accord_.propose(leads() ? enrolment_.engine() : nullptr, tag, command);
-    news_ = true;
+void WatchdogCore::on_proposal(uint64_t tag, std::string_view command) {
+    proposal_queue_.propose(leads() ? join_.engine() : nullptr, tag, command);
+    has_events_ = true;
 }
 
-void Participant::on_question(const PeerRequestBody &question, std::string_view text) {
-    news_ = true;
-    const RequestBody &request = question.request;
+void WatchdogCore::on_request(const PeerRequestBody &asked, std::string_view text) {
+    has_events_ = true;
+    const RequestBody &request = asked.request;
     const bool alone = request.kind == RequestKind::remove_peer && request.force && leader() < 0;
     if (is_about_peers(request.kind) && (leader() == peers_.self() || alone)) {
-        requests_.answer({.ticket = question.ticket, .peer = -1, .answer = carry_out(request)}, {});
+        requests_.answer({.ticket = asked.ticket, .peer = -1, .answer = execute(request)}, {});
         requests_.deliver(); // now, because this process may be about to restart
     } else {
-        requests_.ask(question, text);
+        requests_.ask(asked, text);
     }
 }
 
-void Participant::on_answer(const PeerAnswerBody &answer, std::string_view text) {
+void WatchdogCore::on_answer(const PeerAnswerBody &answer, std::string_view text) {
     requests_.answer(answer, text);
-    news_ = true;
+    has_events_ = true;
 }
 
-void Participant::on_cancel(const DistantCancelBody &request) { requests_.cancel(request); }
+void WatchdogCore::on_cancel(const DistantCancelBody &request) { requests_.cancel(request); }
 
-void Participant::on_leave() {
+void WatchdogCore::on_leave() {
     leaving_ = true;
-    news_ = true;
+    has_events_ = true;
 }
 
 // ---- Requests that are about the peers themselves ----
 
-bool Participant::is_about_peers(RequestKind kind) {
+bool WatchdogCore::is_about_peers(RequestKind kind) {
     return kind == RequestKind::transfer_lead || kind == RequestKind::remove_peer;
 }
 
 // Returns true if the peer is configured or is a member. A peer that was deleted from the configuration stays a member
 // until it is removed.
-bool Participant::knows(int peer) const {
-    return peer >= 0 && peer < static_cast<int>(kPeerPlaces) && (peers_[peer].configured || is_member(peer));
+bool WatchdogCore::knows(int peer) const {
+    return peer >= 0 && peer < kPeerNumbers && (peers_[peer].configured || is_member(peer));
 }
 
-AnswerBody Participant::carry_out(const RequestBody &request) {
+AnswerBody WatchdogCore::execute(const RequestBody &request) {
     AnswerBody answer{};
     const auto say = [&answer](AnswerCode code, std::string_view text) {
         answer.code = code;
@@ -230,17 +230,17 @@ AnswerBody Participant::carry_out(const RequestBody &request) {
     }
     if (!leads()) {
         const bool can_agree = std::popcount(voters() & peers_.alive(now_us_)) >= majority_of(voters());
-        if (request.kind != RequestKind::remove_peer || !request.force || can_agree || !enrolment_.can_outlive()) {
+        if (request.kind != RequestKind::remove_peer || !request.force || can_agree || !join_.can_continue_alone()) {
             return say(AnswerCode::unavailable, "the watchdog has no leader: " + obstacle());
         }
-        enrolment_.outlive();
+        join_.continue_alone();
         return say(AnswerCode::begun, "this pgbalancer continues without the members that it cannot reach");
     }
     if (request.kind == RequestKind::remove_peer) {
-        roster_.dismiss(request.node);
+        peer_list_.dismiss(request.node);
         return say(AnswerCode::begun, name + " is removed");
     }
-    return resignation_.request(request.node, resignation_view())
+    return step_down_.request(request.node, step_down_view())
                ? say(AnswerCode::begun,
                      shm_.hold_revision == 0
                          ? ""
@@ -257,18 +257,16 @@ constexpr int64_t kStoreAgainUs = 1'000'000;
 
 // ---- Leadership ----
 
-Voters Participant::voters() const {
-    return enrolment_.engine() == nullptr ? 0 : voters_among(enrolment_.engine()->members());
-}
+Voters WatchdogCore::voters() const { return join_.engine() == nullptr ? 0 : voters_among(join_.engine()->members()); }
 
-int Participant::leader() const {
+int WatchdogCore::leader() const {
     if (leads()) {
         return peers_.self();
     }
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Pulse &said = peers_[i].said;
-        const bool newest = enrolment_.engine() == nullptr || said.term >= enrolment_.engine()->term();
-        if (i != peers_.self() && said.leads && newest && said.cluster == enrolment_.cluster() &&
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers_[i].reported;
+        const bool newest = join_.engine() == nullptr || reported.term >= join_.engine()->term();
+        if (i != peers_.self() && reported.leads && newest && reported.cluster == join_.cluster() &&
             peers_.is_alive(i, now_us_)) {
             return i;
         }
@@ -276,102 +274,102 @@ int Participant::leader() const {
     return -1;
 }
 
-void Participant::follow_engine() {
-    Consensus *engine = enrolment_.engine();
+void WatchdogCore::follow_engine() {
+    Consensus *engine = join_.engine();
     if (engine == nullptr) {
         return;
     }
     const bool elected = engine->role() == Consensus::Role::leader;
-    if (!elected || engine->term() != lead_.term()) {
-        lead_.end();
-        resignation_.end();
+    if (!elected || engine->term() != lease_.term()) {
+        lease_.end();
+        step_down_.end();
         confirmed_ = false;
         confirming_ = false;
     }
-    if (elected && !lead_.begun()) {
-        lead_.begin(engine->term(), now_us_);
+    if (elected && !lease_.begun()) {
+        lease_.begin(engine->term(), now_us_);
     }
 }
 
-void Participant::replace_old_log() {
-    Consensus *engine = enrolment_.engine();
+void WatchdogCore::replace_old_log() {
+    Consensus *engine = join_.engine();
     const bool known = old_log_.found();
-    old_log_.look(engine == nullptr || lead_.begun() ? 0 : engine->useless_appends(), now_us_);
-    joins_anew_ = false;
+    old_log_.update(engine == nullptr || lease_.begun() ? 0 : engine->useless_appends(), now_us_);
+    rejoins_ = false;
     if (engine == nullptr || !old_log_.found()) {
         return;
     }
     if (!known) {
-        log_at(LogLevel::warning, "{}", hindrance());
+        log_at(LogLevel::warning, "{}", why_cannot_follow());
     }
     engine->abstain(now_us_ + promise_us());
     const int leader_now = leader();
     if (leader_now < 0) {
         return;
     }
-    const Pulse &leading = peers_[leader_now].said;
+    const PeerHeartbeat &leading = peers_[leader_now].reported;
     Voters current = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const bool knows_all = peers_.is_alive(i, now_us_) && peers_[i].said.revision >= leading.revision;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const bool knows_all = peers_.is_alive(i, now_us_) && peers_[i].reported.revision >= leading.revision;
         current |= i != peers_.self() && knows_all ? voter(i) : 0;
     }
-    joins_anew_ = can_join_anew(peers_.self(), leading.voters, current);
-    if (joins_anew_ && now_us_ >= promises_.bound_until_us()) {
+    rejoins_ = can_rejoin(peers_.self(), leading.voters, current);
+    if (rejoins_ && now_us_ >= promises_.bound_until_us()) {
         log_at(LogLevel::notice, "emptying the directory \"watchdog\" in work_dir, and joining as a new member");
-        outside_.end(Surroundings::End::forget);
+        environment_.end(Surroundings::Exit::reset);
     }
 }
 
 // ---- Leases ----
 
-void Participant::renew_leases() {
-    if (lead_.begun()) {
-        renew_lead();
+void WatchdogCore::renew_leases() {
+    if (lease_.begun()) {
+        renew_leader_lease();
     }
-    shm_.leads_until_us = leads() ? lead_.until_us() : 0;
+    shm_.leads_until_us = leads() ? lease_.until_us() : 0;
     shm_.address_free_us = leads() ? address_free_now() : kForEver;
-    granted_us_ = std::max(granted_us_, lead_.granted(peers_.self()));
-    shm_.writes_until_us = writes_until(granted_us_, nobody_led());
+    granted_us_ = std::max(granted_us_, lease_.granted(peers_.self()));
+    shm_.writes_until_us = writes_until(granted_us_, leaderless_at());
 }
 
-void Participant::renew_lead() {
-    if (!lead_.renew(voters(), peers_, now_us_ + promise_us(), now_us_)) {
+void WatchdogCore::renew_leader_lease() {
+    if (!lease_.renew(voters(), peers_, now_us_ + promise_us(), now_us_)) {
         shm_.complied_revision = 0; // before leads_until_us is in the future again
     }
-    promises_.make(enrolment_.member(), lead_.until_us());
-    enrolment_.engine()->abstain(lead_.until_us());
+    promises_.make(join_.member(), lease_.until_us());
+    join_.engine()->abstain(lease_.until_us());
     if (!leads()) {
         return;
     }
-    lead_.consider(peers_.self(), own_, now_us_, accord_.revision(), final_hold(), now_us_);
+    lease_.grant_if_current(peers_.self(), own_, now_us_, proposal_queue_.revision(), final_hold(), now_us_);
     const uint64_t hold = shm_.hold_revision;
-    if (hold != 0 && is_known_to_most(hold) && lead_.is_settled(hold, true, peers_, own_, now_us_)) {
+    if (hold != 0 && is_known_to_most(hold) && lease_.is_settled(hold, true, peers_, own_, now_us_)) {
         shm_.complied_revision = hold;
     }
 }
 
-int64_t Participant::address_free_now() const {
-    FormerLead former = former_;
+int64_t WatchdogCore::address_free_now() const {
+    PreviousLeader former = former_;
     if (former_leader_ >= 0) {
-        const Pulse &said = peers_[former_leader_].said;
-        former.has_address = said.address || said.leads || said.term < lead_.term();
+        const PeerHeartbeat &reported = peers_[former_leader_].reported;
+        former.has_address = reported.address || reported.leads || reported.term < lease_.term();
     }
     PerPeer<int64_t> released{};
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        released[static_cast<size_t>(i)] = i == peers_.self() ? promises_.others_until_us(enrolment_.member())
-                                           : peers_[i].bound_term == lead_.term() ? peers_[i].released_us
-                                                                                  : kForEver;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        released[i] = i == peers_.self()                      ? promises_.others_until_us(join_.member())
+                      : peers_[i].bound_term == lease_.term() ? peers_[i].released_us
+                                                              : kForEver;
     }
-    return address_free(lead_.term(), others_lead_ended(voters(), lead_.elected_us(), released), former);
+    return address_free(lease_.term(), others_lead_ended(voters(), lease_.elected_us(), released), former);
 }
 
-uint64_t Participant::final_hold() const { return shm_.hold_is_final ? shm_.hold_revision.load() : 0; }
+uint64_t WatchdogCore::final_hold() const { return shm_.hold_is_final ? shm_.hold_revision.load() : 0; }
 
-bool Participant::is_known_to_most(uint64_t revision) const {
+bool WatchdogCore::is_known_to_most(uint64_t revision) const {
     const Voters all = voters();
     int informed = 0;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const uint64_t known = i == peers_.self() ? memory_.revision : peers_[i].said.revision;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const uint64_t known = i == peers_.self() ? saved_.revision : peers_[i].reported.revision;
         informed += (all & voter(i)) != 0 && known >= revision ? 1 : 0;
     }
     return informed >= majority_of(all);
@@ -380,241 +378,241 @@ bool Participant::is_known_to_most(uint64_t revision) const {
 // Returns true if this pgbalancer may have lost part of the agreed state. The engine's log survives a power failure,
 // but the saved result of its commands may not. Until a leader reports which commands are committed, any of them may
 // be. The whole directory may also be an old copy, which only another peer's revision can reveal.
-bool Participant::has_forgotten() const {
-    const Consensus *engine = enrolment_.engine();
-    const auto knows_more = [this](const PeerRecord &peer) { return peer.said.revision > memory_.revision; };
-    return engine == nullptr || (!caught_up_ && (engine->last_command_at_start() > memory_.command ||
+bool WatchdogCore::may_lack_state() const {
+    const Consensus *engine = join_.engine();
+    const auto knows_more = [this](const PeerRecord &peer) { return peer.reported.revision > saved_.revision; };
+    return engine == nullptr || (!caught_up_ && (engine->last_command_at_start() > saved_.command ||
                                                  std::ranges::any_of(peers_.all(), knows_more)));
 }
 
-int64_t Participant::nobody_led() const {
+int64_t WatchdogCore::leaderless_at() const {
     const uint64_t followed = std::min(own_.in_force, own_.complied);
-    if (enrolment_.has_left() || has_forgotten() || !memory_.founded ||
-        followed < std::max(memory_.revision, accord_.revision())) {
+    if (join_.has_left() || may_lack_state() || !saved_.founded ||
+        followed < std::max(saved_.revision, proposal_queue_.revision())) {
         return 0;
     }
-    PerPeer<Freedom> peers{};
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        peers[static_cast<size_t>(i)] = i == peers_.self() ? Freedom() : peers_.freedom_of(i);
+    PerPeer<UnboundPeriod> peers{};
+    for (int i = 0; i < kPeerNumbers; i++) {
+        peers[i] = i == peers_.self() ? UnboundPeriod() : peers_.unbound_period(i);
     }
-    peers[static_cast<size_t>(peers_.self())] = {.from_us = promises_.bound_until_us(),
-                                                 .until_us = now_us_,
-                                                 .voters = voters(),
-                                                 .planned = memory_.planned,
-                                                 .revision = followed};
-    return nobody_led_at(peers_.self(), peers);
+    peers[peers_.self()] = {.from_us = promises_.bound_until_us(),
+                            .until_us = now_us_,
+                            .voters = voters(),
+                            .planned = saved_.planned,
+                            .revision = followed};
+    return last_leaderless_time(peers_.self(), peers);
 }
 
-// Publishes what workers may acknowledge and read. Must run before pulses are sent, because the receiver of a pulse
-// assumes that these limits already apply.
-void Participant::keep_silence() {
+// Publishes what workers may acknowledge and read. Must run before heartbeats are sent, because the receiver of a
+// heartbeat assumes that these limits already apply.
+void WatchdogCore::update_commit_notice() {
     if (leads()) {
-        silence_.know_of(lead_.unable(peers_.self(), now_us_), promise_us(), now_us_);
+        commit_notice_.set_unable(lease_.unable(peers_.self(), now_us_), promise_us(), now_us_);
     }
-    Silence::Need need{.others = 0,
-                       .global = config_.read_your_writes == ReadYourWrites::global,
-                       .wanted_us = shm_.speech.wanted_us,
-                       .writes_until_us = shm_.writes_until_us,
-                       .promise_us = promise_us(),
-                       .speaks_until_us = shm_.speech.speaks_until_us,
-                       .answered_us = {}};
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    CommitNotice::Input need{.others = 0,
+                             .global = config_.read_your_writes == ReadYourWrites::global,
+                             .wanted_us = shm_.speech.wanted_us,
+                             .writes_until_us = shm_.writes_until_us,
+                             .promise_us = promise_us(),
+                             .speaks_until_us = shm_.speech.speaks_until_us,
+                             .answered_us = {}};
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
-        const bool exists = peer.configured || peer.heard_us != 0 || ((voters() | memory_.planned) & voter(i)) != 0;
-        need.answered_us[static_cast<size_t>(i)] = peers_.answered_us(i);
-        const bool witness = peer.said.witness || (peer.configured && peer.config.witness);
+        const bool exists = peer.configured || peer.heard_us != 0 || ((voters() | saved_.planned) & voter(i)) != 0;
+        need.answered_us[i] = peers_.answered_us(i);
+        const bool witness = peer.reported.witness || (peer.configured && peer.config.witness);
         need.others |= i != peers_.self() && exists && !witness ? voter(i) : 0;
     }
-    silence_.turn(need, now_us_);
-    const Silence::Quiet quiet = silence_.quiet();
+    commit_notice_.turn(need, now_us_);
+    const CommitNotice::Quiet quiet = commit_notice_.quiet();
     shm_.speech.quiet_since_us = quiet.since_us;
     shm_.speech.quiet_until_us = quiet.until_us;
-    const bool begins = shm_.speech.speaks_until_us <= now_us_ && silence_.speaks_until_us() > now_us_;
-    shm_.speech.speaks_until_us = silence_.speaks_until_us();
+    const bool begins = shm_.speech.speaks_until_us <= now_us_ && commit_notice_.speaks_until_us() > now_us_;
+    shm_.speech.speaks_until_us = commit_notice_.speaks_until_us();
     if (begins) {
-        outside_.ring();
+        environment_.wake_workers();
     }
 }
 
 // ---- The leader's work ----
 
-void Participant::lead() {
-    Consensus &engine = *enrolment_.engine();
+void WatchdogCore::act_as_leader() {
+    Consensus &engine = *join_.engine();
     if (!confirmed_) {
         if (!confirming_) {
             confirming_ = true;
-            engine.confirm([this, term = lead_.term()](Consensus::Outcome outcome) {
+            engine.confirm([this, term = lease_.term()](Consensus::Outcome outcome) {
                 confirming_ = false;
-                confirmed_ = confirmed_ || (outcome == Consensus::Outcome::committed && lead_.term() == term);
-                news_ = true;
+                confirmed_ = confirmed_ || (outcome == Consensus::Outcome::committed && lease_.term() == term);
+                has_events_ = true;
             });
         }
         return;
     }
-    if (!resignation_.resigns()) {
-        roster_.turn(engine, enrolment_.cluster(), now_us_);
+    if (!step_down_.has_begun()) {
+        peer_list_.turn(engine, join_.cluster(), now_us_);
     }
-    if (!roster_.is_busy()) {
-        resignation_.turn(engine, resignation_view(), [this](int peer) { return peers_[peer].said.member; });
+    if (!peer_list_.is_busy()) {
+        step_down_.turn(engine, step_down_view(), [this](int peer) { return peers_[peer].reported.member; });
     }
-    if (resignation_.resigns()) {
+    if (step_down_.has_begun()) {
         shm_.leads_until_us = 0; // before the engine's request for a successor leaves this process
     }
 }
 
-Resignation::View Participant::resignation_view() const {
+StepDown::View WatchdogCore::step_down_view() const {
     const int primary = node_votes_.primary();
     Operation latest;
     const bool recovery = shared_.read_operation(shared_.last_operation(), latest) &&
                           latest.kind == OperationKind::recovery && latest.state == OperationState::running;
-    Resignation::View view{.self = peers_.self(),
-                           .voters = voters(),
-                           .peers = {},
-                           .needs_consensus = config_.failover_require_consensus,
-                           .confirm_us = std::chrono::microseconds(config_.failover_confirm_time).count(),
-                           .operation = shm_.hold_revision != 0,
-                           .recovery = recovery,
-                           .address_here = shm_.may_have_address(),
-                           .lease_until_us = lead_.until_us(),
-                           .now_us = now_us_};
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Pulse &said = peers_[i].said;
+    StepDown::View view{.self = peers_.self(),
+                        .voters = voters(),
+                        .peers = {},
+                        .needs_consensus = config_.failover_require_consensus,
+                        .confirm_us = std::chrono::microseconds(config_.failover_confirm_time).count(),
+                        .operation = shm_.hold_revision != 0,
+                        .recovery = recovery,
+                        .address_here = shm_.may_have_address(),
+                        .lease_until_us = lease_.until_us(),
+                        .now_us = now_us_};
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers_[i].reported;
         const bool votes = (view.voters & voter(i)) != 0;
-        view.peers[static_cast<size_t>(i)] = i == peers_.self()
-                                                 ? LeadContender{.able = !leaving_,
-                                                                 .unfit = shm_.is_unfit(now_us_),
-                                                                 .primary_lost = contains(found_.lost, primary),
-                                                                 .priority = peers_.own_config().priority}
-                                                 : LeadContender{.able = votes && peers_.is_alive(i, now_us_) &&
-                                                                         !said.leaving && lead_.follows(i, now_us_),
-                                                                 .unfit = said.unfit,
-                                                                 .primary_lost = contains(said.lost, primary),
-                                                                 .priority = peers_[i].config.priority};
+        view.peers[i] = i == peers_.self() ? LeaderCandidate{.able = !leaving_,
+                                                             .unfit = shm_.is_unfit(now_us_),
+                                                             .primary_lost = contains(found_.lost, primary),
+                                                             .priority = peers_.own_config().priority}
+                                           : LeaderCandidate{.able = votes && peers_.is_alive(i, now_us_) &&
+                                                                     !reported.leaving && lease_.follows(i, now_us_),
+                                                             .unfit = reported.unfit,
+                                                             .primary_lost = contains(reported.lost, primary),
+                                                             .priority = peers_[i].config.priority};
     }
     return view;
 }
 
 // Clean shutdown: leadership and the vote are handed to other peers first. The last pgbalancer keeps both.
-void Participant::leave() {
-    const Consensus *engine = enrolment_.engine();
+void WatchdogCore::leave() {
+    const Consensus *engine = join_.engine();
     const bool alone = (voters() & ~voter(peers_.self())) == 0;
     bool awaited = false; // a peer that has just arrived must be admitted first
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const Pulse &said = peers_[i].said;
-        awaited = awaited || (i != peers_.self() && peers_.is_alive(i, now_us_) && !said.leaving &&
-                              said.cluster == enrolment_.cluster());
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers_[i].reported;
+        awaited = awaited || (i != peers_.self() && peers_.is_alive(i, now_us_) && !reported.leaving &&
+                              reported.cluster == join_.cluster());
     }
-    if (engine == nullptr || (alone && !awaited) || enrolment_.has_left()) {
-        outside_.end(Surroundings::End::ordered);
+    if (engine == nullptr || (alone && !awaited) || join_.has_left()) {
+        environment_.end(Surroundings::Exit::normal);
     }
 }
 
 // ---- The supervisor ----
 
 // Saves the agreed state, but only after catching up: after a start, the engine first replays old commands.
-void Participant::remember_agreed() {
+void WatchdogCore::save_agreed() {
     const int leader_now = leader();
     if (!caught_up_) {
-        caught_up_ = lead_.begun() ? confirmed_
-                                   : leader_now >= 0 &&
-                                         accord_.revision() >= std::max(peers_[leader_now].said.revision, uint64_t{1});
+        caught_up_ = lease_.begun()
+                         ? confirmed_
+                         : leader_now >= 0 && proposal_queue_.revision() >=
+                                                  std::max(peers_[leader_now].reported.revision, uint64_t{1});
     }
-    if (!caught_up_ || memory_.command == accord_.last_command()) {
+    if (!caught_up_ || saved_.command == proposal_queue_.last_command()) {
         if (store_again_us_ != 0 && now_us_ >= store_again_us_) {
-            store_agreed();
+            write_agreed();
         }
         return;
     }
-    memory_ = {.revision = accord_.revision(),
-               .command = accord_.last_command(),
-               .founded = accord_.number("founded") != 0,
-               .planned = static_cast<Voters>(accord_.number("voters")),
-               .state = accord_.state().text()};
-    store_agreed();
+    saved_ = {.revision = proposal_queue_.revision(),
+              .command = proposal_queue_.last_command(),
+              .founded = proposal_queue_.number("founded") != 0,
+              .planned = static_cast<Voters>(proposal_queue_.number("voters")),
+              .state = proposal_queue_.state().text()};
+    write_agreed();
 }
 
-void Participant::store_agreed() {
-    const Status kept = outside_.remember_agreed(memory_.text());
+void WatchdogCore::write_agreed() {
+    const Status kept = environment_.save_agreed(saved_.text());
     store_again_us_ = kept ? 0 : now_us_ + kStoreAgainUs;
     if (!kept && disk_.allow()) {
         log_at(LogLevel::error, "could not save the watchdog state: {}", kept.error().message);
     }
 }
 
-void Participant::tell_supervisor() {
-    const AgreedBody body{.revision = memory_.revision, .term = lead_.term(), .leads = leads()};
-    const bool is_news = body.revision != told_.revision || body.leads != told_.leads || body.term != told_.term;
-    if (is_news && memory_.founded && outside_.tell_body(ControlType::agreed, body, memory_.state)) {
-        told_ = body;
+void WatchdogCore::send_to_supervisor() {
+    const AgreedBody body{.revision = saved_.revision, .term = lease_.term(), .leads = leads()};
+    const bool is_new = body.revision != sent_.revision || body.leads != sent_.leads || body.term != sent_.term;
+    if (is_new && saved_.founded && environment_.send_body(ControlType::agreed, body, saved_.state)) {
+        sent_ = body;
     }
-    accord_.answer(
-        leads(), [this](uint64_t revision) { return lead_.is_settled(revision, false, peers_, own_, now_us_); },
-        [this](const ProposedBody &answer) { return outside_.tell_body(ControlType::proposed, answer); });
+    proposal_queue_.answer(
+        leads(), [this](uint64_t revision) { return lease_.is_settled(revision, false, peers_, own_, now_us_); },
+        [this](const ProposedBody &answer) { return environment_.send_body(ControlType::proposed, answer); });
 }
 
 // ---- The other peers ----
 
-Pulse Participant::common_pulse() const {
-    const Consensus *engine = enrolment_.engine();
-    Pulse pulse;
-    pulse.version = PGBALANCER_VERSION;
-    pulse.cluster = enrolment_.cluster();
-    pulse.member = enrolment_.member();
-    pulse.process = process_;
-    pulse.leads = lead_.begun() && !resignation_.resigns();
-    pulse.term = engine == nullptr ? 0 : engine->term();
-    pulse.leader = engine == nullptr ? 0 : engine->leader();
-    pulse.voters = enrolment_.has_left() ? 0 : voters();
-    pulse.planned = memory_.planned;
-    pulse.speaks = silence_.speaks();
-    pulse.unable = lead_.unable(peers_.self(), now_us_);
-    pulse.founded = memory_.founded;
-    pulse.revision = memory_.revision; // the revision that survives a restart of this process
-    pulse.in_force = own_.in_force;
-    pulse.complied = own_.complied;
+PeerHeartbeat WatchdogCore::common_heartbeat() const {
+    const Consensus *engine = join_.engine();
+    PeerHeartbeat heartbeat;
+    heartbeat.version = PGBALANCER_VERSION;
+    heartbeat.cluster = join_.cluster();
+    heartbeat.member = join_.member();
+    heartbeat.process = process_;
+    heartbeat.leads = lease_.begun() && !step_down_.has_begun();
+    heartbeat.term = engine == nullptr ? 0 : engine->term();
+    heartbeat.leader = engine == nullptr ? 0 : engine->leader();
+    heartbeat.voters = join_.has_left() ? 0 : voters();
+    heartbeat.planned = saved_.planned;
+    heartbeat.speaks = commit_notice_.speaks();
+    heartbeat.unable = lease_.unable(peers_.self(), now_us_);
+    heartbeat.founded = saved_.founded;
+    heartbeat.revision = saved_.revision; // the revision that survives a restart of this process
+    heartbeat.in_force = own_.in_force;
+    heartbeat.complied = own_.complied;
     if (FixedText<200> gap; shm_.gap.read(gap)) {
-        pulse.gap = gap.view();
+        heartbeat.gap = gap.view();
     }
-    if (std::string why = hindrance(); !why.empty()) {
-        pulse.gap = std::move(why);
+    if (std::string why = why_cannot_follow(); !why.empty()) {
+        heartbeat.gap = std::move(why);
     }
-    pulse.witness = peers_.own_config().witness;
-    pulse.address = shm_.may_have_address();
-    pulse.unfit = shm_.is_unfit(now_us_);
-    pulse.no_disk = store_again_us_ != 0 || enrolment_.has_failed() || !shared_.storage_error().empty();
-    pulse.leaving = leaving_;
-    pulse.founder = enrolment_.founder();
-    pulse.lost = found_.lost;
-    pulse.known = found_.known;
-    return pulse;
+    heartbeat.witness = peers_.own_config().witness;
+    heartbeat.address = shm_.may_have_address();
+    heartbeat.unfit = shm_.is_unfit(now_us_);
+    heartbeat.no_disk = store_again_us_ != 0 || join_.has_failed() || !shared_.storage_error().empty();
+    heartbeat.leaving = leaving_;
+    heartbeat.founder = join_.founder();
+    heartbeat.lost = found_.lost;
+    heartbeat.known = found_.known;
+    return heartbeat;
 }
 
-void Participant::send_pulses() {
+void WatchdogCore::send_heartbeats() {
     const int64_t period = std::chrono::microseconds(config_.wd_election_timeout).count() / 5;
-    found_ = node_votes_.look(now_us_);
-    Pulse pulse = common_pulse();
-    const bool all = now_us_ - pulsed_us_ >= period || !(pulse == last_pulse_);
+    found_ = node_votes_.update(now_us_);
+    PeerHeartbeat heartbeat = common_heartbeat();
+    const bool all = now_us_ - heartbeat_sent_us_ >= period || !(heartbeat == last_heartbeat_);
     if (all) {
-        last_pulse_ = pulse;
-        pulsed_us_ = now_us_;
+        last_heartbeat_ = heartbeat;
+        heartbeat_sent_us_ = now_us_;
     }
     const int64_t bound_until = promises_.bound_until_us();
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
         if (!peer.connected || (!all && (answers_due_ & voter(i)) == 0)) {
             continue;
         }
-        pulse.sent_us = now_us_;
-        pulse.wall_us = outside_.wall_us();
-        pulse.to_process = peer.said.process;
-        pulse.echo_us = peer.said.sent_us;
-        pulse.promise_us = promised_[static_cast<size_t>(i)] ? promise_us() : 0;
-        pulse.released_us = now_us_ - promises_.others_until_us(peer.said.member);
-        pulse.free_us =
-            now_us_ >= bound_until && !enrolment_.has_left() && !has_forgotten() ? now_us_ - bound_until : -1;
-        pulse.granted_us = lead_.granted(i);
-        pulse.silence_us = peers_.is_alive(i, now_us_) ? silence_.promise_to(i, now_us_) : 0;
-        network_->send(i, pulse.text());
+        heartbeat.sent_us = now_us_;
+        heartbeat.wall_us = environment_.wall_us();
+        heartbeat.to_process = peer.reported.process;
+        heartbeat.echo_us = peer.reported.sent_us;
+        heartbeat.promise_us = promised_[i] ? promise_us() : 0;
+        heartbeat.released_us = now_us_ - promises_.others_until_us(peer.reported.member);
+        heartbeat.free_us =
+            now_us_ >= bound_until && !join_.has_left() && !may_lack_state() ? now_us_ - bound_until : -1;
+        heartbeat.granted_us = lease_.granted(i);
+        heartbeat.silence_us = peers_.is_alive(i, now_us_) ? commit_notice_.promise_to(i, now_us_) : 0;
+        network_->send(i, heartbeat.text());
     }
     answers_due_ = 0;
 }

@@ -16,7 +16,7 @@ namespace {
 
 // A majority counts as lost after this time. An isolated machine must notice that before its right to write ends.
 constexpr int64_t kMissedUs = 500'000;
-constexpr int64_t kStoodStillUs = 300'000;
+constexpr int64_t kSuspendedUs = 300'000;
 constexpr int64_t kIntervalUs = 10'000'000;
 constexpr int64_t kAdvance = 4;
 constexpr int64_t kClockUs = 3'000'000;
@@ -28,124 +28,124 @@ constexpr int64_t kElectionUs = 3'000'000;
 // ---- Status reports ----
 
 // Explains why there is no leader. Refused connections are included, because they are often the cause.
-std::string Participant::obstacle() const {
-    const std::string kept_out = kept_out_.text(now_us_);
-    return why_nobody_leads() + (kept_out.empty() ? "" : "; ") + kept_out;
+std::string WatchdogCore::obstacle() const {
+    const std::string kept_out = refusals_.text(now_us_);
+    return why_no_leader() + (kept_out.empty() ? "" : "; ") + kept_out;
 }
 
-std::string Participant::why_nobody_leads() const {
-    if (!enrolment_.obstacle().empty()) {
-        return enrolment_.obstacle();
+std::string WatchdogCore::why_no_leader() const {
+    if (!join_.obstacle().empty()) {
+        return join_.obstacle();
     }
-    const int there = std::popcount(voters() & peers_.alive(now_us_));
-    if (there < majority_of(voters())) {
+    const int present = std::popcount(voters() & peers_.alive(now_us_));
+    if (present < majority_of(voters())) {
         return fmt::format("a quorum needs {} of the {} voting pgbalancers, and {} can be reached",
-                           majority_of(voters()), std::popcount(voters()), there);
+                           majority_of(voters()), std::popcount(voters()), present);
     }
     // The link may be broken only between this pgbalancer and the leader.
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        const uint64_t leader = peers_.is_alive(i, now_us_) ? peers_[i].said.leader : 0;
-        for (int other = 0; leader != 0 && other < static_cast<int>(kPeerPlaces); other++) {
-            if (other != peers_.self() && peers_[other].said.member == leader && !peers_.is_alive(other, now_us_)) {
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const uint64_t leader = peers_.is_alive(i, now_us_) ? peers_[i].reported.leader : 0;
+        for (int other = 0; leader != 0 && other < kPeerNumbers; other++) {
+            if (other != peers_.self() && peers_[other].reported.member == leader && !peers_.is_alive(other, now_us_)) {
                 return fmt::format("pgbalancer {} follows pgbalancer {}, which this pgbalancer cannot reach", i, other);
             }
         }
     }
-    return memory_.founded ? "an election is in progress" : "the watchdog cluster is being formed";
+    return saved_.founded ? "an election is in progress" : "the watchdog cluster is being formed";
 }
 
 // Returns why this member cannot follow a leader, or an empty string if it can.
-std::string Participant::hindrance() const {
+std::string WatchdogCore::why_cannot_follow() const {
     const std::string name = fmt::format("pgbalancer {}", peers_.self());
     if (old_log_.found()) {
         return name +
                " has an old copy of work_dir/watchdog. It rejoins once the others form a majority that is running "
                "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";
     }
-    return enrolment_.has_failed() ? fmt::format("{} cannot write its Raft log: {}", name, enrolment_.obstacle()) : "";
+    return join_.has_failed() ? fmt::format("{} cannot write its Raft log: {}", name, join_.obstacle()) : "";
 }
 
-void Participant::show() {
+void WatchdogCore::publish_status() {
     WatchdogView view;
     const Voters votes = voters();
     view.self = peers_.self();
     view.leader = leader();
     view.quorum = votes != 0 && std::popcount(votes & peers_.alive(now_us_)) >= majority_of(votes);
     // A briefly silent peer may only be busy. If this process itself was suspended, it could not receive anything.
-    if (view.quorum || now_us_ - shown_us_ > kStoodStillUs) {
+    if (view.quorum || now_us_ - published_us_ > kSuspendedUs) {
         majority_seen_us_ = now_us_;
     }
-    shown_us_ = now_us_;
+    published_us_ = now_us_;
     shm_.majority.store(now_us_ - majority_seen_us_ < kMissedUs, std::memory_order_relaxed);
-    view.term = view.leader == view.self ? lead_.term() : view.leader >= 0 ? peers_[view.leader].said.term : 0;
-    view.revision = memory_.revision;
+    view.term = view.leader == view.self ? lease_.term() : view.leader >= 0 ? peers_[view.leader].reported.term : 0;
+    view.revision = saved_.revision;
     view.state = view.leader == view.self                                       ? WatchdogState::leader
                  : !caught_up_ && view.leader < 0 && !view.quorum && votes == 0 ? WatchdogState::joining
                  : view.leader >= 0 && caught_up_                               ? WatchdogState::standby
                  : votes != 0 && !view.quorum                                   ? WatchdogState::isolated
                  : caught_up_                                                   ? WatchdogState::standby
                                                                                 : WatchdogState::joining;
-    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+    for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
-        PeerView &shown = view.peers[static_cast<size_t>(i)];
+        PeerView &published = view.peers[i];
         if (!peer.configured) {
             continue;
         }
         const bool is_voter = (votes & voter(i)) != 0;
-        shown.state = peers_.is_alive(i, now_us_)               ? PeerState::alive
-                      : votes != 0 && !is_voter && is_member(i) ? PeerState::stopped
-                      : peer.heard_us == 0                      ? PeerState::unknown
-                                                                : PeerState::lost;
-        shown.voter = is_voter;
-        shown.witness = peer.config.witness;
-        shown.priority = peer.config.priority;
-        shown.address =
-            i == peers_.self() ? shm_.address_here.load() : shown.state == PeerState::alive && peer.said.address;
-        shown.no_disk = i == peers_.self() ? last_pulse_.no_disk : peer.said.no_disk;
-        shown.wd_port = peer.config.wd_port;
-        shown.pgbalancer_port = peer.config.pgbalancer_port;
-        shown.heard_us = i == peers_.self() ? now_us_ : peer.heard_us;
-        shown.clock_ahead_us = peer.clock_ahead_us;
-        shown.revision = i == peers_.self() ? own_.in_force : peer.said.in_force;
-        shown.version.set(i == peers_.self() ? PGBALANCER_VERSION : peer.said.version);
-        shown.hostname.set(peer.config.hostname);
-        shown.gap.set(i == peers_.self() ? last_pulse_.gap : peer.said.gap);
-        show_votes(i);
+        published.state = peers_.is_alive(i, now_us_)               ? PeerState::alive
+                          : votes != 0 && !is_voter && is_member(i) ? PeerState::stopped
+                          : peer.heard_us == 0                      ? PeerState::unknown
+                                                                    : PeerState::lost;
+        published.voter = is_voter;
+        published.witness = peer.config.witness;
+        published.priority = peer.config.priority;
+        published.address = i == peers_.self() ? shm_.address_here.load()
+                                               : published.state == PeerState::alive && peer.reported.address;
+        published.no_disk = i == peers_.self() ? last_heartbeat_.no_disk : peer.reported.no_disk;
+        published.wd_port = peer.config.wd_port;
+        published.pgbalancer_port = peer.config.pgbalancer_port;
+        published.heard_us = i == peers_.self() ? now_us_ : peer.heard_us;
+        published.clock_ahead_us = peer.clock_ahead_us;
+        published.revision = i == peers_.self() ? own_.in_force : peer.reported.in_force;
+        published.version.set(i == peers_.self() ? PGBALANCER_VERSION : peer.reported.version);
+        published.hostname.set(peer.config.hostname);
+        published.gap.set(i == peers_.self() ? last_heartbeat_.gap : peer.reported.gap);
+        publish_votes(i);
     }
     const std::string reason = view.leader < 0 ? obstacle() : "";
-    if (view.leader != shown_leader_ || leader_since_us_ == 0) {
-        shown_leader_ = view.leader;
+    if (view.leader != published_leader_ || leader_since_us_ == 0) {
+        published_leader_ = view.leader;
         leader_since_us_ = now_us_;
     }
     view.since_us = leader_since_us_;
     view.reason.set(reason);
-    view.hindrance.set(hindrance());
-    view.kept_out.set(view.hindrance.view().empty() ? kept_out_.text(now_us_) : hindrance());
+    view.hindrance.set(why_cannot_follow());
+    view.kept_out.set(view.hindrance.view().empty() ? refusals_.text(now_us_) : why_cannot_follow());
     shm_.view.write(view);
-    chronicle_.tell(view, reason, now_us_);
+    log_.update(view, reason, now_us_);
 }
 
-void Participant::show_votes(int number) {
-    PeerVotesShm &shown = shm_.votes[static_cast<size_t>(number)];
+void WatchdogCore::publish_votes(int number) {
+    PeerVotesShm &published = shm_.votes[number];
     const PeerRecord &peer = peers_[number];
     const bool own = number == peers_.self();
     for (size_t i = 0; i < 2; i++) {
-        shown.lost[i] = own ? found_.lost[i] : peer.said.lost[i];
-        shown.known[i] = own ? found_.known[i] : peer.said.known[i];
+        published.lost[i] = own ? found_.lost[i] : peer.reported.lost[i];
+        published.known[i] = own ? found_.known[i] : peer.reported.known[i];
     }
-    shown.heard_us = own ? now_us_ : peers_.is_alive(number, now_us_) ? peer.heard_us : 0;
+    published.heard_us = own ? now_us_ : peers_.is_alive(number, now_us_) ? peer.heard_us : 0;
 }
 
-bool Participant::is_member(int number) const {
+bool WatchdogCore::is_member(int number) const {
     const std::vector<Consensus::Member> members =
-        enrolment_.engine() == nullptr ? std::vector<Consensus::Member>() : enrolment_.engine()->members();
+        join_.engine() == nullptr ? std::vector<Consensus::Member>() : join_.engine()->members();
     return std::ranges::any_of(members,
                                [number](const Consensus::Member &member) { return peer_of(member.id) == number; });
 }
 
 // ---- The log ----
 
-bool Chronicle::Subject::is_due(int64_t now_us) {
+bool ClusterLog::RateLimit::is_due(int64_t now_us) {
     if (spent_until_us > now_us + (kAdvance - 1) * kIntervalUs) {
         return false;
     }
@@ -153,15 +153,15 @@ bool Chronicle::Subject::is_due(int64_t now_us) {
     return true;
 }
 
-void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_t now_us) {
+void ClusterLog::update(const WatchdogView &view, std::string_view obstacle, int64_t now_us) {
     for (size_t i = 0; i < view.peers.size(); i++) {
-        tell_peer(view, i, now_us);
-        tell_clock(view.peers[i], i);
+        log_peer(view, i, now_us);
+        log_clock(view.peers[i], i);
     }
     if (view.leader >= 0) {
         leaderless_since_us_ = 0;
         const bool is_new = view.leader != leader_ || view.term != term_;
-        if (is_new && leader_subject_.is_due(now_us)) {
+        if (is_new && leader_limit_.is_due(now_us)) {
             leader_ = view.leader;
             term_ = view.term;
             obstacle_.clear();
@@ -169,13 +169,13 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
                 log_at(LogLevel::notice, "this pgbalancer is now the leader");
             } else {
                 log_at(LogLevel::notice, "pgbalancer {} ({}) is now the leader", view.leader,
-                       view.peers[static_cast<size_t>(view.leader)].hostname.bytes);
+                       view.peers[view.leader].hostname.bytes);
             }
         }
         return;
     }
     leaderless_since_us_ = leaderless_since_us_ == 0 ? now_us : leaderless_since_us_;
-    if (now_us - leaderless_since_us_ >= kElectionUs && obstacle != obstacle_ && obstacle_subject_.is_due(now_us)) {
+    if (now_us - leaderless_since_us_ >= kElectionUs && obstacle != obstacle_ && obstacle_limit_.is_due(now_us)) {
         obstacle_ = obstacle;
         leader_ = -1;
         log_at(LogLevel::warning, "the watchdog has no leader: {}", obstacle_);
@@ -183,14 +183,14 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
 }
 
 // Warns once about a peer's wrong clock, and logs again when the clock is correct.
-void Chronicle::tell_clock(const PeerView &peer, size_t number) {
+void ClusterLog::log_clock(const PeerView &peer, size_t number) {
     const int64_t off = std::abs(peer.clock_ahead_us);
-    bool &told = clock_told_[number];
-    if (peer.state != PeerState::alive || (told ? off >= kClockUs / 3 : off < kClockUs)) {
+    bool &logged = clock_logged_[number];
+    if (peer.state != PeerState::alive || (logged ? off >= kClockUs / 3 : off < kClockUs)) {
         return;
     }
-    told = !told;
-    if (told) {
+    logged = !logged;
+    if (logged) {
         log_at(LogLevel::warning,
                "the clock of pgbalancer {} ({}) is {} s {} this machine's clock; scheduled operations follow the "
                "leader's clock",
@@ -201,14 +201,14 @@ void Chronicle::tell_clock(const PeerView &peer, size_t number) {
     }
 }
 
-void Chronicle::tell_peer(const WatchdogView &view, size_t number, int64_t now_us) {
+void ClusterLog::log_peer(const WatchdogView &view, size_t number, int64_t now_us) {
     const PeerView &peer = view.peers[number];
-    PeerState &told = peers_[number];
-    const bool is_news = peer.state != told && peer.state != PeerState::none && peer.state != PeerState::unknown;
-    if (!is_news || static_cast<int32_t>(number) == view.self || !peer_subjects_[number].is_due(now_us)) {
+    PeerState &logged = peers_[number];
+    const bool is_new = peer.state != logged && peer.state != PeerState::none && peer.state != PeerState::unknown;
+    if (!is_new || static_cast<int32_t>(number) == view.self || !peer_limits_[number].is_due(now_us)) {
         return;
     }
-    told = peer.state;
+    logged = peer.state;
     const char *text = peer.state == PeerState::alive     ? "is reachable"
                        : peer.state == PeerState::stopped ? "has shut down cleanly"
                                                           : "is lost";

@@ -1,5 +1,5 @@
-// Strangers at the port where peers call, and peers that send nonsense: nobody gets in without the key, and what is
-// read means the same when it is written down again.
+// PendingCallers at the port where peers call, and peers that send nonsense: nobody gets in without the key, and what
+// is read means the same when it is written down again.
 //
 // The first byte says who speaks: a caller (A), who is called (C), or a peer that has proved himself (P).
 #include "watchdog/peer_protocol.h"
@@ -12,7 +12,7 @@ namespace {
 
 using namespace pgbalancer;
 
-constexpr size_t kMostFrameBytes = 300;
+constexpr size_t kMaxFrameBytes = 300;
 
 void require(bool holds) {
     if (!holds) {
@@ -56,8 +56,8 @@ std::vector<std::string> frames_of(std::string_view text, size_t piece) {
         reader.add(text.substr(0, piece));
         std::string_view frame;
         FrameReader::Found found{};
-        while ((found = reader.next(kMostFrameBytes, frame)) == FrameReader::Found::frame) {
-            require(frame.size() <= kMostFrameBytes);
+        while ((found = reader.next(kMaxFrameBytes, frame)) == FrameReader::Found::frame) {
+            require(frame.size() <= kMaxFrameBytes);
             frames.emplace_back(frame);
         }
         if (found == FrameReader::Found::too_long) {
@@ -71,7 +71,7 @@ void read_frame(const Fixture &fixture, const std::string &frame) {
     if (const auto hello = Hello::from_text(frame); hello && hello->protocol == kPeerProtocol) {
         const auto again = Hello::from_text(hello->text());
         require(again && again->text() == hello->text());
-        if (judge_hello(*hello, 1, fixture.peers).empty()) {
+        if (check_hello(*hello, 1, fixture.peers).empty()) {
             require(hello->from == 0 && hello->to == 1);
         }
     }

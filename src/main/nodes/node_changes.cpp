@@ -17,7 +17,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr double kMostWeight = 1000000; // the same limit as for backend_weightN
+constexpr double kMaxWeight = 1000000; // the same limit as for backend_weightN
 
 std::string service_text(bool detached) { return detached ? "detached" : "in service"; }
 
@@ -40,75 +40,75 @@ std::string cause_of(StandbyHindrance hindrance) {
 // ---- Operations ----
 
 // Sets a node's status and role, and discards the health checks that began before now.
-void NodeTable::give(int index, NodeView view) {
+void NodeTable::set_view(int index, NodeView view) {
     Node &node = at(index);
     node.server = view;
     node.seen.outcome = ProbeOutcome::none;
-    node.role_given_us = wall_now_us();
+    node.role_set_us = wall_now_us();
     node.starting_since = node.steady_at = 0ns;
 }
 
 void NodeTable::promote(int index, int former) {
-    give(index, {.status = NodeStatus::up, .role = NodeRole::primary});
-    at(index).wish = NodeWish::in_service;
+    set_view(index, {.status = NodeStatus::up, .role = NodeRole::primary});
+    at(index).admin_state = AdminState::in_service;
     at(index).diverged = false;
     if (former >= 0 && former != index) {
         at(former).was_used = false; // its return as a standby does not count as a failback
         // The old primary is stopped by now, or must not be used until a health check has shown its role.
         if (at(former).server == NodeView{.status = NodeStatus::up, .role = NodeRole::primary}) {
-            give(former, {.status = NodeStatus::down, .role = NodeRole::standby});
+            set_view(former, {.status = NodeStatus::down, .role = NodeRole::standby});
         }
     }
-    first_look_over_ = true;
+    first_check_over_ = true;
     primary_ = index;
-    decide_again();
+    update_status();
 }
 
 void NodeTable::recovered(int index) {
     at(index).steady_at = 0ns;
     at(index).losses = 0;
-    decide_again();
+    update_status();
 }
 
 // Takes the node out of use only if it is in service, so that the end of the restart never undoes an operator's detach.
 void NodeTable::begin_restart(int index) {
     Node &node = at(index);
-    if (node.wish == NodeWish::in_service) {
-        node.wish = NodeWish::restarting;
-        node.wish_reason = "a restart of the server is in progress";
-        decide_again();
+    if (node.admin_state == AdminState::in_service) {
+        node.admin_state = AdminState::restarting;
+        node.admin_reason = "a restart of the server is in progress";
+        update_status();
     }
 }
 
 void NodeTable::end_restart(int index, bool restarted) {
     Node &node = at(index);
-    if (node.wish != NodeWish::restarting) {
+    if (node.admin_state != AdminState::restarting) {
         return;
     }
-    node.wish = NodeWish::in_service;
+    node.admin_state = AdminState::in_service;
     if (restarted) {
-        give(index, {.status = NodeStatus::up, .role = NodeRole::standby});
+        set_view(index, {.status = NodeStatus::up, .role = NodeRole::standby});
         node.losses = 0;
     }
-    decide_again();
+    update_status();
 }
 
 // ---- Operators ----
 
 NodeAnswer NodeTable::attach(int index, bool force) {
     Node &node = at(index);
-    const std::string name = fmt::format("node {}", node.shown.id);
-    if (node.wish == NodeWish::in_service && node.shown.status == NodeStatus::up) {
+    const std::string name = fmt::format("node {}", node.published.id);
+    if (node.admin_state == AdminState::in_service && node.published.status == NodeStatus::up) {
         return {.code = AnswerCode::done, .message = name + " is in service"};
     }
-    if (node.wish == NodeWish::restarting) {
+    if (node.admin_state == AdminState::restarting) {
         return {.code = AnswerCode::conflict,
                 .message = name + " is being restarted, and returns to service afterwards"};
     }
-    const NodeWish before = node.wish;
-    node.wish = NodeWish::in_service;
+    const AdminState before = node.admin_state;
+    node.admin_state = AdminState::in_service;
     const auto refuse = [&](const std::string &why) {
-        node.wish = before;
+        node.admin_state = before;
         return NodeAnswer{.code = AnswerCode::conflict, .message = fmt::format("{}: {}", name, why)};
     };
     const bool answers = node.server.status == NodeStatus::up;
@@ -120,7 +120,7 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
         node.diverged = false;
     }
-    const std::vector<Member> now = members();
+    const std::vector<ClusterNode> now = members();
     // Choose the primary again first, because the attached node may be the returning primary.
     const NodeFault fault = fault_of(index, now, decide_primary(now, lineage_, primary_, named_primary()));
     if (fault != NodeFault::none && fault != NodeFault::unsteady && fault != NodeFault::refuses_logins) {
@@ -134,7 +134,7 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     }
     node.steady_at = 0ns;
     node.losses = 0;
-    decide_again();
+    update_status();
     return {.code = AnswerCode::done,
             .message = name + (!answers                             ? " will be used when it answers"
                                : fault == NodeFault::refuses_logins ? " will be used when it takes new connections"
@@ -143,32 +143,32 @@ NodeAnswer NodeTable::attach(int index, bool force) {
 
 // Puts the node back in service without any check. If the node has a fault, its status shows that.
 NodeAnswer NodeTable::enable(int index) {
-    at(index).wish = NodeWish::in_service;
-    decide_again();
-    const NodeSnapshot &shown = at(index).shown;
-    return {.code = AnswerCode::done, .message = fmt::format("node {} is {}", shown.id, name_of(shown.status))};
+    at(index).admin_state = AdminState::in_service;
+    update_status();
+    const NodeSnapshot &published = at(index).published;
+    return {.code = AnswerCode::done, .message = fmt::format("node {} is {}", published.id, name_of(published.status))};
 }
 
-NodeAnswer NodeTable::detach(int index, std::chrono::seconds patience, bool force) {
+NodeAnswer NodeTable::detach(int index, std::chrono::seconds drain_timeout, bool force) {
     Node &node = at(index);
-    const std::string name = fmt::format("node {}", node.shown.id);
+    const std::string name = fmt::format("node {}", node.published.id);
     if (index == primary_ && !force) {
         return {.code = AnswerCode::conflict,
                 .message =
                     name + " is the primary: promote another node first, or use --force, which stops all writes"};
     }
-    if (node.wish == NodeWish::in_service || node.wish == NodeWish::restarting ||
-        (node.wish == NodeWish::draining && (force || patience > 0s))) {
+    if (node.admin_state == AdminState::in_service || node.admin_state == AdminState::restarting ||
+        (node.admin_state == AdminState::draining && (force || drain_timeout > 0s))) {
         const auto now = clock_();
-        node.wish = force ? NodeWish::detached : NodeWish::draining;
-        node.wish_reason = "detached by request";
-        node.patience = patience;
+        node.admin_state = force ? AdminState::detached : AdminState::draining;
+        node.admin_reason = "detached by request";
+        node.drain_timeout = drain_timeout;
         node.at_once = force;
         node.draining_since = now;
-        node.drained_at = patience > 0s ? now + patience : 0ns;
-        decide_again();
+        node.drained_at = drain_timeout > 0s ? now + drain_timeout : 0ns;
+        update_status();
     }
-    return {.code = AnswerCode::done, .message = fmt::format("{} is {}", name, name_of(node.shown.status))};
+    return {.code = AnswerCode::done, .message = fmt::format("{} is {}", name, name_of(node.published.status))};
 }
 
 void NodeTable::forget_weight(int id) {
@@ -179,43 +179,43 @@ void NodeTable::forget_weight(int id) {
 
 NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
     Node &node = at(index);
-    former = node.shown.weight;
-    if (!std::isfinite(weight) || weight < 0 || weight > kMostWeight) {
+    former = node.published.weight;
+    if (!std::isfinite(weight) || weight < 0 || weight > kMaxWeight) {
         return {.code = AnswerCode::invalid,
-                .message = "the weight must be a number from 0 to " + weight_text(kMostWeight)};
+                .message = "the weight must be a number from 0 to " + weight_text(kMaxWeight)};
     }
     const std::string change = fmt::format("{} -> {}", weight_text(former), weight_text(weight));
     if (weight != former) {
         node.weight = weight;
-        node.shown.weight = weight;
+        node.published.weight = weight;
         epoch_++;
-        log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
+        log_at(LogLevel::notice, "node {} ({}): weight {}", node.published.id, address_of(node.published), change);
         record(EventType::node_weight, index, change);
         publish();
     }
-    return {.code = AnswerCode::done, .message = fmt::format("node {}: weight {}", node.shown.id, change)};
+    return {.code = AnswerCode::done, .message = fmt::format("node {}: weight {}", node.published.id, change)};
 }
 
 // ---- The other pgbalancers ----
 
-void NodeTable::take_part(Say say) {
-    if (say_ == say) {
+void NodeTable::set_peer_role(PeerRole role) {
+    if (peer_role_ == role) {
         return;
     }
     // The last primary stays the primary until the pgbalancers agree on another.
-    if (say_ == Say::alone) {
+    if (peer_role_ == PeerRole::alone) {
         agreed_primary_ = lineage_.last_primary;
     }
-    say_ = say;
+    peer_role_ = role;
     promoted_ = -1;
-    decide_again();
+    update_status();
 }
 
 // Matches by address, because a node's number, configured or assigned by discovery, may differ between pgbalancers.
-int NodeTable::find(const RememberedNode &node) const {
+int NodeTable::find(const SavedNode &node) const {
     const auto is_there = [&](int index) {
-        return index >= 0 && !at(index).removed && at(index).shown.port == node.port &&
-               at(index).shown.hostname.view() == node.hostname;
+        return index >= 0 && !at(index).removed && at(index).published.port == node.port &&
+               at(index).published.hostname.view() == node.hostname;
     };
     if (const int index = find_id(node.id); is_there(index)) {
         return index;
@@ -228,20 +228,20 @@ int NodeTable::find(const RememberedNode &node) const {
     return -1;
 }
 
-NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
+NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
     Adoption adoption;
     epoch_ = std::max(epoch_, agreed.epoch);
     int primary = -1;
-    for (const RememberedNode &node : agreed.nodes) {
+    for (const SavedNode &node : agreed.nodes) {
         const int index = find(node);
         if (index < 0) {
             adoption.unknown_nodes.push_back(fmt::format("node {} ({}:{})", node.id, node.hostname, node.port));
             continue;
         }
-        if (const int here = at(index).shown.id; here != node.id && adoption.misnumbered.empty()) {
+        if (const int here = at(index).published.id; here != node.id && adoption.misnumbered.empty()) {
             adoption.misnumbered =
                 fmt::format("{} is node {} in this configuration, but node {} in the leader's configuration",
-                            address_of(at(index).shown), here, node.id);
+                            address_of(at(index).published), here, node.id);
         }
         primary = node.id == agreed.primary ? index : primary;
         adopt(index, node, adoption.changes);
@@ -254,30 +254,32 @@ NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
         shared_.note_num_sync(agreed.num_sync);
     }
     if (primary >= 0 && lineage_.last_primary >= 0 && primary != lineage_.last_primary) {
-        adoption.changes.push_back(fmt::format("the primary is node {}, not node {}", at(primary).shown.id,
-                                               at(lineage_.last_primary).shown.id));
+        adoption.changes.push_back(fmt::format("the primary is node {}, not node {}", at(primary).published.id,
+                                               at(lineage_.last_primary).published.id));
     }
     agree(primary);
-    decide_again();
+    update_status();
     publish();
     return adoption;
 }
 
-void NodeTable::adopt(int index, const RememberedNode &agreed, std::vector<std::string> &changes) {
+void NodeTable::adopt(int index, const SavedNode &agreed, std::vector<std::string> &changes) {
     Node &node = at(index);
-    const std::string name = fmt::format("node {} ({})", node.shown.id, address_of(node.shown));
-    const bool detached = node.wish == NodeWish::draining || node.wish == NodeWish::detached;
+    const std::string name = fmt::format("node {} ({})", node.published.id, address_of(node.published));
+    const bool detached = node.admin_state == AdminState::draining || node.admin_state == AdminState::detached;
     if (detached != agreed.detached) {
         changes.push_back(fmt::format("{} is {}, not {}", name, service_text(agreed.detached), service_text(detached)));
-        node.wish = !agreed.detached ? NodeWish::in_service : agreed.at_once ? NodeWish::detached : NodeWish::draining;
-        node.wish_reason = "detached by request";
-        node.patience = agreed.patience;
+        node.admin_state = !agreed.detached ? AdminState::in_service
+                           : agreed.at_once ? AdminState::detached
+                                            : AdminState::draining;
+        node.admin_reason = "detached by request";
+        node.drain_timeout = agreed.drain_timeout;
         node.at_once = agreed.at_once;
         node.draining_since = clock_();
-        node.drained_at = agreed.patience > 0s ? node.draining_since + agreed.patience : 0ns;
+        node.drained_at = agreed.drain_timeout > 0s ? node.draining_since + agreed.drain_timeout : 0ns;
         node.steady_at = 0ns;
     } else if (detached && agreed.at_once) {
-        node.wish = NodeWish::detached;
+        node.admin_state = AdminState::detached;
     }
     node.diverged = agreed.diverged;
     if (primary_ < 0) {
@@ -285,12 +287,12 @@ void NodeTable::adopt(int index, const RememberedNode &agreed, std::vector<std::
     }
     node.weight = agreed.weight;
     const double weight = agreed.weight.value_or(node.configured_weight);
-    if (node.shown.weight != weight) {
-        const std::string change = fmt::format("{} -> {}", weight_text(node.shown.weight), weight_text(weight));
+    if (node.published.weight != weight) {
+        const std::string change = fmt::format("{} -> {}", weight_text(node.published.weight), weight_text(weight));
         changes.push_back(
-            fmt::format("{} has the weight {}, not {}", name, weight_text(weight), weight_text(node.shown.weight)));
-        log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
-        node.shown.weight = weight;
+            fmt::format("{} has the weight {}, not {}", name, weight_text(weight), weight_text(node.published.weight)));
+        log_at(LogLevel::notice, "node {} ({}): weight {}", node.published.id, address_of(node.published), change);
+        node.published.weight = weight;
         epoch_++;
     }
 }
@@ -305,18 +307,18 @@ void NodeTable::agree(int primary) {
     if (former >= 0) {
         promote(primary, former);
     } else {
-        decide_again();
+        update_status();
     }
 }
 
 bool NodeTable::is_draining() const {
-    return std::ranges::any_of(nodes_,
-                               [](const Node &node) { return !node.removed && node.wish == NodeWish::draining; });
+    return std::ranges::any_of(
+        nodes_, [](const Node &node) { return !node.removed && node.admin_state == AdminState::draining; });
 }
 
 void NodeTable::nominate(int index) {
     promoted_ = index;
-    decide_again();
+    update_status();
 }
 
 // ---- Publishing ----
@@ -347,18 +349,19 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     case NodeFault::wal_gone: return "the primary has removed WAL that this standby lacks; the node needs recovery";
     case NodeFault::second_primary:
         if (leader_ >= 0 && leader_ != primary_) {
-            return fmt::format("the server runs as a primary, but Patroni's leader is node {}", at(leader_).shown.id);
+            return fmt::format("the server runs as a primary, but Patroni's leader is node {}",
+                               at(leader_).published.id);
         }
         return primary_ < 0
                    ? "the server runs as a primary, but is not the primary that was lost; recover the node, "
                      "or attach it with --force"
                    : fmt::format(
                          "the server runs as a second primary, but writes go to node {}; this node needs recovery",
-                         at(primary_).shown.id);
+                         at(primary_).published.id);
     case NodeFault::unsteady:
         return fmt::format(
             "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
-            probation(node.losses, longest_probation_) / 1s);
+            probation(node.losses, max_probation_) / 1s);
     case NodeFault::refuses_logins: return std::string(node.seen.last_error.view());
     }
     return {};
@@ -366,49 +369,49 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
 
 // Updates the node's snapshot, and logs and records the change. Returns true if the snapshot must be published again.
 // `reason` says why a server that may be healthy is not used.
-bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bool refuses_logins) {
+bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string &reason, bool refuses_logins) {
     Node &node = at(index);
-    NodeSnapshot &shown = node.shown;
-    const NodeSnapshot before = shown;
-    shown.status = status;
-    shown.role = decide_role(node.server, primary_ >= 0 && primary_ != index);
+    NodeSnapshot &published = node.published;
+    const NodeSnapshot before = published;
+    published.status = status;
+    published.role = decide_role(node.server, primary_ >= 0 && primary_ != index);
     node.was_used = node.was_used || status == NodeStatus::up;
     if (!reason.empty()) {
         const bool recoverable = reason.ends_with("needs recovery") && primary_ >= 0 && leader_ < 0;
-        const std::string hint = recoverable ? fmt::format(" (pgbalancer ctl recover {})", shown.id) : "";
-        shown.last_error.set(shortened(reason + hint, shown.last_error.kMost));
+        const std::string hint = recoverable ? fmt::format(" (pgbalancer ctl recover {})", published.id) : "";
+        published.last_error.set(shortened(reason + hint, published.last_error.kMost));
     } else if (node.seen.outcome != ProbeOutcome::none) {
-        shown.last_error = node.seen.last_error;
+        published.last_error = node.seen.last_error;
     }
-    shown.address = node.seen.address;
-    shown.refuses_logins = refuses_logins;
-    const bool new_text = !(shown.last_error == before.last_error);
-    if (status == before.status && shown.role == before.role && !new_text &&
-        shown.refuses_logins == before.refuses_logins) {
-        return !(shown.address == before.address);
+    published.address = node.seen.address;
+    published.refuses_logins = refuses_logins;
+    const bool new_text = !(published.last_error == before.last_error);
+    if (status == before.status && published.role == before.role && !new_text &&
+        published.refuses_logins == before.refuses_logins) {
+        return !(published.address == before.address);
     }
-    const bool good = shown.is_used() && !shown.refuses_logins;
-    const bool changed = status != before.status || shown.role != before.role;
-    const bool recovers = before.refuses_logins && !shown.refuses_logins;
-    const bool split_brain = status == NodeStatus::quarantined && shown.role == NodeRole::primary;
+    const bool good = published.is_used() && !published.refuses_logins;
+    const bool changed = status != before.status || published.role != before.role;
+    const bool recovers = before.refuses_logins && !published.refuses_logins;
+    const bool split_brain = status == NodeStatus::quarantined && published.role == NodeRole::primary;
     if (changed || recovers || !good) {
         log_at(split_brain ? LogLevel::error
                : good      ? LogLevel::notice
                            : LogLevel::warning,
-               "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", shown.id, address_of(shown),
-               name_of(status), role_text(shown.role), good ? "" : ": ", good ? "" : shown.last_error.bytes);
+               "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", published.id, address_of(published),
+               name_of(status), role_text(published.role), good ? "" : ": ", good ? "" : published.last_error.bytes);
     }
     if (!changed) {
         return true;
     }
-    shown.epoch = ++epoch_;
+    published.epoch = ++epoch_;
     if (status != before.status) {
-        shown.last_status_change_us = wall_now_us();
+        published.last_status_change_us = wall_now_us();
         std::string text = fmt::format("{} -> {}", name_of(before.status), name_of(status));
-        record(EventType::node_status, index, good ? text : fmt::format("{}: {}", text, shown.last_error.bytes));
+        record(EventType::node_status, index, good ? text : fmt::format("{}: {}", text, published.last_error.bytes));
     }
-    if (shown.role != before.role) {
-        record(EventType::node_role, index, fmt::format("{} -> {}", name_of(before.role), name_of(shown.role)));
+    if (published.role != before.role) {
+        record(EventType::node_role, index, fmt::format("{} -> {}", name_of(before.role), name_of(published.role)));
     }
     return true;
 }
@@ -416,7 +419,7 @@ bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bo
 void NodeTable::publish() {
     std::vector<NodeSnapshot> snapshots;
     for (const Node &node : nodes_) {
-        snapshots.push_back(node.shown);
+        snapshots.push_back(node.published);
     }
     shared_.publish_nodes(snapshots, primary_);
 }
@@ -435,10 +438,10 @@ std::string NodeTable::description() const {
         if (node.removed) {
             continue;
         }
-        text += fmt::format("node {}: {} {}, {}", node.shown.id, address_of(node.shown), name_of(node.shown.status),
-                            role_text(node.shown.role));
-        if ((!node.shown.is_used() || node.shown.refuses_logins) && !node.shown.last_error.view().empty()) {
-            text += fmt::format(": {}", node.shown.last_error.view());
+        text += fmt::format("node {}: {} {}, {}", node.published.id, address_of(node.published),
+                            name_of(node.published.status), role_text(node.published.role));
+        if ((!node.published.is_used() || node.published.refuses_logins) && !node.published.last_error.view().empty()) {
+            text += fmt::format(": {}", node.published.last_error.view());
         }
         text += "\n";
     }

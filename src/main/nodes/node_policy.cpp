@@ -8,17 +8,17 @@ using namespace std::chrono_literals;
 
 namespace {
 
-bool is_foreign(const Member &node, const Lineage &lineage) {
+bool is_foreign(const ClusterNode &node, const Lineage &lineage) {
     return node.system_identifier != 0 && lineage.system_identifier != 0 &&
            node.system_identifier != lineage.system_identifier;
 }
 
-bool says_primary(const Member &node) {
+bool says_primary(const ClusterNode &node) {
     return node.exists && node.wanted && node.server.status == NodeStatus::up && node.server.role == NodeRole::primary;
 }
 
 // Returns true if this node, which is not the current primary, may become the primary.
-bool may_lead(const Member &node, const Lineage &lineage, bool was_primary) {
+bool may_lead(const ClusterNode &node, const Lineage &lineage, bool was_primary) {
     if (!says_primary(node) || is_foreign(node, lineage) || node.diverged) {
         return false;
     }
@@ -58,15 +58,15 @@ NodeView decide_node(const NodeView &before, const NodeObservation &seen, const 
     return after;
 }
 
-int decide_primary(std::span<const Member> nodes, const Lineage &lineage, int current, int always_primary) {
-    const auto at = [nodes](int index) -> const Member & { return nodes[static_cast<size_t>(index)]; };
+int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int current, int always_primary) {
+    const auto at = [nodes](int index) -> const ClusterNode & { return nodes[index]; };
     if (always_primary >= 0) {
         return says_primary(at(always_primary)) ? always_primary : -1;
     }
     if (current >= 0 && says_primary(at(current))) {
         return current;
     }
-    const bool only_one = std::ranges::count_if(nodes, &Member::exists) == 1;
+    const bool only_one = std::ranges::count_if(nodes, &ClusterNode::exists) == 1;
     int best = -1;
     for (int i = 0; i < static_cast<int>(nodes.size()); i++) {
         // A single node is always accepted, because there is no other server to compare its data with.
@@ -78,9 +78,9 @@ int decide_primary(std::span<const Member> nodes, const Lineage &lineage, int cu
     return best;
 }
 
-uint64_t find_successor(std::span<const Member> nodes, const Lineage &lineage) {
+uint64_t find_replacement_cluster(std::span<const ClusterNode> nodes, const Lineage &lineage) {
     uint64_t successor = 0;
-    for (const Member &node : nodes) {
+    for (const ClusterNode &node : nodes) {
         if (!node.exists) {
             continue;
         }
@@ -93,7 +93,7 @@ uint64_t find_successor(std::span<const Member> nodes, const Lineage &lineage) {
     return successor;
 }
 
-bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown primary) {
+bool is_confirmed(const ClusterNode &standby, const Lineage &lineage, PrimaryKnown primary) {
     if (standby.diverged || standby.verdict != HistoryVerdict::unknown) {
         return !standby.diverged && standby.verdict != HistoryVerdict::diverged;
     }
@@ -102,7 +102,7 @@ bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown pr
     return same && (primary == PrimaryKnown::absent || (primary == PrimaryKnown::compared && lineage.timeline <= 1));
 }
 
-NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary, bool following_late) {
+NodeFault find_fault(const ClusterNode &node, const Lineage &lineage, bool is_primary, bool following_late) {
     if (is_primary || node.server.status != NodeStatus::up) {
         return NodeFault::none;
     }
@@ -124,25 +124,25 @@ NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary
     return NodeFault::none;
 }
 
-bool is_avoided(const Member &standby, const Member *primary) {
+bool is_avoided(const ClusterNode &standby, const ClusterNode *primary) {
     return standby.refuses_logins && standby.server.status == NodeStatus::up && primary != nullptr &&
            !primary->refuses_logins;
 }
 
 std::chrono::milliseconds probation(int losses, std::chrono::milliseconds longest) {
-    constexpr int kMostDoublings = 20;
+    constexpr int kMaxDoublings = 20;
     if (losses <= 1) {
         return 0ms;
     }
-    return std::min<std::chrono::milliseconds>(1000ms * (1 << std::min(losses - 2, kMostDoublings)), longest);
+    return std::min<std::chrono::milliseconds>(1000ms * (1 << std::min(losses - 2, kMaxDoublings)), longest);
 }
 
-NodeStatus decide_status(const NodeView &server, NodeWish wish, NodeFault fault) {
-    switch (wish) {
-    case NodeWish::draining: return NodeStatus::draining;
-    case NodeWish::detached: return NodeStatus::detached;
-    case NodeWish::restarting: return server.status == NodeStatus::up ? NodeStatus::draining : server.status;
-    case NodeWish::in_service: break;
+NodeStatus decide_status(const NodeView &server, AdminState admin_state, NodeFault fault) {
+    switch (admin_state) {
+    case AdminState::draining: return NodeStatus::draining;
+    case AdminState::detached: return NodeStatus::detached;
+    case AdminState::restarting: return server.status == NodeStatus::up ? NodeStatus::draining : server.status;
+    case AdminState::in_service: break;
     }
     return server.status == NodeStatus::up && fault != NodeFault::none ? NodeStatus::quarantined : server.status;
 }

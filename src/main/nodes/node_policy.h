@@ -1,7 +1,7 @@
 // node_policy.h: decides a server's status and role, whether it belongs to the cluster, and which is the primary. Pure.
 //
 // There are three inputs: what the health process saw of a server (NodeView), how that compares with the rest of the
-// cluster (NodeFault), and what an operator wants (NodeWish). decide_status() combines them into the status that all
+// cluster (NodeFault), and what an operator wants (AdminState). decide_status() combines them into the status that all
 // processes use. See "Node status" in doc/FAILOVER.md.
 #pragma once
 
@@ -32,7 +32,7 @@ NodeView decide_node(const NodeView &before, const NodeObservation &seen, const 
 
 // ---- A server's place in the cluster ----
 
-struct Member {
+struct ClusterNode {
     NodeView server;
     bool exists = true;             // false if a reload has removed the node
     bool wanted = true;             // no operator has taken the node out of service
@@ -56,11 +56,11 @@ struct Lineage {
 // Returns the index of the primary, or -1 if there is none. `current` is kept while it qualifies, so a second primary
 // beside it is not used. Otherwise a candidate must be the lost primary itself, or have a newer timeline; any other
 // server lacks the cluster's data, as does one that has diverged. `always_primary` is the node with that flag, or -1.
-int decide_primary(std::span<const Member> nodes, const Lineage &lineage, int current, int always_primary);
+int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int current, int always_primary);
 
 // If all servers are up and belong to the same other cluster, that cluster has replaced the remembered one. Returns its
 // system identifier in that case, otherwise 0.
-uint64_t find_successor(std::span<const Member> nodes, const Lineage &lineage);
+uint64_t find_replacement_cluster(std::span<const ClusterNode> nodes, const Lineage &lineage);
 
 // What is known of the primary that a standby's history is compared with.
 enum class PrimaryKnown : uint8_t {
@@ -69,14 +69,14 @@ enum class PrimaryKnown : uint8_t {
     just_promoted, // the primary's new timeline is not known yet
 };
 // Whether a standby counts as being on the cluster's history.
-bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown primary);
+bool is_confirmed(const ClusterNode &standby, const Lineage &lineage, PrimaryKnown primary);
 
 // `following_late` means that a standby has had enough time to follow the primary to a newer timeline.
-NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary, bool following_late);
+NodeFault find_fault(const ClusterNode &node, const Lineage &lineage, bool is_primary, bool following_late);
 
 // Returns true if reads should avoid a standby because it refuses logins while the primary accepts them. `primary` is
 // null if there is none. A primary is never replaced for refusing logins: it still commits on existing connections.
-bool is_avoided(const Member &standby, const Member *primary);
+bool is_avoided(const ClusterNode &standby, const ClusterNode *primary);
 
 // ---- Returning to service ----
 
@@ -86,9 +86,9 @@ std::chrono::milliseconds probation(int losses, std::chrono::milliseconds longes
 
 // ---- The combined result ----
 
-enum class NodeWish : uint8_t { in_service, draining, detached, restarting };
+enum class AdminState : uint8_t { in_service, draining, detached, restarting };
 
-NodeStatus decide_status(const NodeView &server, NodeWish wish, NodeFault fault);
+NodeStatus decide_status(const NodeView &server, AdminState admin_state, NodeFault fault);
 // `elsewhere` means that another node is the primary.
 NodeRole decide_role(const NodeView &server, bool elsewhere);
 

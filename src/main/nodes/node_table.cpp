@@ -14,31 +14,31 @@ namespace {
 // How long a standby in use may take to follow a new primary before it is quarantined.
 constexpr auto kFollowGrace = 10s;
 // A drain lasts at least this long, because a worker may still start work on the node in its current turn.
-constexpr auto kShortestDrain = 25ms;
+constexpr auto kMinDrain = 25ms;
 constexpr auto kNextCheck = 200ms; // interval of polling for an awaited health check
 
 } // namespace
 
-NodeTable::NodeTable(SharedState &shared, const Config &config, const RememberedNodes &remembered, Clock clock)
+NodeTable::NodeTable(SharedState &shared, const Config &config, const SavedNodes &saved, Clock clock)
     : shared_(shared), clock_(clock) {
     place_nodes(config);
-    recall(remembered);
+    restore(saved);
     configure(config);
 }
 
-NodeTable::Node NodeTable::made_of(const BackendConfig &backend) {
+NodeTable::Node NodeTable::new_node(const BackendConfig &backend) {
     Node node;
-    node.shown.id = backend.id;
-    node.shown.port = backend.port;
-    node.shown.hostname.set(backend.hostname);
-    node.shown.last_status_change_us = wall_now_us();
+    node.published.id = backend.id;
+    node.published.port = backend.port;
+    node.published.hostname.set(backend.hostname);
+    node.published.last_status_change_us = wall_now_us();
     node.configured_weight = backend.weight;
     return node;
 }
 
 int NodeTable::find_id(int id) const {
     const auto found =
-        std::ranges::find_if(nodes_, [id](const Node &node) { return node.shown.id == id && !node.removed; });
+        std::ranges::find_if(nodes_, [id](const Node &node) { return node.published.id == id && !node.removed; });
     return found == nodes_.end() ? -1 : static_cast<int>(found - nodes_.begin());
 }
 
@@ -47,23 +47,23 @@ int NodeTable::nodes_left() const {
 }
 
 void NodeTable::place_nodes(const Config &config) {
-    const int former_primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).shown.id;
+    const int former_primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id;
     for (size_t i = 0; i < config.backends.size(); i++) {
         const BackendConfig &backend = config.backends[i];
         if (i == nodes_.size()) {
-            nodes_.push_back(made_of(backend));
+            nodes_.push_back(new_node(backend));
         } else if (nodes_[i].removed != backend.removed) {
-            if (!backend.removed && address_of(nodes_[i].shown) != address_of(made_of(backend).shown)) {
+            if (!backend.removed && address_of(nodes_[i].published) != address_of(new_node(backend).published)) {
                 shared_.vacate_node(static_cast<int>(i));
                 former_primary_ = former_primary_ == static_cast<int>(i) ? -1 : former_primary_;
             }
             // The node was added again or removed. In both cases, forget what was known about it.
-            const uint64_t epoch = nodes_[i].shown.epoch;
-            const NodeStatus status = nodes_[i].shown.status;
-            nodes_[i] = made_of(backend);
-            nodes_[i].shown.epoch = epoch;
-            nodes_[i].shown.status = status;
-            nodes_[i].role_given_us = wall_now_us();
+            const uint64_t epoch = nodes_[i].published.epoch;
+            const NodeStatus status = nodes_[i].published.status;
+            nodes_[i] = new_node(backend);
+            nodes_[i].published.epoch = epoch;
+            nodes_[i].published.status = status;
+            nodes_[i].role_set_us = wall_now_us();
         }
         nodes_[i].removed = backend.removed;
     }
@@ -75,23 +75,24 @@ void NodeTable::place_nodes(const Config &config) {
 
 // ---- Saved state ----
 
-void NodeTable::recall(const RememberedNodes &remembered) {
-    epoch_ = remembered.epoch;
-    lineage_ = {.system_identifier = remembered.system_identifier,
-                .timeline = remembered.timeline,
-                .last_primary = find_id(remembered.primary)};
+void NodeTable::restore(const SavedNodes &saved) {
+    epoch_ = saved.epoch;
+    lineage_ = {.system_identifier = saved.system_identifier,
+                .timeline = saved.timeline,
+                .last_primary = find_id(saved.primary)};
     former_primary_ = lineage_.last_primary;
-    shared_.note_num_sync(remembered.num_sync);
-    for (const RememberedNode &then : remembered.nodes) {
+    shared_.note_num_sync(saved.num_sync);
+    for (const SavedNode &then : saved.nodes) {
         const int index = find_id(then.id);
         // Ignore the saved state if the node number now belongs to another address.
-        if (index < 0 || at(index).shown.port != then.port || at(index).shown.hostname.view() != then.hostname) {
+        if (index < 0 || at(index).published.port != then.port ||
+            at(index).published.hostname.view() != then.hostname) {
             continue;
         }
         Node &node = at(index);
         if (then.detached) {
-            node.wish = NodeWish::detached;
-            node.wish_reason = "detached before the last start of pgbalancer";
+            node.admin_state = AdminState::detached;
+            node.admin_reason = "detached before the last start of pgbalancer";
         }
         node.diverged = then.diverged;
         shared_.note_synchronous(index, then.synchronous);
@@ -100,25 +101,25 @@ void NodeTable::recall(const RememberedNodes &remembered) {
     }
 }
 
-RememberedNodes NodeTable::remember() const {
-    RememberedNodes result{.epoch = epoch_,
-                           .system_identifier = lineage_.system_identifier,
-                           .timeline = lineage_.timeline,
-                           .primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).shown.id,
-                           .num_sync = shared_.num_sync(),
-                           .nodes = {}};
+SavedNodes NodeTable::saved_nodes() const {
+    SavedNodes result{.epoch = epoch_,
+                      .system_identifier = lineage_.system_identifier,
+                      .timeline = lineage_.timeline,
+                      .primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id,
+                      .num_sync = shared_.num_sync(),
+                      .nodes = {}};
     for (int i = 0; i < size(); i++) {
         const Node &node = at(i);
         if (node.removed) {
             continue;
         }
-        const bool detached = node.wish == NodeWish::draining || node.wish == NodeWish::detached;
-        result.nodes.push_back({.id = node.shown.id,
-                                .hostname = std::string(node.shown.hostname.view()),
-                                .port = node.shown.port,
+        const bool detached = node.admin_state == AdminState::draining || node.admin_state == AdminState::detached;
+        result.nodes.push_back({.id = node.published.id,
+                                .hostname = std::string(node.published.hostname.view()),
+                                .port = node.published.port,
                                 .detached = detached,
                                 .at_once = detached && node.at_once,
-                                .patience = detached ? node.patience : 0s,
+                                .drain_timeout = detached ? node.drain_timeout : 0s,
                                 .diverged = node.diverged,
                                 .synchronous = shared_.is_synchronous(i),
                                 .weight = node.weight,
@@ -130,14 +131,14 @@ RememberedNodes NodeTable::remember() const {
 void NodeTable::configure(const Config &config) {
     startup_grace_ = config.startup_grace;
     auto_failback_ = config.auto_failback;
-    longest_probation_ = config.auto_failback_interval;
+    max_probation_ = config.auto_failback_interval;
     always_primary_ = -1;
     place_nodes(config);
     if (config.backend_discovery.empty() || (leader_ >= 0 && at(leader_).removed)) {
         leader_ = -1;
     }
     for (int i = 0; i < size(); i++) {
-        const BackendConfig &backend = config.backends[static_cast<size_t>(i)];
+        const BackendConfig &backend = config.backends[i];
         Node &node = at(i);
         if (node.removed) {
             continue;
@@ -147,12 +148,12 @@ void NodeTable::configure(const Config &config) {
             node.weight.reset();
         }
         node.configured_weight = backend.weight;
-        node.shown.weight = node.weight.value_or(backend.weight);
+        node.published.weight = node.weight.value_or(backend.weight);
         if (backend.always_primary) {
             always_primary_ = i;
         }
     }
-    decide_again();
+    update_status();
     publish();
 }
 
@@ -161,14 +162,14 @@ void NodeTable::configure(const Config &config) {
 // Reads the node's last health check. Returns false if there is none, or if it began before the role was last set.
 bool NodeTable::read_check(int index, NodeObservation &seen) const {
     return !at(index).removed && shared_.read_observation(index, seen) && seen.outcome != ProbeOutcome::none &&
-           seen.last_check_us - seen.last_duration_us >= at(index).role_given_us;
+           seen.last_check_us - seen.last_duration_us >= at(index).role_set_us;
 }
 
 // Returns true if the node has no accepted check since its role was set. Such a node is polled: health reports only
 // changes, and may have reported this change with a check that was ignored.
 bool NodeTable::awaits_check(int index) const {
     const Node &node = at(index);
-    return !node.removed && node.role_given_us != 0 && node.seen.outcome == ProbeOutcome::none;
+    return !node.removed && node.role_set_us != 0 && node.seen.outcome == ProbeOutcome::none;
 }
 
 bool NodeTable::observe(int index) {
@@ -177,17 +178,17 @@ bool NodeTable::observe(int index) {
         return false;
     }
     take_observation(index, seen);
-    const bool all = std::ranges::all_of(nodes_, [](const Node &node) { return node.looked_at || node.removed; });
-    first_look_over_ = first_look_over_ || all;
-    return decide_again();
+    const bool all = std::ranges::all_of(nodes_, [](const Node &node) { return node.checked || node.removed; });
+    first_check_over_ = first_check_over_ || all;
+    return update_status();
 }
 
-bool NodeTable::end_first_look() {
-    if (first_look_over_) {
+bool NodeTable::end_first_check() {
+    if (first_check_over_) {
         return false;
     }
-    first_look_over_ = true;
-    return decide_again();
+    first_check_over_ = true;
+    return update_status();
 }
 
 NodeTraits NodeTable::traits_of(int index) const {
@@ -207,29 +208,29 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
     }
     const NodeView before = node.server;
     node.seen = seen;
-    node.looked_at = true;
+    node.checked = true;
     node.server = decide_node(before, seen, traits_of(index));
     const bool was_up = before.status == NodeStatus::up;
     const bool is_up = node.server.status == NodeStatus::up;
     if (was_up && !is_up) {
-        node.losses = now - node.up_since < longest_probation_ ? node.losses + 1 : 1;
+        node.losses = now - node.up_since < max_probation_ ? node.losses + 1 : 1;
     } else if (!was_up && is_up) {
         node.up_since = now;
-        take_back(node);
+        on_standby_returned(node);
     }
 }
 
 // Handles a standby that answers again: detaches it if auto_failback is off, otherwise starts its probation.
-void NodeTable::take_back(Node &node) {
-    if (!node.was_used || node.server.role != NodeRole::standby || node.wish != NodeWish::in_service) {
+void NodeTable::on_standby_returned(Node &node) {
+    if (!node.was_used || node.server.role != NodeRole::standby || node.admin_state != AdminState::in_service) {
         return;
     }
     if (!auto_failback_ && decides()) {
-        node.wish = NodeWish::detached;
-        node.wish_reason = "the node was lost and is back, but auto_failback is off; attach the node to use it";
+        node.admin_state = AdminState::detached;
+        node.admin_reason = "the node was lost and is back, but auto_failback is off; attach the node to use it";
         return;
     }
-    const auto wait = probation(node.losses, longest_probation_);
+    const auto wait = probation(node.losses, max_probation_);
     node.steady_at = wait == 0ms ? 0ns : clock_() + wait;
 }
 
@@ -243,7 +244,7 @@ StandbyHistory NodeTable::history_of(const Node &node) const {
     return holds ? history : StandbyHistory{};
 }
 
-std::vector<Member> NodeTable::members() const {
+std::vector<ClusterNode> NodeTable::members() const {
     PrimaryKnown known = PrimaryKnown::absent;
     if (primary_ >= 0) {
         const NodeObservation &seen = at(primary_).seen;
@@ -253,11 +254,11 @@ std::vector<Member> NodeTable::members() const {
             known = PrimaryKnown::just_promoted;
         }
     }
-    std::vector<Member> members;
+    std::vector<ClusterNode> members;
     for (const Node &node : nodes_) {
         members.push_back({.server = node.server,
                            .exists = !node.removed,
-                           .wanted = node.wish == NodeWish::in_service,
+                           .wanted = node.admin_state == AdminState::in_service,
                            .system_identifier = node.seen.system_identifier,
                            .timeline = node.seen.timeline,
                            .receiving = node.seen.receiving,
@@ -270,29 +271,30 @@ std::vector<Member> NodeTable::members() const {
     return members;
 }
 
-bool NodeTable::decide_again() {
+bool NodeTable::update_status() {
     const auto now = clock_();
     for (int i = 0; i < size(); i++) {
         Node &node = at(i);
         node.server = decide_node(node.server, node.seen, traits_of(i));
-        const bool drained = now - node.draining_since >= kShortestDrain && shared_.leases(i).none();
-        if (node.wish == NodeWish::draining && (drained || (node.drained_at != 0ns && now >= node.drained_at))) {
-            node.wish = NodeWish::detached;
+        const bool drained = now - node.draining_since >= kMinDrain && shared_.leases(i).none();
+        if (node.admin_state == AdminState::draining &&
+            (drained || (node.drained_at != 0ns && now >= node.drained_at))) {
+            node.admin_state = AdminState::detached;
         }
         if (now >= node.steady_at) {
             node.steady_at = 0ns;
         }
     }
-    std::vector<Member> all = members();
-    if (const uint64_t successor = decides() ? find_successor(all, lineage_) : 0; successor != 0) {
+    std::vector<ClusterNode> all = members();
+    if (const uint64_t successor = decides() ? find_replacement_cluster(all, lineage_) : 0; successor != 0) {
         log_at(LogLevel::warning, "all servers now belong to a different cluster, with system identifier {}",
                successor);
         lineage_ = {.system_identifier = successor};
     }
     choose_primary(all);
-    const int told = std::exchange(told_primary_, primary_);
-    const bool new_primary = told != primary_;
-    former_primary_ = told >= 0 ? told : former_primary_;
+    const int reported = std::exchange(reported_primary_, primary_);
+    const bool new_primary = reported != primary_;
+    former_primary_ = reported >= 0 ? reported : former_primary_;
     find_diverged();
     all = members(); // the primary and its timeline may have changed
     if (primary_ < 0) {
@@ -302,29 +304,30 @@ bool NodeTable::decide_again() {
     bool touched = new_primary;
     for (int i = 0; i < size(); i++) {
         Node &node = at(i);
-        const bool unconfirmed = all[static_cast<size_t>(i)].unconfirmed;
-        look_whether_it_follows(node, unconfirmed, now);
+        const bool unconfirmed = all[i].unconfirmed;
+        update_behind_since(node, unconfirmed, now);
         const NodeFault fault = fault_of(i, all, primary_);
-        const NodeStatus status = node.removed ? NodeStatus::removed : decide_status(node.server, node.wish, fault);
+        const NodeStatus status =
+            node.removed ? NodeStatus::removed : decide_status(node.server, node.admin_state, fault);
         const bool taken_out = is_taken_out(status);
         const std::string reason = status == NodeStatus::quarantined ? explain(i, fault)
-                                   : taken_out                       ? node.wish_reason
+                                   : taken_out                       ? node.admin_reason
                                                                      : std::string();
-        const NodeView before{.status = node.shown.status, .role = node.shown.role};
-        const bool refused = node.shown.refuses_logins;
+        const NodeView before{.status = node.published.status, .role = node.published.role};
+        const bool refused = node.published.refuses_logins;
         const bool refuses =
             node.seen.refuses_logins && (status == NodeStatus::up || fault == NodeFault::refuses_logins);
-        touched = std::exchange(node.shown.fault, fault) != fault || touched;
-        touched = std::exchange(node.shown.unconfirmed, unconfirmed) != unconfirmed || touched;
-        touched = show(i, status, reason, refuses) || touched;
-        changed = changed || before.status != node.shown.status || before.role != node.shown.role ||
-                  refused != node.shown.refuses_logins;
+        touched = std::exchange(node.published.fault, fault) != fault || touched;
+        touched = std::exchange(node.published.unconfirmed, unconfirmed) != unconfirmed || touched;
+        touched = update_snapshot(i, status, reason, refuses) || touched;
+        changed = changed || before.status != node.published.status || before.role != node.published.role ||
+                  refused != node.published.refuses_logins;
     }
     if (new_primary) {
         epoch_ += changed ? 0 : 1;
-        const std::string text = primary_ < 0 ? "none" : address_of(at(primary_).shown);
+        const std::string text = primary_ < 0 ? "none" : address_of(at(primary_).published);
         const bool planned = (shared_.hold() & (kHoldSwitchover | kHoldRestart)) != 0 ||
-                             (told >= 0 && at(told).wish != NodeWish::in_service);
+                             (reported >= 0 && at(reported).admin_state != AdminState::in_service);
         log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the primary is now: {}", text);
         record(EventType::primary_changed, primary_, text, former_primary_);
     }
@@ -334,25 +337,25 @@ bool NodeTable::decide_again() {
     return changed || new_primary;
 }
 
-void NodeTable::look_whether_it_follows(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {
+void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {
     // Without a primary, a standby cannot start to fall behind, and its reported timeline may be older than its data.
     const bool standby = node.server.role == NodeRole::standby && node.server.status == NodeStatus::up;
     const bool older = node.seen.timeline != 0 && node.seen.timeline < lineage_.timeline;
-    node.was_fed = node.was_fed || (standby && node.seen.receiving);
+    node.has_received = node.has_received || (standby && node.seen.receiving);
     // A standby past its grace period stays behind until it receives WAL, even without a primary.
     const bool missed = node.behind_since != 0ns && now - node.behind_since >= kFollowGrace;
     const bool fed = node.seen.receiving && !(older && unconfirmed);
-    const bool behind = standby && !fed && (missed || (primary_ >= 0 && (older || node.was_fed)));
+    const bool behind = standby && !fed && (missed || (primary_ >= 0 && (older || node.has_received)));
     node.behind_since = !behind ? 0ns : node.behind_since == 0ns ? now : node.behind_since;
 }
 
-void NodeTable::choose_primary(std::span<const Member> all) {
-    const bool may_choose = first_look_over_ || named_primary() >= 0 || nodes_left() == 1;
+void NodeTable::choose_primary(std::span<const ClusterNode> all) {
+    const bool may_choose = first_check_over_ || named_primary() >= 0 || nodes_left() == 1;
     const int choice = may_choose ? decide_primary(all, lineage_, primary_, named_primary()) : -1;
-    if (say_ == Say::alone || named_primary() >= 0) {
+    if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
         primary_ = choice;
     } else {
-        nominee_ = promoted_ >= 0 ? promoted_ : say_ == Say::leads && choice >= 0 ? choice : agreed_primary_;
+        nominee_ = promoted_ >= 0 ? promoted_ : peer_role_ == PeerRole::leads && choice >= 0 ? choice : agreed_primary_;
         primary_ = agreed_primary_ >= 0 ? decide_primary(all, lineage_, primary_, agreed_primary_) : -1;
     }
     if (primary_ >= 0) {
@@ -366,7 +369,7 @@ void NodeTable::choose_primary(std::span<const Member> all) {
     shared_.note_lineage(lineage_.system_identifier, lineage_.timeline, lineage_.last_primary);
 }
 
-bool NodeTable::doubts_primary() const {
+bool NodeTable::has_rival_primary() const {
     return primary_ >= 0 &&
            std::ranges::any_of(nodes_, [](const Node &node) { return node.rival_since_us != 0 && !node.diverged; });
 }
@@ -387,7 +390,7 @@ void NodeTable::find_diverged() {
             node.rival_since_us = 0;
         } else if (node.server.role == NodeRole::standby) {
             node.rival_since_us = 0;
-            judge_standby(node);
+            update_diverged(node);
         } else if (primary_ >= 0 && node.server.role == NodeRole::primary && !node.diverged && decides()) {
             node.rival_since_us = node.rival_since_us == 0 ? node.seen.last_check_us : node.rival_since_us;
             node.diverged = checked && present.last_check_us - present.last_duration_us > node.rival_since_us;
@@ -401,7 +404,7 @@ void NodeTable::find_diverged() {
 
 // Updates a standby's diverged flag. A second primary that restarts as a standby still has its own WAL, and only a
 // recovery can move it to another timeline.
-void NodeTable::judge_standby(Node &node) {
+void NodeTable::update_diverged(Node &node) {
     const HistoryVerdict verdict = history_of(node).verdict;
     const bool recovered = node.diverged_timeline != 0 && node.seen.timeline != node.diverged_timeline &&
                            node.seen.timeline == lineage_.timeline;
@@ -420,7 +423,7 @@ void NodeTable::end_probations() {
     const auto now = clock_();
     const auto waits = [now](const Node &node) { return node.steady_at > now; };
     const auto serves = [waits](const Node &node) {
-        return !node.removed && node.wish == NodeWish::in_service && node.server.status == NodeStatus::up &&
+        return !node.removed && node.admin_state == AdminState::in_service && node.server.status == NodeStatus::up &&
                node.server.role == NodeRole::standby && !waits(node);
     };
     if (std::ranges::none_of(nodes_, serves)) {
@@ -430,18 +433,17 @@ void NodeTable::end_probations() {
     }
 }
 
-NodeFault NodeTable::fault_of(int index, std::span<const Member> all, int primary) const {
+NodeFault NodeTable::fault_of(int index, std::span<const ClusterNode> all, int primary) const {
     const Node &node = at(index);
     const auto now = clock_();
     // A newly promoted node has no fault yet: the cluster manager may soon name it, or the peers may agree on it.
-    const bool others_say = leader_ >= 0 || say_ != Say::alone;
-    const bool promoted = others_say && primary < 0 && node.seen.timeline > lineage_.timeline;
-    const bool proposed = say_ != Say::alone && (agreed_primary_ < 0 || index == nominee_);
-    const bool undecided = (!first_look_over_ || promoted || proposed) && node.server.role == NodeRole::primary;
+    const bool others_decide = leader_ >= 0 || peer_role_ != PeerRole::alone;
+    const bool promoted = others_decide && primary < 0 && node.seen.timeline > lineage_.timeline;
+    const bool proposed = peer_role_ != PeerRole::alone && (agreed_primary_ < 0 || index == nominee_);
+    const bool undecided = (!first_check_over_ || promoted || proposed) && node.server.role == NodeRole::primary;
     const bool starves = node.behind_since != 0ns && now - node.behind_since >= kFollowGrace;
-    const bool late = node.shown.status != NodeStatus::up || starves;
-    const NodeFault fault =
-        undecided ? NodeFault::none : find_fault(all[static_cast<size_t>(index)], lineage_, index == primary, late);
+    const bool late = node.published.status != NodeStatus::up || starves;
+    const NodeFault fault = undecided ? NodeFault::none : find_fault(all[index], lineage_, index == primary, late);
     const bool idle = fault == NodeFault::not_following || (fault == NodeFault::none && starves && index != primary);
     if (idle && !node.seen.receiving && history_of(node).hindrance == StandbyHindrance::wal_gone) {
         return NodeFault::wal_gone;
@@ -452,27 +454,27 @@ NodeFault NodeTable::fault_of(int index, std::span<const Member> all, int primar
     if (starves) {
         return NodeFault::starved;
     }
-    const Member *present = primary < 0 ? nullptr : &all[static_cast<size_t>(primary)];
-    return node.steady_at > now                                   ? NodeFault::unsteady
-           : is_avoided(all[static_cast<size_t>(index)], present) ? NodeFault::refuses_logins
-                                                                  : NodeFault::none;
+    const ClusterNode *present = primary < 0 ? nullptr : &all[primary];
+    return node.steady_at > now              ? NodeFault::unsteady
+           : is_avoided(all[index], present) ? NodeFault::refuses_logins
+                                             : NodeFault::none;
 }
 
-bool NodeTable::follow(int leader) { return std::exchange(leader_, leader) != leader && decide_again(); }
+bool NodeTable::follow(int leader) { return std::exchange(leader_, leader) != leader && update_status(); }
 
 // ---- Time ----
 
-bool NodeTable::look() {
+bool NodeTable::check() {
     for (int i = 0; i < size(); i++) {
         NodeObservation seen;
         if (awaits_check(i) && read_check(i, seen)) {
             take_observation(i, seen);
         }
     }
-    return decide_again();
+    return update_status();
 }
 
-std::optional<std::chrono::nanoseconds> NodeTable::next_look() const {
+std::optional<std::chrono::nanoseconds> NodeTable::next_check() const {
     std::optional<std::chrono::nanoseconds> next;
     const auto no_later_than = [&next](std::chrono::nanoseconds time) { next = std::min(next.value_or(time), time); };
     for (int i = 0; i < size(); i++) {
@@ -480,8 +482,8 @@ std::optional<std::chrono::nanoseconds> NodeTable::next_look() const {
         if (awaits_check(i) || (primary_ >= 0 && node.rival_since_us != 0 && !node.diverged)) {
             no_later_than(clock_() + kNextCheck);
         }
-        if (node.wish == NodeWish::draining) {
-            no_later_than(clock_() + kShortestDrain);
+        if (node.admin_state == AdminState::draining) {
+            no_later_than(clock_() + kMinDrain);
         }
         if (node.server.status == NodeStatus::starting) {
             no_later_than(node.starting_since + startup_grace_);
@@ -489,7 +491,7 @@ std::optional<std::chrono::nanoseconds> NodeTable::next_look() const {
         if (node.steady_at != 0ns) {
             no_later_than(node.steady_at);
         }
-        if (node.behind_since != 0ns && node.shown.status == NodeStatus::up) {
+        if (node.behind_since != 0ns && node.published.status == NodeStatus::up) {
             no_later_than(node.behind_since + kFollowGrace);
         }
     }

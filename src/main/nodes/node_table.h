@@ -2,7 +2,7 @@
 //
 // The inputs are health reports, operators' requests and the results of operations. node_policy decides, and the result
 // is published in shared memory with an epoch number, a log line and a history event. Some decisions depend on time:
-// after any change, the caller must ask next_look() and call look() at that time. Supervisor only.
+// after any change, the caller must ask next_check() and call look() at that time. Supervisor only.
 #pragma once
 
 #include "common/clock.h"
@@ -32,26 +32,26 @@ struct NodeAnswer {
 };
 
 // The state of a node that survives a restart of pgbalancer.
-struct RememberedNode {
+struct SavedNode {
     int id = 0;
     std::string hostname;
     uint16_t port = 0;
     bool detached = false;
-    bool at_once = false; // with `patience`, the arguments of the detach; see NodeTable::detach()
-    std::chrono::seconds patience{0};
+    bool at_once = false; // with `drain_timeout`, the arguments of the detach; see NodeTable::detach()
+    std::chrono::seconds drain_timeout{0};
     bool diverged = false;
     bool synchronous = false;          // see NodeShm
     std::optional<double> weight = {}; // set by an operator
     double configured_weight = 0;      // the configured weight that `weight` overrides
 };
 
-struct RememberedNodes {
+struct SavedNodes {
     uint64_t epoch = 0;
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
     int primary = -1;      // node number, not index; -1 = none
     uint32_t num_sync = 0; // see SegmentShm
-    std::vector<RememberedNode> nodes;
+    std::vector<SavedNode> nodes;
 };
 
 class NodeTable {
@@ -59,8 +59,7 @@ class NodeTable {
     using Clock = std::chrono::nanoseconds (*)();
 
     // `shared` must outlive the table and have room for all nodes of `config`. Publishes the nodes at once.
-    NodeTable(SharedState &shared, const Config &config, const RememberedNodes &remembered = {},
-              Clock clock = monotonic_now);
+    NodeTable(SharedState &shared, const Config &config, const SavedNodes &saved = {}, Clock clock = monotonic_now);
 
     int size() const { return static_cast<int>(nodes_.size()); }
     int primary() const { return primary_; }
@@ -68,20 +67,20 @@ class NodeTable {
     uint64_t epoch() const { return epoch_; } // number of the latest change of any node
     // Convert a node number to its index in the table, and back. -1 means no node.
     int find_id(int id) const;
-    int id(int index) const { return index < 0 ? -1 : at(index).shown.id; }
+    int id(int index) const { return index < 0 ? -1 : at(index).published.id; }
 
-    // -- From the health process. observe() and end_first_look() return true if a status, role or the primary changed.
+    // -- From the health process. observe() and end_first_check() return true if a status, role or the primary changed.
     // Applies the new observation that health has published for this node.
     bool observe(int index);
     // Returns true if another node also claims to be a primary, and is not yet marked as diverged. Checking the current
     // primary soon settles the doubt.
-    bool doubts_primary() const;
+    bool has_rival_primary() const;
     // Called when every node has been checked, or has had enough time to answer. Until then no primary is chosen,
     // because a node that has not answered yet may have newer data. The exceptions are a single node, and a
     // named_primary().
-    bool end_first_look();
+    bool end_first_check();
 
-    bool first_look_over() const { return first_look_over_; }
+    bool first_check_over() const { return first_check_over_; }
 
     // -- From operations.
     // Makes a promoted node the primary, overriding earlier health checks. `former` is the old primary, or -1.
@@ -97,9 +96,9 @@ class NodeTable {
     // -- From operators.
     NodeAnswer attach(int index, bool force);
     NodeAnswer enable(int index);
-    // Stops new work on the node. The node is detached when it is idle, at the latest after `patience` (0 = no limit),
-    // or at once with `force`.
-    NodeAnswer detach(int index, std::chrono::seconds patience, bool force);
+    // Stops new work on the node. The node is detached when it is idle, at the latest after `drain_timeout` (0 = no
+    // limit), or at once with `force`.
+    NodeAnswer detach(int index, std::chrono::seconds drain_timeout, bool force);
     NodeAnswer set_weight(int index, double weight, double &former);
 
     // Drops the weight that an operator set for the node with this number. Takes effect at the next configure().
@@ -113,17 +112,18 @@ class NodeTable {
     bool follow(int leader);
     int leader() const { return leader_; }
 
-    // -- From the other pgbalancers (agreement.h). Say is this instance's role. Alone, it decides everything itself.
-    // Otherwise the primary is the node that all have agreed on, and a follower adopts the leader's decisions on nodes.
-    enum class Say : uint8_t { alone, leads, follows };
-    void take_part(Say say);
+    // -- From the other pgbalancers (watchdog_client.h). PeerRole is this instance's role. Alone, it decides everything
+    // itself. Otherwise the primary is the node that all have agreed on, and a follower adopts the leader's decisions
+    // on nodes.
+    enum class PeerRole : uint8_t { alone, leads, follows };
+    void set_peer_role(PeerRole role);
     // The result of adopt(), which applies the agreed nodes. A new agreed primary overrides earlier health checks.
     struct Adoption {
         std::vector<std::string> changes;       // how the local state differed, for the log
         std::vector<std::string> unknown_nodes; // agreed nodes that this configuration lacks
         std::string misnumbered;                // describes a server that has another node number here; empty = none
     };
-    Adoption adopt(const RememberedNodes &agreed);
+    Adoption adopt(const SavedNodes &agreed);
     // Applies only the agreed primary. -1 means that none is agreed yet.
     void agree(int primary);
     // On the leader: proposes the node that an operation has promoted as the agreed primary.
@@ -134,28 +134,28 @@ class NodeTable {
     int agreed_primary() const { return agreed_primary_; }
     // Returns true if any node is still draining.
     bool is_draining() const;
-    int find(const RememberedNode &node) const; // returns the index of the node with that address, or -1
+    int find(const SavedNode &node) const; // returns the index of the node with that address, or -1
 
     // -- Decisions that depend on time.
-    std::optional<std::chrono::nanoseconds> next_look() const;
-    bool look();
+    std::optional<std::chrono::nanoseconds> next_check() const;
+    bool check();
 
-    RememberedNodes remember() const;
+    SavedNodes saved_nodes() const;
     // One line per node, for the status file.
     std::string description() const;
 
   private:
     struct Node {
-        NodeSnapshot shown;
+        NodeSnapshot published;
         NodeView server;
         NodeObservation seen; // the last health check that was accepted
-        NodeWish wish = NodeWish::in_service;
-        std::string wish_reason;
-        std::chrono::seconds patience{0}; // time limit of the detach, as requested
+        AdminState admin_state = AdminState::in_service;
+        std::string admin_reason;
+        std::chrono::seconds drain_timeout{0}; // time limit of the detach, as requested
         bool at_once = false;
         std::optional<double> weight; // set by an operator; overrides the configured weight
         double configured_weight = 0;
-        int64_t role_given_us = 0; // when an operation set the role; health checks that began earlier are ignored
+        int64_t role_set_us = 0; // when an operation set the role; health checks that began earlier are ignored
         // The following times are monotonic. 0 means that the condition does not hold now.
         std::chrono::nanoseconds starting_since{0};
         std::chrono::nanoseconds up_since{0};
@@ -164,44 +164,45 @@ class NodeTable {
         std::chrono::nanoseconds drained_at{0};   // deadline of the drain; 0 = no limit
         std::chrono::nanoseconds draining_since{0};
         bool removed = false;
-        bool looked_at = false;
+        bool checked = false;
         bool was_used = false; // the node was up at some time since pgbalancer started
-        bool was_fed = false; // the standby has received WAL since the start; one that only reads an archive never does
-        int losses = 0;       // losses in a row, each soon after the previous return
-        // See Member::diverged. If a health check came too early to decide this, a later check is awaited.
+        bool has_received =
+            false;      // the standby has received WAL since the start; one that only reads an archive never does
+        int losses = 0; // losses in a row, each soon after the previous return
+        // See ClusterNode::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
         uint32_t diverged_timeline = 0; // the timeline on which the node was a second primary; 0 = not known
         int64_t rival_since_us = 0;     // when the node was first seen as a second primary; 0 = it is not one
     };
 
-    Node &at(int index) { return nodes_[static_cast<size_t>(index)]; }
-    const Node &at(int index) const { return nodes_[static_cast<size_t>(index)]; }
+    Node &at(int index) { return nodes_[index]; }
+    const Node &at(int index) const { return nodes_[index]; }
     static std::string address_of(const NodeSnapshot &node);
-    static Node made_of(const BackendConfig &backend);
+    static Node new_node(const BackendConfig &backend);
     int nodes_left() const;
     void place_nodes(const Config &config);
-    void recall(const RememberedNodes &remembered);
-    void adopt(int index, const RememberedNode &agreed, std::vector<std::string> &changes);
-    bool decides() const { return say_ != Say::follows; }
+    void restore(const SavedNodes &saved);
+    void adopt(int index, const SavedNode &agreed, std::vector<std::string> &changes);
+    bool decides() const { return peer_role_ != PeerRole::follows; }
     bool read_check(int index, NodeObservation &seen) const;
     bool awaits_check(int index) const;
     void take_observation(int index, const NodeObservation &seen);
     NodeTraits traits_of(int index) const;
-    void take_back(Node &node);
-    void give(int index, NodeView view);
-    NodeFault fault_of(int index, std::span<const Member> members, int primary) const;
+    void on_standby_returned(Node &node);
+    void set_view(int index, NodeView view);
+    NodeFault fault_of(int index, std::span<const ClusterNode> members, int primary) const;
     std::string explain(int index, NodeFault fault) const;
-    bool decide_again();
+    bool update_status();
     // Returns the only node that may be the primary, or -1 if any qualified node may.
     int named_primary() const { return always_primary_ >= 0 ? always_primary_ : leader_; }
     StandbyHistory history_of(const Node &node) const;
-    void look_whether_it_follows(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
-    void judge_standby(Node &node);
-    void choose_primary(std::span<const Member> members);
+    void update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
+    void update_diverged(Node &node);
+    void choose_primary(std::span<const ClusterNode> members);
     void end_probations();
     void find_diverged();
-    bool show(int index, NodeStatus status, const std::string &reason, bool refuses_logins);
-    std::vector<Member> members() const;
+    bool update_snapshot(int index, NodeStatus status, const std::string &reason, bool refuses_logins);
+    std::vector<ClusterNode> members() const;
     void publish();
     void record(EventType type, int index, const std::string &text, int old_primary = -1);
 
@@ -210,18 +211,18 @@ class NodeTable {
     std::vector<Node> nodes_;
     Lineage lineage_;
     std::chrono::milliseconds startup_grace_{0};
-    std::chrono::milliseconds longest_probation_{0};
+    std::chrono::milliseconds max_probation_{0};
     bool auto_failback_ = true;
-    bool first_look_over_ = false;
+    bool first_check_over_ = false;
     int always_primary_ = -1;
     int leader_ = -1; // see follow()
-    Say say_ = Say::alone;
+    PeerRole peer_role_ = PeerRole::alone;
     int agreed_primary_ = -1;
     int nominee_ = -1;  // the primary that the leader would propose
     int promoted_ = -1; // the node that an operation has promoted, until that is agreed
     int primary_ = -1;
-    int told_primary_ = -1;   // the primary named in the last event and log line
-    int former_primary_ = -1; // the primary before told_primary_; may be the same node
+    int reported_primary_ = -1; // the primary named in the last event and log line
+    int former_primary_ = -1;   // the primary before reported_primary_; may be the same node
     uint64_t epoch_ = 0;
 };
 

@@ -62,8 +62,8 @@ class JsonFields {
     bool writing_;
 };
 
-void map_fields(JsonFields &fields, RememberedNodes &cluster); // every field except the list of nodes
-void map_fields(JsonFields &fields, RememberedNode &node);
+void map_fields(JsonFields &fields, SavedNodes &cluster); // every field except the list of nodes
+void map_fields(JsonFields &fields, SavedNode &node);
 void map_fields(JsonFields &fields, Event &event);
 void map_fields(JsonFields &fields, Operation &operation);
 void map_fields(JsonFields &fields, Schedule &schedule);
@@ -129,7 +129,7 @@ void JsonFields::weight(const char *name, std::optional<double> &value) {
     }
 }
 
-void map_fields(JsonFields &fields, RememberedNodes &cluster) {
+void map_fields(JsonFields &fields, SavedNodes &cluster) {
     fields.number("epoch", cluster.epoch);
     std::string identifier = std::to_string(cluster.system_identifier); // text, because JSON integers are signed
     fields.text("system_identifier", identifier);
@@ -139,7 +139,7 @@ void map_fields(JsonFields &fields, RememberedNodes &cluster) {
     fields.number("num_sync", cluster.num_sync);
 }
 
-void map_fields(JsonFields &fields, RememberedNode &node) {
+void map_fields(JsonFields &fields, SavedNode &node) {
     fields.number("node", node.id, -1);
     fields.text("hostname", node.hostname);
     fields.number("port", node.port);
@@ -209,7 +209,7 @@ constexpr int kVersion = 1;
 
 // ---- Node numbers and indexes ----
 
-int place_of(const Config &config, int number) {
+int index_of(const Config &config, int number) {
     const auto found = std::ranges::find(config.backends, number, &BackendConfig::id); // no removed nodes at startup
     return found == config.backends.end() ? -1 : static_cast<int>(found - config.backends.begin());
 }
@@ -217,8 +217,8 @@ int place_of(const Config &config, int number) {
 // Restores a saved schedule if it is valid and its nodes are still configured. Otherwise logs that it is skipped.
 void restore_schedule(SharedState &shared, const Config &config, Schedule schedule) {
     const int number = schedule.node;
-    const int candidate = std::exchange(schedule.candidate, place_of(config, schedule.candidate));
-    schedule.node = place_of(config, number);
+    const int candidate = std::exchange(schedule.candidate, index_of(config, schedule.candidate));
+    schedule.node = index_of(config, number);
     const bool known = schedule.kind == OperationKind::switchover || schedule.kind == OperationKind::restart;
     if (schedule.id != 0 && known && schedule.node >= 0 && (candidate < 0 || schedule.candidate >= 0)) {
         shared.publish_schedule(schedule);
@@ -268,7 +268,7 @@ Result<SavedState> read_state(const std::string &text) {
     return state;
 }
 
-RememberedNodes StateFile::restore(SharedState &shared, const Config &config) const {
+SavedNodes StateFile::restore(SharedState &shared, const Config &config) const {
     const auto found = read_file_text(path_);
     auto state = found && *found ? read_state(**found) : Result(SavedState{});
     if (!found || !state) {
@@ -278,13 +278,13 @@ RememberedNodes StateFile::restore(SharedState &shared, const Config &config) co
     }
     shared.note_maintenance(state->maintenance_since_us);
     for (Event &event : state->events) {
-        event.node = place_of(config, event.node);
-        event.old_primary = place_of(config, event.old_primary);
+        event.node = index_of(config, event.node);
+        event.old_primary = index_of(config, event.old_primary);
         shared.restore_event(event);
     }
     for (Operation &operation : state->operations) {
-        operation.node = place_of(config, operation.node);
-        operation.old_primary = place_of(config, operation.old_primary);
+        operation.node = index_of(config, operation.node);
+        operation.old_primary = index_of(config, operation.old_primary);
         if (operation.state == OperationState::running) {
             operation.state = OperationState::failed;
             operation.message.set("pgbalancer stopped before the operation finished");
@@ -300,7 +300,7 @@ RememberedNodes StateFile::restore(SharedState &shared, const Config &config) co
 }
 
 void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
-    SavedState state{.nodes = nodes.remember(),
+    SavedState state{.nodes = nodes.saved_nodes(),
                      .events = {},
                      .operations = {},
                      .maintenance_since_us = shared.maintenance_since_us(),
@@ -367,16 +367,16 @@ bool StateFile::looks_writable() const {
 namespace {
 
 // The agreed state has two more fields for each node than the state file.
-void map_agreed_node(JsonFields &fields, RememberedNode &node) {
+void map_agreed_node(JsonFields &fields, SavedNode &node) {
     map_fields(fields, node);
     fields.flag("at_once", node.at_once);
-    int64_t seconds = node.patience.count();
+    int64_t seconds = node.drain_timeout.count();
     fields.number("patience", seconds);
-    node.patience = std::chrono::seconds(std::in_range<uint32_t>(seconds) ? seconds : 0);
+    node.drain_timeout = std::chrono::seconds(std::in_range<uint32_t>(seconds) ? seconds : 0);
 }
 
 void map_agreed_operation(JsonFields &fields, AgreedOperation &operation) {
-    map_fields(fields, operation.shown);
+    map_fields(fields, operation.published);
     fields.number("peer", operation.peer, -1);
     fields.number("hold", operation.hold);
     operation.hold &= kHoldReasons;
@@ -408,7 +408,7 @@ void map_part(JsonFields &fields, std::string_view name, ClusterState &state) {
 
 NamedTexts parts_of(ClusterState state) {
     Json nodes = Json::array();
-    for (RememberedNode &node : state.nodes.nodes) {
+    for (SavedNode &node : state.nodes.nodes) {
         JsonFields fields;
         map_agreed_node(fields, node);
         nodes.add(fields.object());
@@ -457,7 +457,7 @@ Result<AgreedText> read_agreed(std::string_view text) {
 NamedTexts differences(const ClusterState &present, const AgreedText &agreed) {
     NamedTexts parts = parts_of(present);
     NamedTexts before = parts_of(agreed.state);
-    RememberedNodes cluster = agreed.state.nodes;
+    SavedNodes cluster = agreed.state.nodes;
     cluster.epoch = std::max(cluster.epoch, present.nodes.epoch);
     before["cluster"] = record_to_json(cluster).dump(JsonStyle::canonical);
     std::erase_if(parts, [&](const auto &part) { return agreed.has(part.first) && before[part.first] == part.second; });

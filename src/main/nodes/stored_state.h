@@ -29,7 +29,7 @@ namespace pgbalancer {
 // Supervisor only.
 
 struct SavedState {
-    RememberedNodes nodes;
+    SavedNodes nodes;
     std::vector<Event> events;         // oldest first; `node` and `old_primary` are node numbers, not indexes
     std::vector<Operation> operations; // also with node numbers
     int64_t maintenance_since_us = 0;  // 0 = off
@@ -47,7 +47,7 @@ class StateFile {
 
     // Returns the saved nodes, and copies history, operations and schedules to shared memory. Call it before anything
     // else writes there. `config` maps node numbers to their current indexes.
-    RememberedNodes restore(SharedState &shared, const Config &config) const;
+    SavedNodes restore(SharedState &shared, const Config &config) const;
     // Writes the file if the state has changed. Publishes a failure in SharedState::storage_error.
     void save(const NodeTable &nodes, const SharedState &shared);
     // Writes the file again if the last write failed, or if the directory looks unwritable. Otherwise writes nothing.
@@ -64,8 +64,8 @@ class StateFile {
 
 // ---- The agreed state ----
 //
-// This is the state that the pgbalancers agree on, as the supervisor's structs and as the JSON that the watchdog stores
-// (watchdog/agreed/agreed_state.h). Pure.
+// The following functions convert the agreed state between the supervisor's structs and the JSON that the watchdog
+// stores (watchdog/agreed_state.h). Pure.
 //
 // Nodes are named by number here, not by index. Each part of the state has its own name and revision, so that a
 // proposal can say which revisions it is based on.
@@ -75,19 +75,19 @@ class StateFile {
 
 // The latest operation on the servers, with what another pgbalancer needs to continue it.
 struct AgreedOperation {
-    Operation shown;
+    Operation published;
     int peer = -1;     // number of the pgbalancer that runs the operation
     uint64_t hold = 0; // the HoldReason that every pgbalancer must apply
     // The node chosen for promotion, or -1. Until this node takes writes, no other may be promoted, unless this one is
     // lost. The promise remains even if the operation fails.
     int promised = -1;
-    bool promoted = false; // `shown.node` takes writes
+    bool promoted = false; // `published.node` takes writes
     bool asked = false;    // a recovery by request or auto_recovery, which a new leader starts again
     int attempt = 1;       // counts how often such a recovery has been started
 };
 
 struct ClusterState {
-    RememberedNodes nodes; // stored in the parts `cluster` and `nodes`
+    SavedNodes nodes; // stored in the parts `cluster` and `nodes`
     AgreedOperation operation;
     std::vector<Schedule> schedules;
     uint64_t last_schedule = 0;       // the highest schedule number ever assigned

@@ -24,7 +24,7 @@ constexpr NodeTraits kOneOfMany{};
 constexpr NodeTraits kOnly{.always_primary = false, .only_node = true};
 constexpr NodeTraits kAlways{.always_primary = true, .only_node = false};
 
-TEST(nodes) {
+TEST(a_health_check_sets_status_and_role) {
     const NodeCase cases[] = {
         {"nothing seen yet", {connecting, unknown}, ProbeOutcome::none, false, kOneOfMany, {connecting, unknown}},
         {"a primary", {connecting, unknown}, ProbeOutcome::answered, false, kOneOfMany, {up, primary}},
@@ -64,27 +64,27 @@ TEST(a_start_does_not_last_for_ever) {
     assert_true((after == NodeView{down, primary}));
 }
 
-Member member(NodeView server, uint32_t timeline = 0, uint64_t system_identifier = 0) {
+ClusterNode member(NodeView server, uint32_t timeline = 0, uint64_t system_identifier = 0) {
     return {.server = server, .system_identifier = system_identifier, .timeline = timeline};
 }
-Member unwanted(Member node) {
+ClusterNode unwanted(ClusterNode node) {
     node.wanted = false;
     return node;
 }
 
 struct PrimaryCase {
     const char *what;
-    std::vector<Member> nodes;
+    std::vector<ClusterNode> nodes;
     Lineage lineage;
     int current;
     int always_primary;
     int primary;
 };
 
-TEST(primaries) {
-    const Member a_standby = member({up, standby}, 1), a_primary = member({up, primary}, 1);
-    const Member newer = member({up, primary}, 2), gone = member({down, primary}, 1);
-    const Member foreign = member({up, primary}, 5, 99);
+TEST(the_primary_is_chosen) {
+    const ClusterNode a_standby = member({up, standby}, 1), a_primary = member({up, primary}, 1);
+    const ClusterNode newer = member({up, primary}, 2), gone = member({down, primary}, 1);
+    const ClusterNode foreign = member({up, primary}, 5, 99);
     const Lineage none{}, first{.system_identifier = 7, .timeline = 1, .last_primary = 0};
     const Lineage second{.system_identifier = 7, .timeline = 2, .last_primary = 1};
     const PrimaryCase cases[] = {
@@ -116,13 +116,13 @@ TEST(primaries) {
     }
 }
 
-TEST(faults) {
+TEST(faults_are_found) {
     const Lineage lineage{.system_identifier = 7, .timeline = 2, .last_primary = 0};
-    Member receiving = member({up, standby}, 1, 7);
+    ClusterNode receiving = member({up, standby}, 1, 7);
     receiving.receiving = true;
     const struct {
         const char *what;
-        Member node;
+        ClusterNode node;
         bool is_primary;
         bool late;
         NodeFault fault;
@@ -148,13 +148,13 @@ TEST(faults) {
     }
 }
 
-TEST(who_takes_no_new_connections_is_avoided) {
-    const auto refusing = [](Member node) {
+TEST(a_standby_that_refuses_logins_is_avoided) {
+    const auto refusing = [](ClusterNode node) {
         node.refuses_logins = true;
         return node;
     };
-    const Member first = member({up, primary}, 1, 7), second = member({up, standby}, 1, 7);
-    const Member full_first = refusing(first), full_second = refusing(second);
+    const ClusterNode first = member({up, primary}, 1, 7), second = member({up, standby}, 1, 7);
+    const ClusterNode full_first = refusing(first), full_second = refusing(second);
     const bool well = is_avoided(second, &first);
     const bool avoided = is_avoided(full_second, &first);
     const bool needed = is_avoided(full_second, &full_first) || is_avoided(full_second, nullptr);
@@ -166,17 +166,17 @@ TEST(who_takes_no_new_connections_is_avoided) {
 
 TEST(another_cluster_takes_over_only_as_a_whole) {
     const Lineage lineage{.system_identifier = 7, .timeline = 2, .last_primary = 0};
-    const Member other = member({up, primary}, 1, 9), others = member({up, standby}, 1, 9);
-    const uint64_t all = find_successor(std::vector{other, others}, lineage);
-    const uint64_t one_is_down = find_successor(std::vector{other, member({down, standby}, 1, 9)}, lineage);
-    const uint64_t one_is_ours = find_successor(std::vector{other, member({up, standby}, 1, 7)}, lineage);
-    const uint64_t not_one = find_successor(std::vector{other, member({up, standby}, 1, 10)}, lineage);
-    const uint64_t nothing_known = find_successor(std::vector{other, others}, Lineage{});
+    const ClusterNode other = member({up, primary}, 1, 9), others = member({up, standby}, 1, 9);
+    const uint64_t all = find_replacement_cluster(std::vector{other, others}, lineage);
+    const uint64_t one_is_down = find_replacement_cluster(std::vector{other, member({down, standby}, 1, 9)}, lineage);
+    const uint64_t one_is_ours = find_replacement_cluster(std::vector{other, member({up, standby}, 1, 7)}, lineage);
+    const uint64_t not_one = find_replacement_cluster(std::vector{other, member({up, standby}, 1, 10)}, lineage);
+    const uint64_t nothing_known = find_replacement_cluster(std::vector{other, others}, Lineage{});
     assert_int_equal(all, 9);
     assert_int_equal(one_is_down + one_is_ours + not_one + nothing_known, 0);
 }
 
-TEST(who_is_lost_often_waits) {
+TEST(the_probation_grows_with_the_losses) {
     const int64_t waits[] = {probation(0, 60s).count(), probation(1, 60s).count(), probation(2, 60s).count(),
                              probation(3, 60s).count(), probation(7, 60s).count(), probation(1000, 60s).count()};
     const int64_t expected[] = {0, 0, 1000, 2000, 32000, 60000};
@@ -185,28 +185,28 @@ TEST(who_is_lost_often_waits) {
     }
 }
 
-TEST(what_everybody_goes_by) {
+TEST(the_status_combines_server_operator_and_fault) {
     const struct {
         NodeStatus server;
-        NodeWish wish;
+        AdminState admin_state;
         NodeFault fault;
         NodeStatus status;
     } cases[] = {
-        {up, NodeWish::in_service, NodeFault::none, up},
-        {up, NodeWish::in_service, NodeFault::second_primary, quarantined},
-        {up, NodeWish::in_service, NodeFault::unsteady, quarantined},
-        {down, NodeWish::in_service, NodeFault::unsteady, down},
-        {starting, NodeWish::in_service, NodeFault::none, starting},
-        {up, NodeWish::draining, NodeFault::none, draining},
-        {down, NodeWish::draining, NodeFault::none, draining},
-        {up, NodeWish::detached, NodeFault::other_cluster, detached},
-        {connecting, NodeWish::detached, NodeFault::none, detached},
-        {up, NodeWish::restarting, NodeFault::none, draining},
-        {down, NodeWish::restarting, NodeFault::none, down},
-        {starting, NodeWish::restarting, NodeFault::none, starting},
+        {up, AdminState::in_service, NodeFault::none, up},
+        {up, AdminState::in_service, NodeFault::second_primary, quarantined},
+        {up, AdminState::in_service, NodeFault::unsteady, quarantined},
+        {down, AdminState::in_service, NodeFault::unsteady, down},
+        {starting, AdminState::in_service, NodeFault::none, starting},
+        {up, AdminState::draining, NodeFault::none, draining},
+        {down, AdminState::draining, NodeFault::none, draining},
+        {up, AdminState::detached, NodeFault::other_cluster, detached},
+        {connecting, AdminState::detached, NodeFault::none, detached},
+        {up, AdminState::restarting, NodeFault::none, draining},
+        {down, AdminState::restarting, NodeFault::none, down},
+        {starting, AdminState::restarting, NodeFault::none, starting},
     };
     for (size_t i = 0; i < std::size(cases); i++) {
-        const NodeStatus status = decide_status({cases[i].server, primary}, cases[i].wish, cases[i].fault);
+        const NodeStatus status = decide_status({cases[i].server, primary}, cases[i].admin_state, cases[i].fault);
         if (status != cases[i].status) {
             fail_msg("case %zu: %d", i, static_cast<int>(status));
         }

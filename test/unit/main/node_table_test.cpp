@@ -53,8 +53,8 @@ struct Fixture {
                                         .spare_nodes = 1}));
     NodeTable table;
 
-    explicit Fixture(const Config &with = two_nodes(), const RememberedNodes &remembered = {})
-        : config(with), table((now = 1h, shared), config, remembered, [] { return now; }) {}
+    explicit Fixture(const Config &with = two_nodes(), const SavedNodes &saved = {})
+        : config(with), table((now = 1h, shared), config, saved, [] { return now; }) {}
     // A primary and its standby.
     Fixture &begin() {
         see(0, kPrimary);
@@ -78,9 +78,9 @@ struct Fixture {
     // Time passes, and what is due is done when it is due.
     void pass(std::chrono::nanoseconds time) {
         const auto end = now + time;
-        for (auto next = table.next_look(); next && *next <= end; next = table.next_look()) {
+        for (auto next = table.next_check(); next && *next <= end; next = table.next_check()) {
             now = std::max(now, *next);
-            table.look();
+            table.check();
         }
         now = end;
     }
@@ -111,7 +111,7 @@ TEST(nodes_are_published_at_once) {
     assert_int_equal(f.shared.primary_node(), -1);
 }
 
-TEST(a_report_changes_what_is_read) {
+TEST(a_health_report_is_published) {
     Fixture f;
     f.see(0, kStandby);
     const uint64_t generation = f.shared.nodes_generation();
@@ -135,7 +135,7 @@ TEST(a_report_changes_what_is_read) {
     assert_int_equal(f.shared.primary_node(), -1);
 }
 
-TEST(nobody_is_the_primary_before_all_were_looked_at) {
+TEST(no_primary_is_chosen_before_all_nodes_are_checked) {
     Fixture f;
     f.see(0, kPrimary);
     const int before = f.shared.primary_node();
@@ -144,7 +144,7 @@ TEST(nobody_is_the_primary_before_all_were_looked_at) {
     const int newer = f.shared.primary_node();
     Fixture silent;
     silent.see(0, kPrimary);
-    const bool changed = silent.table.end_first_look();
+    const bool changed = silent.table.end_first_check();
     const int only_one = silent.shared.primary_node();
     assert_int_equal(before, -1);
     assert_true(status == NodeStatus::up);
@@ -162,15 +162,15 @@ void see_later(Fixture &f, int node, const Seen &what) {
     f.see(node, what);
 }
 
-TEST(a_primary_that_was_one_beside_another_has_diverged) {
+TEST(a_second_primary_is_marked_as_diverged) {
     Fixture f;
     f.begin().see(1, {.timeline = 2});
-    const bool in_doubt = f.table.doubts_primary();
+    const bool in_doubt = f.table.has_rival_primary();
     see_later(f, 0, kPrimary);
-    const bool decided = !f.table.doubts_primary();
+    const bool decided = !f.table.has_rival_primary();
     f.see(0, kGone);
     const int without = f.shared.primary_node();
-    Fixture restarted(two_nodes(), f.table.remember());
+    Fixture restarted(two_nodes(), f.table.saved_nodes());
     restarted.see(1, {.timeline = 2});
     restarted.see(0, kPrimary);
     const int after_restart = restarted.shared.primary_node();
@@ -214,7 +214,7 @@ TEST(a_second_primary_is_not_used) {
     assert_non_null(strstr(returned.last_error.bytes, "timeline 1"));
 }
 
-TEST(others_may_say_who_leads) {
+TEST(a_cluster_manager_may_name_the_primary) {
     Config config = two_nodes();
     config.backend_discovery = "patroni:http://db1";
     Fixture f(config);
@@ -317,7 +317,7 @@ TEST(a_standby_that_does_not_follow_is_not_used_for_long) {
     assert_true(at_first == NodeStatus::up);
     assert_true(later == NodeStatus::quarantined && receiving == NodeStatus::quarantined);
     assert_true(following == NodeStatus::up);
-    assert_false(f.table.next_look().has_value());
+    assert_false(f.table.next_check().has_value());
 }
 
 TEST(a_standby_gets_no_reads_until_it_is_seen_on_the_new_timeline) {
@@ -336,24 +336,24 @@ TEST(a_diverged_standby_is_remembered_until_it_follows) {
     f.begin().see(0, {.timeline = 2});
     f.see(1, judged(2, HistoryVerdict::diverged));
     const NodeSnapshot found = f.snapshot(1);
-    Fixture restarted(two_nodes(), f.table.remember());
+    Fixture restarted(two_nodes(), f.table.saved_nodes());
     restarted.see(0, {.timeline = 2});
     restarted.see(1, judged(2, HistoryVerdict::same_number));
-    const NodeSnapshot remembered = restarted.snapshot(1);
+    const NodeSnapshot saved = restarted.snapshot(1);
     restarted.see(1, judged(2, HistoryVerdict::follows));
-    Fixture forced(two_nodes(), f.table.remember());
+    Fixture forced(two_nodes(), f.table.saved_nodes());
     forced.see(0, {.timeline = 2});
     forced.see(1, judged(2, HistoryVerdict::same_number));
     const NodeAnswer refused = forced.table.attach(1, false);
     const NodeAnswer attached = forced.table.attach(1, true);
     assert_true(found.status == NodeStatus::quarantined && found.fault == NodeFault::diverged);
-    assert_true(remembered.status == NodeStatus::quarantined && remembered.fault == NodeFault::once_diverged);
+    assert_true(saved.status == NodeStatus::quarantined && saved.fault == NodeFault::once_diverged);
     assert_true(restarted.status(1) == NodeStatus::up);
     assert_true(refused.code == AnswerCode::conflict && attached.code == AnswerCode::done);
     assert_true(f.table.attach(1, true).code == AnswerCode::conflict);
 }
 
-TEST(a_standby_to_which_nothing_comes_any_more) {
+TEST(a_standby_that_receives_no_wal_is_quarantined) {
     constexpr Seen hungry{.in_recovery = true};
     Fixture f;
     f.see(0, kPrimary);
@@ -373,7 +373,7 @@ TEST(a_standby_to_which_nothing_comes_any_more) {
 }
 
 // The control file speaks of the last restart point, which may lie before the last change of timelines.
-TEST(without_a_primary_there_is_nobody_to_follow) {
+TEST(no_standby_falls_behind_without_a_primary) {
     Fixture f;
     f.begin();
     f.see(0, {.timeline = 2});
@@ -400,10 +400,10 @@ TEST(starting_up_has_a_limit) {
     const NodeStatus after = f.status(0);
     assert_true(at_first == NodeStatus::starting && before == NodeStatus::starting);
     assert_true(after == NodeStatus::down);
-    assert_false(f.table.next_look().has_value());
+    assert_false(f.table.next_check().has_value());
 }
 
-TEST(who_comes_and_goes_must_stay_for_a_while) {
+TEST(a_flapping_standby_gets_a_probation) {
     Fixture f;
     f.begin().see(1, kGone);
     f.see(1, kStandby);
@@ -424,7 +424,7 @@ TEST(who_comes_and_goes_must_stay_for_a_while) {
     assert_true(steady == NodeStatus::up && long_after == NodeStatus::up);
 }
 
-TEST(who_is_needed_need_not_stay_for_a_while) {
+TEST(a_probation_ends_if_the_standby_is_needed) {
     Fixture f;
     f.begin();
     for (int i = 0; i < 5; i++) {
@@ -452,7 +452,7 @@ TEST(a_recovery_is_no_loss) {
     assert_true(f.status(1) == NodeStatus::up);
 }
 
-TEST(without_failback_who_was_lost_stays_out) {
+TEST(without_failback_a_lost_standby_stays_detached) {
     Config config = two_nodes();
     config.auto_failback = false;
     Fixture f(config);
@@ -532,7 +532,7 @@ TEST(the_primary_is_detached_by_force_only) {
     assert_int_equal(f.shared.primary_node(), 0);
 }
 
-TEST(only_who_belongs_here_is_attached) {
+TEST(only_a_node_of_this_cluster_is_attached) {
     Fixture f;
     f.begin();
     (void)f.table.detach(1, 0s, true);
@@ -555,7 +555,7 @@ TEST(only_who_belongs_here_is_attached) {
 }
 
 // The primary's disk is lost for good, and a copy on an equal timeline is all there is.
-TEST(an_operator_may_say_whose_data_are_the_clusters) {
+TEST(a_forced_attach_chooses_the_primary) {
     Fixture f;
     f.begin().see(0, kGone);
     f.see(1, kPrimary);
@@ -567,7 +567,7 @@ TEST(an_operator_may_say_whose_data_are_the_clusters) {
     assert_int_equal(f.shared.primary_node(), 1);
 }
 
-TEST(a_weight_lasts_until_the_configuration_says_another) {
+TEST(a_weight_lasts_until_the_configured_weight_changes) {
     Fixture f;
     f.begin();
     const uint64_t epoch = f.snapshot(0).epoch;
@@ -586,7 +586,7 @@ TEST(a_weight_lasts_until_the_configuration_says_another) {
     assert_int_equal(epoch, same_epoch);
 }
 
-TEST(changes_are_history) {
+TEST(changes_are_added_to_the_history) {
     Fixture f;
     f.see(0, kStandby);
     Event status;
@@ -639,7 +639,7 @@ TEST(nodes_come_and_go) {
     assert_int_equal(f.shared.primary_node(), 0);
 }
 
-TEST(a_place_may_become_another_nodes) {
+TEST(a_slot_may_be_reused_by_another_node) {
     Fixture f;
     f.begin();
     bump(f.shared.node_counters(0, 1).selects, 5);
@@ -651,13 +651,13 @@ TEST(a_place_may_become_another_nodes) {
     next.backends[1].hostname = "192.0.2.9";
     f.table.configure(next);
     const NodeStatus given = f.status(1);
-    const NodeSnapshot shown = f.snapshot(1);
+    const NodeSnapshot published = f.snapshot(1);
     NodeObservation seen;
     const bool known = f.shared.read_observation(1, seen) && seen.outcome != ProbeOutcome::none;
     int of_former = 0;
     f.shared.for_each_event(
         [&](const Event &event) { of_former += event.node == 1 && event.text.view().ends_with("-> removed") ? 1 : 0; });
-    assert_true(given == NodeStatus::connecting && shown.id == 9 && shown.hostname.view() == "192.0.2.9");
+    assert_true(given == NodeStatus::connecting && published.id == 9 && published.hostname.view() == "192.0.2.9");
     assert_int_equal(f.shared.node_counters(0, 1).selects.load(), 0);
     assert_int_equal(of_former, 0);
     assert_false(known);
@@ -680,7 +680,7 @@ TEST(the_primary_may_get_another_address) {
     assert_true(f.status(2) == NodeStatus::up);
 }
 
-TEST(what_is_remembered_is_in_force_after_a_restart) {
+TEST(the_saved_state_applies_after_a_restart) {
     Fixture before;
     before.begin();
     double former = 0;
@@ -689,9 +689,9 @@ TEST(what_is_remembered_is_in_force_after_a_restart) {
     before.see(0, {.timeline = 3});
     before.shared.note_synchronous(1, true);
     before.shared.note_num_sync(2);
-    const RememberedNodes remembered = before.table.remember();
+    const SavedNodes saved = before.table.saved_nodes();
 
-    Fixture after(two_nodes(), remembered);
+    Fixture after(two_nodes(), saved);
     const bool waited_for = after.shared.is_synchronous(1) && !after.shared.is_synchronous(0);
     const uint32_t num_sync = after.shared.num_sync();
     const NodeStatus at_once = after.status(1);
@@ -705,13 +705,13 @@ TEST(what_is_remembered_is_in_force_after_a_restart) {
 
     Config moved = two_nodes();
     moved.backends[1].port++;
-    Fixture elsewhere(moved, remembered);
+    Fixture elsewhere(moved, saved);
     const bool another_waited_for = elsewhere.shared.is_synchronous(1);
     assert_true(at_once == NodeStatus::detached && weight == 4);
     assert_true(waited_for && num_sync == 2 && !another_waited_for);
     assert_int_equal(older, -1);
     assert_int_equal(same, 0);
-    assert_true(epoch > remembered.epoch);
+    assert_true(epoch > saved.epoch);
     assert_true(elsewhere.status(1) == NodeStatus::connecting);
 }
 
@@ -744,23 +744,22 @@ Config three_nodes() {
 
 // Three nodes of a pgbalancer that has peers. The first node runs as the primary.
 struct PeerFixture : Fixture {
-    explicit PeerFixture(NodeTable::Say say, const RememberedNodes &remembered = {})
-        : Fixture(three_nodes(), remembered) {
-        table.take_part(say);
+    explicit PeerFixture(NodeTable::PeerRole say, const SavedNodes &saved = {}) : Fixture(three_nodes(), saved) {
+        table.set_peer_role(say);
         begin();
         see(2, kStandby);
     }
 };
 
 // What a leader that sees the first as the primary has to say.
-RememberedNodes leaders_view() {
-    PeerFixture leader(NodeTable::Say::leads);
+SavedNodes leaders_view() {
+    PeerFixture leader(NodeTable::PeerRole::leads);
     leader.table.agree(leader.table.nominee());
-    return leader.table.remember();
+    return leader.table.saved_nodes();
 }
 
 TEST(a_leader_waits_until_its_choice_is_agreed) {
-    PeerFixture f(NodeTable::Say::leads);
+    PeerFixture f(NodeTable::PeerRole::leads);
     const int before = f.table.primary();
     const int nominee = f.table.nominee();
     f.table.agree(nominee);
@@ -769,8 +768,8 @@ TEST(a_leader_waits_until_its_choice_is_agreed) {
     assert_int_equal(f.table.primary(), 0);
 }
 
-TEST(who_follows_chooses_nobody) {
-    PeerFixture f(NodeTable::Say::follows);
+TEST(a_follower_chooses_no_primary) {
+    PeerFixture f(NodeTable::PeerRole::follows);
     const int before = f.table.primary();
     f.table.adopt(leaders_view());
     const int agreed = f.table.primary();
@@ -784,8 +783,8 @@ TEST(who_follows_chooses_nobody) {
 }
 
 TEST(another_primary_takes_writes_at_once) {
-    PeerFixture f(NodeTable::Say::follows);
-    RememberedNodes agreed = leaders_view();
+    PeerFixture f(NodeTable::PeerRole::follows);
+    SavedNodes agreed = leaders_view();
     f.table.adopt(agreed);
     agreed.primary = 2;
     agreed.epoch = 1000;
@@ -799,7 +798,7 @@ TEST(another_primary_takes_writes_at_once) {
 }
 
 TEST(an_operations_choice_stands_until_it_is_agreed) {
-    PeerFixture f(NodeTable::Say::leads);
+    PeerFixture f(NodeTable::PeerRole::leads);
     f.table.agree(0);
     f.table.nominate(1);
     f.see(2, kStandby);
@@ -812,19 +811,19 @@ TEST(an_operations_choice_stands_until_it_is_agreed) {
     assert_int_equal(f.table.nominee(), 1);
 }
 
-TEST(the_leaders_wishes_are_everybodys) {
-    PeerFixture leader(NodeTable::Say::leads);
+TEST(a_follower_adopts_detaches_and_weights) {
+    PeerFixture leader(NodeTable::PeerRole::leads);
     leader.table.agree(0);
     double former = 0;
     leader.table.detach(1, 30s, false);
     leader.table.set_weight(2, 0.5, former);
-    PeerFixture f(NodeTable::Say::follows);
-    const size_t changes = f.table.adopt(leader.table.remember()).changes.size();
-    const size_t again = f.table.adopt(leader.table.remember()).changes.size();
+    PeerFixture f(NodeTable::PeerRole::follows);
+    const size_t changes = f.table.adopt(leader.table.saved_nodes()).changes.size();
+    const size_t again = f.table.adopt(leader.table.saved_nodes()).changes.size();
     const bool draining = f.snapshot(1).status == NodeStatus::draining;
     const double weight = f.snapshot(2).weight;
     leader.table.attach(1, false);
-    f.table.adopt(leader.table.remember());
+    f.table.adopt(leader.table.saved_nodes());
     assert_int_equal(changes, 2);
     assert_int_equal(again, 0);
     assert_true(draining);
@@ -832,19 +831,19 @@ TEST(the_leaders_wishes_are_everybodys) {
     assert_true(f.snapshot(1).status == NodeStatus::up);
 }
 
-TEST(what_is_not_configured_here_does_no_harm) {
-    RememberedNodes agreed = leaders_view();
+TEST(unknown_agreed_nodes_are_ignored) {
+    SavedNodes agreed = leaders_view();
     agreed.nodes[0].id = 9; // numbers of discovered nodes may differ
     agreed.nodes[1].port = 1;
     agreed.primary = 9;
-    PeerFixture f(NodeTable::Say::follows);
+    PeerFixture f(NodeTable::PeerRole::follows);
     const NodeTable::Adoption adoption = f.table.adopt(agreed);
     assert_int_equal(adoption.unknown_nodes.size(), 1);
     assert_int_equal(f.table.primary(), 0);
     assert_true(f.snapshot(1).status == NodeStatus::up);
 }
 
-TEST(a_restart_goes_on_with_what_was_agreed) {
-    PeerFixture f(NodeTable::Say::follows, leaders_view());
+TEST(the_agreed_primary_survives_a_restart) {
+    PeerFixture f(NodeTable::PeerRole::follows, leaders_view());
     assert_int_equal(f.table.primary(), 0);
 }

@@ -45,9 +45,9 @@ TEST(only_a_proven_case_is_recovered) {
 // Seconds from `now` to the next attempt, which is made.
 long next_attempt(AutoRecoveryWatch &watch, std::chrono::nanoseconds &now) {
     const auto began = now;
-    now = watch.look({&kOldPrimary, 1}, now).look_at.value_or(now);
-    const bool early = watch.look({&kOldPrimary, 1}, now - 1ms).node == 0;
-    return !early && watch.look({&kOldPrimary, 1}, now).node == 0 ? (now - began) / 1s : -1;
+    now = watch.check({&kOldPrimary, 1}, now).check_at.value_or(now);
+    const bool early = watch.check({&kOldPrimary, 1}, now - 1ms).node == 0;
+    return !early && watch.check({&kOldPrimary, 1}, now).node == 0 ? (now - began) / 1s : -1;
 }
 
 TEST(pauses_grow_until_the_node_is_in_use) {
@@ -57,19 +57,19 @@ TEST(pauses_grow_until_the_node_is_in_use) {
         assert_int_equal(next_attempt(watch, now), pause);
         now += 1h; // the attempt itself
         const ReturnedNode stopped;
-        assert_false(watch.look({&stopped, 1}, now).look_at.has_value());
+        assert_false(watch.check({&stopped, 1}, now).check_at.has_value());
     }
     const ReturnedNode used{.status = NodeStatus::up};
-    (void)watch.look({&used, 1}, now);
+    (void)watch.check({&used, 1}, now);
     assert_int_equal(next_attempt(watch, now), 2);
 }
 
 TEST(a_failing_node_does_not_hold_up_another) {
     AutoRecoveryWatch watch;
     const std::vector<ReturnedNode> nodes{kOldPrimary, kOldPrimary};
-    assert_int_equal(watch.look(nodes, 0s).node, -1);
-    assert_int_equal(watch.look(nodes, 2s).node, 0);
-    assert_int_equal(watch.look(nodes, 3s).node, 1);
+    assert_int_equal(watch.check(nodes, 0s).node, -1);
+    assert_int_equal(watch.check(nodes, 2s).node, 0);
+    assert_int_equal(watch.check(nodes, 3s).node, 1);
 }
 
 constexpr StandbyView kReceives{.standby = true, .receiving = true};
@@ -81,7 +81,7 @@ struct Moment {
     std::vector<StandbyView> nodes;
     uint64_t primary;
     int told;
-    std::chrono::seconds look_at; // 0 = not needed
+    std::chrono::seconds check_at; // 0 = not needed
 };
 
 struct Case {
@@ -89,7 +89,7 @@ struct Case {
     std::vector<Moment> moments;
 };
 
-TEST(standbys) {
+TEST(an_idle_standby_is_repointed) {
     const Case cases[] = {
         {"all is well", {{1s, {kNone, kReceives}, 1, -1, 0s}, {100s, {kNone, kReceives}, 1, -1, 0s}}},
         {"it finds its way by itself", {{1s, {kNone, kIdle}, 1, -1, 8s}, {5s, {kNone, kReceives}, 1, -1, 0s}}},
@@ -117,11 +117,11 @@ TEST(standbys) {
     for (const Case &c : cases) {
         RejoinWatch watch;
         for (const Moment &m : c.moments) {
-            const RejoinDecision decision = watch.look(m.nodes, m.primary, m.at);
-            const auto look_at = decision.look_at.value_or(0s);
-            if (decision.node != m.told || look_at != m.look_at) {
+            const RejoinDecision decision = watch.check(m.nodes, m.primary, m.at);
+            const auto check_at = decision.check_at.value_or(0s);
+            if (decision.node != m.told || check_at != m.check_at) {
                 fail_msg("%s, at %lld s: node %d, look again at %lld s", c.what, static_cast<long long>(m.at.count()),
-                         decision.node, static_cast<long long>(look_at / 1s));
+                         decision.node, static_cast<long long>(check_at / 1s));
             }
         }
     }
@@ -130,7 +130,7 @@ TEST(standbys) {
 constexpr int64_t kSecond = 1000000;
 constexpr int64_t kAt = 1000 * kSecond;
 
-TEST(what_becomes_of_it) {
+TEST(schedules_wait_start_or_are_dropped) {
     using enum ScheduleStep;
     using enum OperationKind;
     struct {
@@ -150,7 +150,7 @@ TEST(what_becomes_of_it) {
         {"that one has not", switchover, {.now_us = kAt + 301 * kSecond, .busy = true, .primary = 1}, drop},
         {"the machine has slept", switchover, {.now_us = kAt + 3600 * kSecond, .primary = 1}, drop},
         {"the clock was set back", switchover, {.now_us = kAt - 3600 * kSecond, .primary = 1}, wait},
-        {"a node was removed", restart, {.now_us = 0, .node_there = false}, drop},
+        {"a node was removed", restart, {.now_us = 0, .nodes_exist = false}, drop},
         {"a restart, of whatever the node is", restart, {.now_us = kAt, .primary = 2}, begin},
         {"a restart without a primary", restart, {.now_us = kAt, .primary = -1}, begin},
         {"a restart after another", restart, {.now_us = kAt + kSecond, .busy = true}, wait},
@@ -167,7 +167,7 @@ TEST(what_becomes_of_it) {
     }
 }
 
-TEST(one_of_an_earlier_service) {
+TEST(a_schedule_is_missed_while_pgbalancer_is_down) {
     Schedule schedule;
     schedule.at_us = kAt;
     const bool missed[] = {was_missed(schedule, kAt - 1), was_missed(schedule, kAt), was_missed(schedule, kAt + 1)};
@@ -179,16 +179,16 @@ AgreedOperation operation(OperationKind kind, bool asked, int attempt = 1) {
     left.peer = 1;
     left.asked = asked;
     left.attempt = attempt;
-    left.shown.id = 7;
-    left.shown.kind = kind;
-    left.shown.node = 2;
-    left.shown.old_primary = 0;
+    left.published.id = 7;
+    left.published.kind = kind;
+    left.published.node = 2;
+    left.published.old_primary = 0;
     return left;
 }
 
 AgreedOperation over() {
     AgreedOperation left = operation(OperationKind::recovery, true);
-    left.shown.state = OperationState::succeeded;
+    left.published.state = OperationState::succeeded;
     return left;
 }
 
@@ -198,64 +198,64 @@ AgreedOperation promising() {
     return left;
 }
 
-TEST(operations) {
+TEST(a_new_leader_fails_or_restarts_the_operation) {
     const AgreedOperation recovery = operation(OperationKind::recovery, true);
-    const LegacySituation leads{.leads = true, .self = 0, .primary = 0};
-    const LegacySituation was_lost{.leads = true, .self = 1, .primary = 0};
+    const TakeoverSituation leads{.leads = true, .self = 0, .primary = 0};
+    const TakeoverSituation was_lost{.leads = true, .self = 1, .primary = 0};
     struct Case {
         const char *what;
         AgreedOperation left;
-        LegacySituation now;
-        LegacyStep step;
+        TakeoverSituation now;
+        TakeoverStep step;
         const char *why;
     };
     const Case cases[] = {
-        {"nothing has ever been", {}, leads, LegacyStep::none, ""},
-        {"it is over", over(), leads, LegacyStep::none, ""},
-        {"it is another one's to say", recovery, {.self = 0, .primary = 0}, LegacyStep::none, ""},
-        {"a recovery", recovery, leads, LegacyStep::anew,
+        {"nothing has ever been", {}, leads, TakeoverStep::none, ""},
+        {"it is over", over(), leads, TakeoverStep::none, ""},
+        {"it is another one's to say", recovery, {.self = 0, .primary = 0}, TakeoverStep::none, ""},
+        {"a recovery", recovery, leads, TakeoverStep::start_again,
          "pgbalancer 1, which ran the operation, is no longer the leader: starting the recovery again"},
         {"its process goes on, and nobody leads yet",
          recovery,
-         {.self = 1, .primary = 0, .at_work = true},
-         LegacyStep::keep,
+         {.self = 1, .primary = 0, .has_process = true},
+         TakeoverStep::keep,
          ""},
         {"its process goes on, and this one leads again",
          recovery,
-         {.leads = true, .self = 1, .primary = 0, .at_work = true},
-         LegacyStep::keep,
+         {.leads = true, .self = 1, .primary = 0, .has_process = true},
+         TakeoverStep::keep,
          ""},
-        {"its process has gone", recovery, was_lost, LegacyStep::anew,
+        {"its process has gone", recovery, was_lost, TakeoverStep::start_again,
          "this pgbalancer briefly lost the leadership: starting the recovery again"},
         {"another one has taken it on, and this one's process goes on",
          recovery,
-         {.self = 2, .primary = 0, .at_work = true},
-         LegacyStep::none,
+         {.self = 2, .primary = 0, .has_process = true},
+         TakeoverStep::none,
          ""},
         {"the primary is lost, too",
          recovery,
          {.leads = true, .self = 0},
-         LegacyStep::conclude,
+         TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and there is no primary to recover from"},
         {"the server was promoted meanwhile",
          recovery,
          {.leads = true, .self = 0, .primary = 2},
-         LegacyStep::conclude,
+         TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and there is no primary to recover from"},
-        {"a promotion comes first", promising(), leads, LegacyStep::conclude,
+        {"a promotion comes first", promising(), leads, TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and there is no primary to recover from"},
-        {"it costs everybody the lead", operation(OperationKind::recovery, true, 5), leads, LegacyStep::conclude,
+        {"it costs everybody the lead", operation(OperationKind::recovery, true, 5), leads, TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader, and the recovery was already started 5 "
          "times; pgbalancer gives up, so request the recovery again"},
-        {"nobody has asked for it", operation(OperationKind::recovery, false), leads, LegacyStep::conclude,
+        {"nobody has asked for it", operation(OperationKind::recovery, false), leads, TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader"},
-        {"a switchover", operation(OperationKind::switchover, true), leads, LegacyStep::conclude,
+        {"a switchover", operation(OperationKind::switchover, true), leads, TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader"},
-        {"a restart", operation(OperationKind::restart, true), leads, LegacyStep::conclude,
+        {"a restart", operation(OperationKind::restart, true), leads, TakeoverStep::fail,
          "pgbalancer 1, which ran the operation, is no longer the leader"},
     };
     for (const Case &c : cases) {
-        const LegacyDecision decision = decide_legacy(c.left, c.now);
+        const OperationTakeover decision = decide_operation_takeover(c.left, c.now);
         if (decision.step != c.step || decision.why != c.why) {
             fail_msg("%s: step %d, \"%s\"", c.what, static_cast<int>(decision.step), decision.why.c_str());
         }

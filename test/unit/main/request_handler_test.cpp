@@ -18,12 +18,12 @@ using namespace std::chrono_literals;
 
 struct StubOperations final : Operations {
     bool moving = false;
-    Begun promote(int, bool) override { return {}; }
-    Begun recover(int, bool) override { return {}; }
-    Begun restart(const Restart &) override { return {}; }
+    StartResult promote(int, bool) override { return {}; }
+    StartResult recover(int, bool) override { return {}; }
+    StartResult restart(const Restart &) override { return {}; }
     bool moves_primary() const override { return moving; }
     bool running() const override { return moving; }
-    std::string missing_means(OperationKind, bool) const override { return {}; }
+    std::string missing_settings(OperationKind, bool) const override { return {}; }
     std::string forecast() const override { return {}; }
 };
 
@@ -106,7 +106,7 @@ struct Fixture {
     // The answer, however long it takes.
     Told answer(uint64_t tag) {
         while (waits(tag) && loop.turn()) {
-            nodes.look();
+            nodes.check();
         }
         return who.told.at(tag);
     }
@@ -134,7 +134,7 @@ struct LogLines {
     }
 };
 
-TEST(a_pause_that_holds) {
+TEST(a_pause_is_answered_when_the_workers_hold) {
     Fixture f;
     const uint64_t pause = f.ask(RequestKind::pause, -1, 3600);
     const bool waited = f.waits(pause);
@@ -145,7 +145,7 @@ TEST(a_pause_that_holds) {
     assert_string_equal(told.message.c_str(), "paused: no transaction is running");
 }
 
-TEST(a_pause_that_something_outlasts) {
+TEST(a_pause_times_out_on_a_long_transaction) {
     Fixture f;
     const Told waited = f.answer(f.ask(RequestKind::pause, -1, 1));
     const Told at_once = f.answer(f.ask(RequestKind::pause));
@@ -155,7 +155,7 @@ TEST(a_pause_that_something_outlasts) {
 }
 
 // Workers comply with that there is nothing to hold.
-TEST(a_pause_that_another_ends) {
+TEST(a_resume_ends_a_waiting_pause) {
     Fixture f;
     const uint64_t first = f.ask(RequestKind::pause, -1, 3600);
     const uint64_t second = f.ask(RequestKind::pause, -1, 3600);
@@ -169,7 +169,7 @@ TEST(a_pause_that_another_ends) {
     }
 }
 
-TEST(a_pause_that_a_shutdown_ends) {
+TEST(a_shutdown_ends_a_waiting_pause) {
     Fixture f;
     const uint64_t pause = f.ask(RequestKind::pause, -1, 3600);
     f.ask(RequestKind::stop);
@@ -193,7 +193,7 @@ TEST(maintenance_is_turned_on_and_off) {
     const Told on = f.answer(f.ask(RequestKind::begin_maintenance));
     const int64_t since = f.shared.maintenance_since_us();
     const Told again = f.answer(f.ask(RequestKind::begin_maintenance));
-    const Told shown = f.answer(f.ask(RequestKind::show_maintenance));
+    const Told published = f.answer(f.ask(RequestKind::show_maintenance));
     const bool kept = since != 0 && f.shared.maintenance_since_us() == since;
     f.operations.moving = true;
     const Told late = f.answer(f.ask(RequestKind::begin_maintenance));
@@ -202,7 +202,7 @@ TEST(maintenance_is_turned_on_and_off) {
     assert_true(kept && !f.shared.in_maintenance());
     assert_non_null(strstr(on.message.c_str(), "maintenance: on since 20"));
     assert_string_equal(again.message.c_str(), on.message.c_str());
-    assert_string_equal(shown.message.c_str(), on.message.c_str());
+    assert_string_equal(published.message.c_str(), on.message.c_str());
     assert_non_null(strstr(late.message.c_str(), "in progress will still finish"));
     assert_string_equal(off.message.c_str(), "maintenance: off");
     assert_int_equal(events(EventType::maintenance_began), 1);
@@ -210,7 +210,7 @@ TEST(maintenance_is_turned_on_and_off) {
 }
 
 // One that was left on, also over a restart, is brought to mind.
-TEST(maintenance_is_brought_to_mind) {
+TEST(maintenance_logs_reminders) {
     Fixture f;
     const LogLines log;
     f.shared.note_maintenance(wall_now_us());
@@ -218,12 +218,12 @@ TEST(maintenance_is_brought_to_mind) {
     const int at_start = log.count("maintenance: on since");
     while (log.count("maintenance: on since") < 3 && f.loop.turn()) {
     }
-    maintenance.turn(false);
+    maintenance.set(false);
     assert_int_equal(at_start, 1);
     assert_int_equal(log.count("maintenance: off"), 1);
 }
 
-TEST(a_detach_that_another_undoes) {
+TEST(an_attach_interrupts_a_detach) {
     Fixture f;
     const uint64_t detach = f.ask(RequestKind::detach, 1, 60);
     const bool waited = f.waits(detach);
@@ -235,7 +235,7 @@ TEST(a_detach_that_another_undoes) {
     assert_non_null(strstr(told.message.c_str(), "up"));
 }
 
-TEST(a_detach_that_takes_long) {
+TEST(a_slow_detach_is_answered_as_draining) {
     Fixture f;
     const Told told = f.answer(f.ask(RequestKind::detach, 1, 60));
     f.shared.connection(0, 0).clear();
@@ -246,7 +246,7 @@ TEST(a_detach_that_takes_long) {
     assert_string_equal(again.message.c_str(), "node 1 is detached");
 }
 
-TEST(a_detach_that_is_waited_for) {
+TEST(a_patient_detach_waits_for_the_drain) {
     Fixture f;
     RequestBody request{};
     request.tag = 77;
@@ -298,7 +298,7 @@ TEST(a_node_is_enabled_whatever_it_answers) {
 }
 
 // What is asked for a certain time. `node` and `leader` are as in RequestBody.
-TEST(what_is_kept_for_later) {
+TEST(operations_are_scheduled_or_refused) {
     Fixture f;
     const int64_t later = wall_now_us() + 3600000000;
     const auto ask = [&](RequestKind kind, int node, int64_t at_us, int leader = -1) {
@@ -395,14 +395,14 @@ TEST(a_request_goes_by_numbers_and_its_answer_comes_back) {
     assert_true(f.asker.answers[0].tag == 77 && f.asker.answers[0].former_weight == 3);
 }
 
-TEST(what_no_leader_could_do_is_not_asked) {
+TEST(an_invalid_request_is_not_forwarded) {
     PeerFixture f;
     f.between.ask(weight_of(2), UniqueFd(), f.asker);
     assert_int_equal(f.asker.answers.size(), 1);
     assert_true(f.asker.answers[0].code == AnswerCode::invalid);
 }
 
-TEST(nobody_waits_for_a_watchdog_that_has_gone) {
+TEST(forwarded_requests_fail_when_the_watchdog_exits) {
     PeerFixture f;
     Asker gone;
     f.between.ask(weight_of(0), UniqueFd(), f.asker);
@@ -418,7 +418,7 @@ TEST(a_new_leader_may_be_asked_before_it_knows) {
     PeerFixture f;
     const PeerRequestBody question{.ticket = 9, .peer = 2, .request = weight_of(7)};
     const bool sent = f.watchdog.send_body(ControlType::ask_leader, question);
-    const bool taken = f.between.take_question(f.said());
+    const bool taken = f.between.take_request(f.said());
     NodeSnapshot before;
     const bool read = f.shared.read_node(1, before);
     f.leads = true;
@@ -430,15 +430,15 @@ TEST(a_new_leader_may_be_asked_before_it_knows) {
     assert_true(answer.ticket == 9 && answer.peer == 2 && answer.answer.code == AnswerCode::done);
 }
 
-TEST(a_question_that_is_none_is_refused) {
+TEST(a_malformed_forwarded_request_is_refused) {
     PeerFixture f;
     PeerRequestBody question{.ticket = 9, .peer = 2, .request = weight_of(7)};
     std::array<std::byte, sizeof question> bytes{};
     memcpy(bytes.data(), &question, sizeof question);
     bytes[offsetof(PeerRequestBody, request) + offsetof(RequestBody, force)] = std::byte{5};
     const bool sent = f.watchdog.send(ControlType::ask_leader, bytes);
-    const bool no_bool = f.between.take_question(f.said());
-    const bool short_one = f.watchdog.send(ControlType::ask_leader) && f.between.take_question(f.said());
+    const bool no_bool = f.between.take_request(f.said());
+    const bool short_one = f.watchdog.send(ControlType::ask_leader) && f.between.take_request(f.said());
     assert_true(sent);
     assert_false(no_bool || short_one);
 }

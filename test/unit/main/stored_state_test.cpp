@@ -126,7 +126,7 @@ TEST(files_of_the_first_release_are_read) {
     const auto read = read_state(kOfFirstRelease);
     assert_true(static_cast<bool>(read));
     assert_true(read->nodes.epoch == 4 && read->nodes.primary == -1 && read->nodes.nodes.size() == 2);
-    const RememberedNode &node = read->nodes.nodes[1];
+    const SavedNode &node = read->nodes.nodes[1];
     assert_true(node.id == 1 && node.hostname == "db1.example.com" && node.port == 5433 && node.detached);
     assert_true(node.weight == 0.25 && node.configured_weight == 1 && !read->nodes.nodes[0].detached);
     assert_int_equal(read->events.size(), 3);
@@ -135,13 +135,13 @@ TEST(files_of_the_first_release_are_read) {
     assert_true(read->maintenance_since_us == 0 && read->schedules.empty());
 }
 
-TEST(what_is_written_is_read) {
+TEST(the_written_state_is_read_back) {
     const auto read = read_state(write_state(example()));
     assert_true(static_cast<bool>(read));
     assert_true(read->nodes.epoch == 12 && read->nodes.system_identifier == 18446744073709551615ULL);
     assert_true(read->nodes.timeline == 3 && read->nodes.primary == 7 && read->nodes.num_sync == 2);
     assert_int_equal(read->nodes.nodes.size(), 2);
-    const RememberedNode &node = read->nodes.nodes[0];
+    const SavedNode &node = read->nodes.nodes[0];
     assert_true(node.id == 7 && node.hostname == "db\"7" && node.port == 5433 && node.detached && node.diverged);
     assert_true(node.weight == 0.25 && node.configured_weight == 1 && node.synchronous);
     assert_false(read->nodes.nodes[1].weight.has_value());
@@ -158,7 +158,7 @@ TEST(what_is_written_is_read) {
     assert_true(read->operations[0].id == 4 && read->operations[0].message.view() == "on its way");
 }
 
-TEST(nonsense_is_refused_or_left_out) {
+TEST(invalid_files_are_refused_and_invalid_values_skipped) {
     for (const char *text : {"", "[]", "{", "{\"version\": 2}", "{\"version\": \"1\"}", "\xff"}) {
         if (read_state(text)) {
             fail_msg("accepted: %s", text);
@@ -185,7 +185,7 @@ struct Place {
     }
 };
 
-TEST(numbers_become_places_again) {
+TEST(node_numbers_are_restored_as_indexes) {
     Place place;
     FILE *file = fopen(place.path.c_str(), "w");
     const std::string text = write_state(example());
@@ -198,7 +198,7 @@ TEST(numbers_become_places_again) {
     config.backends[2].id = 7;
     auto shared = SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 3});
     StateFile state(place.path);
-    const RememberedNodes nodes = state.restore(*shared, config);
+    const SavedNodes nodes = state.restore(*shared, config);
     Event event;
     Operation operation;
     const bool found = shared->read_event(300, event) && shared->read_operation(4, operation);

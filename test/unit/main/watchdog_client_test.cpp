@@ -31,30 +31,30 @@ struct Instance {
 
 const std::string kAgreed = merge_overrides("", "port = 1\nssl_cert = 'there'\n");
 
-TEST(what_is_possible_is_taken_over) {
+TEST(the_valid_parameters_are_applied) {
     Instance instance;
     instance.parameters.adopt(kAgreed);
     const std::string why = instance.parameters.refusal();
     const int tries = instance.tries;
     instance.parameters.adopt(kAgreed);
-    instance.parameters.look();
+    instance.parameters.check();
     assert_true(instance.has("port = 1") && !instance.has("ssl_cert"));
     assert_string_equal(why.c_str(), "ssl_cert: no such file");
     assert_string_equal(instance.parameters.agreed().c_str(), kAgreed.c_str());
     assert_int_equal(instance.tries, tries); // not all the time
 }
 
-TEST(it_is_tried_again_when_the_configuration_was_read_again) {
+TEST(refused_parameters_are_retried_after_a_reload) {
     Instance instance;
     instance.parameters.adopt(kAgreed);
     instance.missing.clear();
     instance.parameters.note(instance.file);
-    instance.parameters.look();
+    instance.parameters.check();
     assert_true(instance.has("ssl_cert = 'there'"));
     assert_string_equal(instance.parameters.refusal().c_str(), "");
 }
 
-TEST(who_leads_has_others_agree_on_what_is_changed_here) {
+TEST(the_leader_proposes_local_and_refused_parameters) {
     Instance instance;
     instance.parameters.adopt(kAgreed);
     instance.file = merge_overrides(instance.file, "port = 2\n");
@@ -67,7 +67,7 @@ TEST(who_leads_has_others_agree_on_what_is_changed_here) {
     assert_string_equal(other.c_str(), merge_overrides("", "port = 2\n").c_str());
 }
 
-TEST(what_is_agreed_no_longer_is_refused_no_longer) {
+TEST(a_withdrawn_parameter_is_no_longer_refused) {
     Instance instance;
     instance.parameters.adopt(kAgreed);
     instance.parameters.adopt(merge_overrides("", "port = 1\n"));
@@ -84,7 +84,7 @@ WatchdogReport led_by(int number, uint64_t term = 1) {
     return report;
 }
 
-TEST(each_change_is_told_once) {
+TEST(each_change_of_leader_is_reported_once) {
     constexpr int64_t kSecond = 1000000;
     const struct {
         int64_t at_us;

@@ -111,7 +111,7 @@ TEST(the_same_commands_give_the_same_state) {
 TEST(the_latest_events_are_kept) {
     AgreedState state;
     std::string many = R"({"events":[0)";
-    for (size_t number = 1; number < AgreedState::kMostEvents + 3; number++) {
+    for (size_t number = 1; number < AgreedState::kMaxEvents + 3; number++) {
         many += "," + std::to_string(number);
     }
     state.apply(1, many + "]}");
@@ -123,7 +123,7 @@ TEST(the_latest_events_are_kept) {
     }
     const bool begins_right = text.find(R"("events":[{"revision":1,"value":4})") != std::string::npos;
     const bool ends_right = text.ends_with(R"({"revision":2,"value":"last"}]})");
-    assert_int_equal(count, AgreedState::kMostEvents);
+    assert_int_equal(count, AgreedState::kMaxEvents);
     assert_true(begins_right);
     assert_true(ends_right);
 }
@@ -137,13 +137,13 @@ ClusterState example() {
                                  .port = 5433,
                                  .detached = true,
                                  .at_once = true,
-                                 .patience = std::chrono::seconds(30),
+                                 .drain_timeout = std::chrono::seconds(30),
                                  .synchronous = true,
                                  .weight = 0.5,
                                  .configured_weight = 1});
-    state.operation.shown.id = 4;
-    state.operation.shown.kind = OperationKind::switchover;
-    state.operation.shown.node = 2;
+    state.operation.published.id = 4;
+    state.operation.published.kind = OperationKind::switchover;
+    state.operation.published.node = 2;
     state.operation.promised = 2;
     state.operation.peer = 3;
     state.operation.hold = kHoldSwitchover;
@@ -164,7 +164,7 @@ AgreedText read(const AgreedState &state) {
     return agreed ? std::move(*agreed) : AgreedText{};
 }
 
-TEST(what_is_agreed_is_read_as_it_was_meant) {
+TEST(the_agreed_state_is_read_back) {
     AgreedState state;
     Event event;
     event.number = 9;
@@ -173,20 +173,20 @@ TEST(what_is_agreed_is_read_as_it_was_meant) {
     const bool taken =
         state.apply(5, write_command(differences(example(), {}), {{"cluster", 0}}, std::span(&event, 1), 3));
     const AgreedText agreed = read(state);
-    const RememberedNode &node = agreed.state.nodes.nodes.at(1);
+    const SavedNode &node = agreed.state.nodes.nodes.at(1);
     assert_true(taken);
     assert_true(agreed.revision == 5 && agreed.revisions.at("paused") == 5);
     assert_true(agreed.state.nodes.system_identifier == ~0ULL && agreed.state.nodes.primary == 1);
-    assert_true(node.detached && node.at_once && node.patience.count() == 30 && node.weight == 0.5);
+    assert_true(node.detached && node.at_once && node.drain_timeout.count() == 30 && node.weight == 0.5);
     assert_true(agreed.state.operation.promised == 2 && agreed.state.operation.peer == 3);
-    assert_true(agreed.state.operation.hold == kHoldSwitchover && agreed.state.operation.shown.node == 2);
+    assert_true(agreed.state.operation.hold == kHoldSwitchover && agreed.state.operation.published.node == 2);
     assert_true(agreed.state.schedules.size() == 1 && agreed.state.last_schedule == 15);
     assert_true(agreed.state.maintenance_since_us == 5 && agreed.state.paused_since_us == 6);
     assert_string_equal(agreed.state.parameters.c_str(), "log_min_messages = 'debug'\n");
     assert_true(agreed.events.size() == 1 && agreed.events[0].event.peer == 3 && agreed.events[0].event.number == 9);
 }
 
-TEST(only_what_differs_is_proposed) {
+TEST(only_changed_parts_are_proposed) {
     AgreedState state;
     ClusterState present = example();
     state.apply(5, write_command(differences(present, {}), {}, {}, 3));
@@ -200,7 +200,7 @@ TEST(only_what_differs_is_proposed) {
     assert_true(one.size() == 1 && one.contains("paused"));
 }
 
-TEST(a_change_decided_on_something_older_is_none) {
+TEST(a_command_based_on_an_old_revision_is_rejected) {
     AgreedState state;
     ClusterState present = example();
     state.apply(5, write_command(differences(present, {}), {}, {}, 3));
@@ -213,7 +213,7 @@ TEST(a_change_decided_on_something_older_is_none) {
     assert_false(second);
 }
 
-TEST(what_another_version_has_written_does_no_harm) {
+TEST(unknown_parts_and_invalid_values_are_ignored) {
     const auto agreed = read_agreed(
         R"({"revision": 3, "values": {"cluster": {"revision": 3, "value": {"epoch": "many", "primary": 99999999999}},
             "operation": {"revision": 2, "value": {"promised": "no", "kind": 99}}, "nodes": {"revision": 1, "value": 5},
@@ -223,7 +223,7 @@ TEST(what_another_version_has_written_does_no_harm) {
     assert_true(agreed->state.nodes.epoch == 0 && agreed->state.nodes.primary == -1);
     assert_true(agreed->state.nodes.nodes.empty());
     assert_true(agreed->state.operation.promised == -1);
-    assert_true(agreed->state.operation.shown.kind == OperationKind::restart);
+    assert_true(agreed->state.operation.published.kind == OperationKind::restart);
     assert_int_equal(agreed->events.size(), 2);
     assert_false(nonsense);
 }

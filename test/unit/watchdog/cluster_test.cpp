@@ -147,13 +147,13 @@ class Cluster {
         poll(readable.data(), readable.size(), 5);
         for (size_t i = 0; i < instances_.size(); i++) {
             if (readable[i].revents != 0) {
-                hear(instances_[i]);
+                on_heartbeat(instances_[i]);
             }
             reap(instances_[i], WNOHANG);
         }
     }
 
-    static void hear(Instance &instance) {
+    static void on_heartbeat(Instance &instance) {
         auto received = instance.control->receive();
         if (!received || !*received) {
             return;
@@ -174,7 +174,7 @@ class Cluster {
     std::vector<Instance> instances_;
 };
 
-TEST(three_become_one) {
+TEST(three_processes_form_a_cluster) {
     Cluster cluster(3);
     const bool formed = cluster.until(10s, [&] {
         return cluster.leader() >= 0 && cluster[0].may_write() && cluster[1].may_write() && cluster[2].may_write();

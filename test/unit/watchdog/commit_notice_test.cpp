@@ -38,7 +38,7 @@ struct Message {
 struct Instance {
     int64_t clock = 0; // ahead of the world's
     uint64_t process = 1;
-    Silence silence;
+    CommitNotice silence;
     PerPeer<int64_t> heard_stamp{};
     PerPeer<int64_t> heard{};
     PerPeer<uint64_t> heard_process{};
@@ -53,7 +53,7 @@ struct Instance {
     int64_t writes_until = 0;
     int64_t speaks_until = 0;
     int64_t wanted = -kMs * kMs * kMs;
-    Silence::Quiet quiet{.since_us = 0, .until_us = 0};
+    CommitNotice::Quiet quiet{.since_us = 0, .until_us = 0};
     // Workers; by the world's clock. 0 = none.
     int64_t waits_to_tell = 0; // when what is not acknowledged yet was committed
     int64_t told = 0;          // likewise, of what has been
@@ -133,12 +133,12 @@ class World {
                 ++message;
                 continue;
             }
-            hear(*message);
+            on_heartbeat(*message);
             message = messages_.erase(message);
         }
     }
 
-    void hear(const Message &m) {
+    void on_heartbeat(const Message &m) {
         Instance &self = at(m.to);
         const auto from = static_cast<size_t>(m.from);
         const int64_t clock = now + self.clock;
@@ -149,12 +149,13 @@ class World {
         self.heard_stamp[from] = m.sent;
         self.heard[from] = now;
         self.answered[from] = m.to_process == self.process ? m.echo : 0;
-        if (self.silence.hear(m.from, {.sent_us = m.sent, .silence_us = m.silence, .answered_us = self.answered[from]},
-                              m.to == 0, clock)) {
+        if (self.silence.on_heartbeat(m.from,
+                                      {.sent_us = m.sent, .silence_us = m.silence, .answered_us = self.answered[from]},
+                                      m.to == 0, clock)) {
             self.answers_due |= voter(m.from);
         }
         if (m.from == 0) {
-            self.silence.hear_of(m.unable & ~voter(m.to), self.answered[from], kPromise, clock);
+            self.silence.on_leader_report(m.unable & ~voter(m.to), self.answered[from], kPromise, clock);
             self.granted_us = m.to_process == self.process ? std::max(self.granted_us, m.granted) : self.granted_us;
         }
         if (m.to == 0) {
@@ -177,15 +178,15 @@ class World {
         const int64_t clock = now + self.clock;
         self.writes_until = number == 0 ? clock + kWriteLeaseUs : writes_until(self.granted_us, 0);
         if (number == 0) {
-            self.silence.know_of(unable(), kPromise, clock);
+            self.silence.set_unable(unable(), kPromise, clock);
         }
-        Silence::Need need{.others = (voter(size()) - 1) & ~voter(number),
-                           .global = true,
-                           .wanted_us = self.wanted,
-                           .writes_until_us = self.writes_until,
-                           .promise_us = kPromise,
-                           .speaks_until_us = self.speaks_until,
-                           .answered_us = self.answered};
+        CommitNotice::Input need{.others = (voter(size()) - 1) & ~voter(number),
+                                 .global = true,
+                                 .wanted_us = self.wanted,
+                                 .writes_until_us = self.writes_until,
+                                 .promise_us = kPromise,
+                                 .speaks_until_us = self.speaks_until,
+                                 .answered_us = self.answered};
         self.silence.turn(need, clock);
         self.quiet = self.silence.quiet();
         self.speaks_until = self.silence.speaks_until_us();
@@ -281,7 +282,7 @@ TEST(a_calm_cluster) {
 
 // What the leader has said of a peer that could not write counts for a moment longer than it is true, and the two that
 // this is about may not hear of each other.
-TEST(who_comes_back) {
+TEST(a_returning_peer_misses_no_write) {
     int told = 0;
     for (uint64_t seed = 1; seed <= 200; seed++) {
         World world(3, seed);
@@ -303,7 +304,7 @@ TEST(who_comes_back) {
     assert_true(told > 1'000);
 }
 
-TEST(whatever_happens) {
+TEST(reads_see_all_writes_under_random_faults) {
     int told = 0;
     int read = 0;
     for (uint64_t seed = 1; seed <= 150; seed++) {
@@ -373,7 +374,7 @@ class Clients {
                 self.told = self.committed;
                 told++;
             } else if (world_[number].runs()) {
-                world_[number].participant().on_bell();
+                world_[number].core().on_bell();
             }
         }
     }

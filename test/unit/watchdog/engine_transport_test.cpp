@@ -47,14 +47,14 @@ struct Engine final : Consensus::Observer {
     void on_failure(const Error &) override {}
 };
 
-TEST(engines_agree_over_it) {
+TEST(engines_agree_over_the_transport) {
     Loop loop;
     const Listener one;
     const Listener two;
     const std::vector<uint16_t> ports{one.port, two.port};
     Engine a(loop, peer_config(0, ports), one.fd.get());
     Engine b(loop, peer_config(1, ports), two.fd.get());
-    const bool started = a.engine->found() && a.engine->start() && b.engine->start() &&
+    const bool started = a.engine->bootstrap() && a.engine->start() && b.engine->start() &&
                          loop.until([&] { return a.engine->role() == Consensus::Role::leader; });
     auto added = Consensus::Outcome::refused;
     a.engine->add({.id = b.id(), .address = b.address}, [&](Consensus::Outcome outcome) { added = outcome; });
@@ -62,7 +62,7 @@ TEST(engines_agree_over_it) {
     size_t committed = 0;
     std::vector<std::string> all;
     for (size_t i = 0; i < 50; i++) {
-        all.push_back(std::to_string(i) + std::string(i % 10 == 0 ? RaftEngine::kMostCommandBytes - 8 : i, 'x'));
+        all.push_back(std::to_string(i) + std::string(i % 10 == 0 ? RaftEngine::kMaxCommandBytes - 8 : i, 'x'));
         a.engine->propose(all.back(), [&](auto outcome) { committed += outcome == Consensus::Outcome::committed; });
     }
     const bool told = loop.until([&] { return committed == all.size() && b.commands.size() == all.size(); });
@@ -139,7 +139,7 @@ void close_transport(Loop &loop, PeerNetwork &network) {
     loop.until([] { return closed; });
 }
 
-TEST(who_does_not_read_holds_up_who_writes) {
+TEST(a_slow_reader_pauses_the_writer) {
     Pair pair;
     const int little = 65536; // in the kernel
     setsockopt(pair.two.fd.get(), SOL_SOCKET, SO_RCVBUF, &little, sizeof little);

@@ -6,7 +6,7 @@
 
 using namespace pgbalancer;
 
-TEST(who_leads_needs_a_majority_that_is_bound) {
+TEST(the_leader_needs_a_bound_majority) {
     struct {
         const char *what;
         Voters voters;
@@ -31,15 +31,15 @@ TEST(who_leads_needs_a_majority_that_is_bound) {
 }
 
 // Each peer: free from, until; who votes, and will.
-constexpr Freedom free_in(int64_t from, int64_t until, Voters voters, Voters planned = 0, uint64_t revision = 1) {
+constexpr UnboundPeriod free_in(int64_t from, int64_t until, Voters voters, Voters planned = 0, uint64_t revision = 1) {
     return {.from_us = from, .until_us = until, .voters = voters, .planned = planned, .revision = revision};
 }
-constexpr Freedom kBound = {};
+constexpr UnboundPeriod kBound = {};
 
-TEST(nobody_led_where_too_few_are_left) {
+TEST(there_is_no_leader_while_too_few_peers_are_bound) {
     struct {
         const char *what;
-        PerPeer<Freedom> peers;
+        PerPeer<UnboundPeriod> peers;
         int64_t moment;
     } const cases[] = {
         {"alone", {free_in(10, 100, 0b1)}, kForEver},
@@ -67,8 +67,8 @@ TEST(nobody_led_where_too_few_are_left) {
         {"who knows no voters neither", {free_in(10, 100, 0)}, 0},
     };
     for (const auto &[what, peers, moment] : cases) {
-        if (nobody_led_at(0, peers) != moment) {
-            fail_msg("%s: %ld", what, static_cast<long>(nobody_led_at(0, peers)));
+        if (last_leaderless_time(0, peers) != moment) {
+            fail_msg("%s: %ld", what, static_cast<long>(last_leaderless_time(0, peers)));
         }
     }
 }
@@ -87,7 +87,7 @@ TEST(the_address_is_free_when_no_former_leader_can_have_it) {
     struct {
         const char *what;
         PerPeer<int64_t> released;
-        FormerLead former;
+        PreviousLeader former;
         int64_t free;
     } const cases[] = {
         {"nobody has said anything", {kForEver, kForEver, kForEver}, {}, kElected + kAddressEndUs},
@@ -113,22 +113,22 @@ TEST(the_address_is_free_when_no_former_leader_can_have_it) {
     }
 }
 
-constexpr LeadContender able(int priority = 1) {
+constexpr LeaderCandidate able(int priority = 1) {
     return {.able = true, .unfit = false, .primary_lost = false, .priority = priority};
 }
-constexpr LeadContender blind(int priority = 1) {
+constexpr LeaderCandidate blind(int priority = 1) {
     return {.able = true, .unfit = false, .primary_lost = true, .priority = priority};
 }
-constexpr LeadContender feeble(int priority = 1) {
+constexpr LeaderCandidate feeble(int priority = 1) {
     return {.able = true, .unfit = true, .primary_lost = false, .priority = priority};
 }
-constexpr LeadContender kAway = {};
+constexpr LeaderCandidate kAway = {};
 
 TEST(leadership_goes_where_it_is_better_placed) {
-    using enum ResignReason;
+    using enum StepDownReason;
     struct {
         const char *what;
-        PerPeer<LeadContender> peers; // the first one leads
+        PerPeer<LeaderCandidate> peers; // the first one leads
         bool needs_consensus;
         Successor successor;
     } const cases[] = {
@@ -139,9 +139,9 @@ TEST(leadership_goes_where_it_is_better_placed) {
         {"it stops", {kAway, able(), able(2)}, true, {leaving, 2}},
         {"it stops, and all others are unfit", {kAway, feeble(), feeble()}, true, {leaving, 1}},
         {"it stops alone", {kAway}, true, {none, -1}},
-        {"it is not fit", {feeble(5), feeble(4), able()}, true, {ResignReason::unfit, 2}},
+        {"it is not fit", {feeble(5), feeble(4), able()}, true, {StepDownReason::unfit, 2}},
         {"nobody is", {feeble(), feeble(), feeble()}, true, {none, -1}},
-        {"most find the primary lost", {able(), blind(), blind(2)}, true, {sees_more, 2}},
+        {"most find the primary lost", {able(), blind(), blind(2)}, true, {sees_primary, 2}},
         {"one does", {able(), blind(5), able()}, true, {none, -1}},
         {"all do, the leader too", {blind(), blind(), blind()}, true, {none, -1}},
         {"one view is enough, and that is the leader's", {able(), blind(), blind()}, false, {none, -1}},

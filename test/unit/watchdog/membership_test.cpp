@@ -10,7 +10,7 @@
 using namespace pgbalancer;
 
 constexpr Founder there(int priority = 1, int chosen = -1) {
-    return {.there = true, .priority = priority, .chosen = chosen};
+    return {.present = true, .priority = priority, .chosen = chosen};
 }
 constexpr Founder kAway = {};
 
@@ -44,13 +44,13 @@ TEST(of_two_clusters_one_gives_way) {
     const Founding all[] = {first, second, better, larger, working};
     for (const Founding &one : all) {
         for (const Founding &other : all) {
-            if (one.number != other.number && gives_way(one, other) && gives_way(other, one)) {
+            if (one.number != other.number && yields_to(one, other) && yields_to(other, one)) {
                 fail_msg("%d and %d give way to each other", one.number, other.number);
             }
         }
     }
-    assert_true(gives_way(second, first) && gives_way(first, better) && gives_way(better, larger));
-    assert_true(gives_way(better, working) && !gives_way(larger, working) && !gives_way(working, better));
+    assert_true(yields_to(second, first) && yields_to(first, better) && yields_to(better, larger));
+    assert_true(yields_to(better, working) && !yields_to(larger, working) && !yields_to(working, better));
 }
 
 constexpr uint64_t id(int number, uint64_t random = 7) { return static_cast<uint64_t>(number) + 1 + 256 * random; }
@@ -61,14 +61,14 @@ TEST(one_member_changes_at_a_time) {
         return Consensus::Member{.id = id, .address = member_address(id), .votes = votes};
     };
     const auto here = [](uint64_t id, bool leaving = false) {
-        return Presence{.there = true, .member = id, .leaving = leaving};
+        return PeerStatus{.present = true, .member = id, .leaving = leaving};
     };
     const std::vector<Consensus::Member> three = {member(id(0)), member(id(1)), member(id(2))};
     const std::vector<Consensus::Member> retired = {member(id(0)), member(id(1)), member(id(2), false)};
     struct {
         const char *what;
         std::vector<Consensus::Member> members;
-        PerPeer<Presence> peers;
+        PerPeer<PeerStatus> peers;
         MemberStep step;
         uint64_t whom;
         Voters voters;

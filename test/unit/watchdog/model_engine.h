@@ -1,5 +1,5 @@
-// watchdog_model_engine.h: a small consensus engine in simulated time, with the liberties and the limits of the real
-// one (watchdog/engine/consensus.h, watchdog/engine/raft_engine.h): what is built on it meets every order of events
+// model_engine.h: a small consensus engine in simulated time, with the liberties and the limits of the real
+// one (consensus.h, raft_engine.h): what is built on it meets every order of events
 // that Raft allows.
 #pragma once
 
@@ -59,7 +59,7 @@ class ModelEngine final : public Consensus {
     ModelEngine(World &world, ModelDisk &disk, uint64_t self, int64_t timeout_us, Observer &observer)
         : world_(world), disk_(disk), self_(self), timeout_us_(timeout_us), observer_(observer) {}
 
-    Status found() override {
+    Status bootstrap() override {
         disk_.log.push_back({.term = 1,
                              .kind = ModelEntry::Kind::members,
                              .command = {},
@@ -67,7 +67,7 @@ class ModelEngine final : public Consensus {
         disk_.term = 1;
         return Ok{};
     }
-    Status outlive() override {
+    Status continue_alone() override {
         disk_.log.push_back({.term = ++disk_.term,
                              .kind = ModelEntry::Kind::members,
                              .command = {},
@@ -163,7 +163,7 @@ class ModelEngine final : public Consensus {
         switch (message.kind) {
         case Kind::ask_vote:
             if ((!abstains && leader_ == 0 && role_ != Role::leader) || message.by_order) {
-                consider(message);
+                grant_if_current(message);
             }
             break;
         case Kind::vote:
@@ -251,7 +251,7 @@ class ModelEngine final : public Consensus {
         }
         win_if_chosen();
     }
-    void consider(const ModelMessage &message) {
+    void grant_if_current(const ModelMessage &message) {
         if (message.term < disk_.term) {
             return;
         }

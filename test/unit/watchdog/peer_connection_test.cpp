@@ -19,9 +19,9 @@ using namespace pgbalancer;
 using namespace pgbalancer::test;
 
 // A socket that says what it is told to, and nothing else.
-class Stranger {
+class RawClient {
   public:
-    Stranger(uint16_t port, std::string_view says, const char *from = "127.0.0.1")
+    RawClient(uint16_t port, std::string_view says, const char *from = "127.0.0.1")
         : fd_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
         sockaddr_in address{};
         address.sin_family = AF_INET;
@@ -131,7 +131,7 @@ TEST(another_key_is_refused) {
     assert_true(refused);
 }
 
-TEST(nobody_is_who_he_is_not) {
+TEST(a_peer_cannot_claim_another_number) {
     // The address of peer 1 leads to peer 2, and peer 0 has a namesake.
     Pair elsewhere;
     elsewhere.second.peers.push_back({.id = 2, .hostname = "127.0.0.1", .wd_port = 1});
@@ -234,7 +234,7 @@ TEST(a_recording_has_no_effect) {
         pair.meet() && pair.a->network->send(1, "once") && pair.loop.until([&] { return pair.b->count("once") == 1; });
     const std::string recording = pair.relay.said();
     for (int i = 0; i < 3 && good; i++) {
-        Stranger again(pair.two.port, recording);
+        RawClient again(pair.two.port, recording);
         good = pair.loop.until([&] { return again.is_out(); }) && again.heard() > 0;
     }
     const size_t lines = pair.log.count("refused a watchdog connection from 127.0.0.1: the handshake failed");
@@ -245,21 +245,21 @@ TEST(a_recording_has_no_effect) {
 
 std::string first_flight() {
     std::unique_ptr<SSL_CTX, FreeSsl> context(SSL_CTX_new(TLS_client_method()));
-    TlsSession client(std::unique_ptr<SSL, FreeSsl>(SSL_new(context.get())), std::make_unique<TlsIntroduction>());
-    client.will_call();
+    TlsSession client(std::unique_ptr<SSL, FreeSsl>(SSL_new(context.get())), std::make_unique<TlsHandshake>());
+    client.set_client();
     char nothing[1];
     (void)static_cast<bool>(client.read(nothing));
     return client.take_outgoing();
 }
 
-TEST(strangers_have_no_effect) {
+TEST(other_programs_have_no_effect) {
     Pair pair;
     const bool met = pair.meet();
     const std::vector<std::string> flights{"GET / HTTP/1.1\r\n\r\n", first_flight(), std::string(1000, '\0'),
                                            first_flight().substr(0, 100) + std::string(500, 'x'), ""};
     size_t messages = 0;
     size_t bytes = 0;
-    std::list<Stranger> present;
+    std::list<RawClient> present;
     for (int i = 0; i < 10000; i++) {
         present.emplace_back(pair.two.port, flights[static_cast<size_t>(i) % flights.size()]);
         if (present.size() > 100) {
@@ -283,35 +283,35 @@ TEST(strangers_have_no_effect) {
     assert_in_range(more, 0, 1 << 20);
 }
 
-struct Porter final : PeerDoor::Owner {
+struct RecordingOwner final : PeerAcceptor::Owner {
     std::vector<std::string> refused;
-    std::string judge(const Hello &, const TlsLink &) override { return "nobody is let in"; }
-    void on_visitor(PeerDoor::Visitor) override {}
+    std::string check_caller(const Hello &, const TlsLink &) override { return "nobody is let in"; }
+    void on_accepted(PeerAcceptor::Accepted) override {}
     void on_refused(const std::string &address, const std::string &why, bool) override {
         refused.push_back(address + ": " + why);
     }
 };
 
-TEST(silence_does_not_keep_others_out) {
+TEST(silent_callers_do_not_keep_peers_out) {
     Loop loop;
     const Listener listener;
-    Porter porter;
+    RecordingOwner porter;
     const auto credentials = PeerCredentials::create(peer_config(0, {listener.port}));
-    PeerDoor door(&loop.loop, {listener.fd.get()}, porter);
-    PeerPatience patience;
+    PeerAcceptor acceptor(&loop.loop, {listener.fd.get()}, porter);
+    PeerTimeouts patience;
     patience.greeting = std::chrono::milliseconds(300);
-    door.use(**credentials, patience);
-    Stranger first(listener.port, "", "127.0.0.2");
-    std::list<Stranger> crowd;
-    for (size_t i = 0; i < 2 * PeerDoor::kMostStrangers; i++) {
+    acceptor.use(**credentials, patience);
+    RawClient first(listener.port, "", "127.0.0.2");
+    std::list<RawClient> crowd;
+    for (size_t i = 0; i < 2 * PeerAcceptor::kMaxPendingCallers; i++) {
         crowd.emplace_back(listener.port, "");
     }
-    const auto left = [&] { return std::ranges::count_if(crowd, [](Stranger &one) { return !one.is_out(); }); };
-    const bool few = loop.until([&] { return left() < static_cast<long>(PeerDoor::kMostStrangers); });
+    const auto left = [&] { return std::ranges::count_if(crowd, [](RawClient &one) { return !one.is_out(); }); };
+    const bool few = loop.until([&] { return left() < static_cast<long>(PeerAcceptor::kMaxPendingCallers); });
     const bool stays = !first.is_out() && left() > 0;
     const bool all_gone = loop.until([&] { return left() == 0 && first.is_out(); });
     assert_true(few && stays && all_gone);
-    assert_int_equal(porter.refused.size(), PeerDoor::kMostStrangers);
+    assert_int_equal(porter.refused.size(), PeerAcceptor::kMaxPendingCallers);
     assert_string_equal(porter.refused[0].c_str(), "127.0.0.2: the caller did not identify itself in time");
 }
 
@@ -343,7 +343,7 @@ std::string dial(PeerHost host) {
     return outcome;
 }
 
-TEST(any_address_will_do) {
+TEST(each_address_of_a_host_is_tried) {
     const Listener listener;
     uint16_t closed = 0;
     {
@@ -363,7 +363,7 @@ TEST(any_address_will_do) {
     assert_non_null(strstr(unknown.c_str(), "could not resolve \"no..name\""));
 }
 
-TEST(who_is_not_interested_any_more_is_not_called) {
+TEST(a_destroyed_dial_does_not_call_back) {
     Loop loop;
     const Listener listener;
     int calls = 0;

@@ -21,7 +21,7 @@ TEST(messages_go_both_ways_in_order) {
     Peer b(loop, peer_config(1, ports), {two.fd.get()});
     Peer c(loop, peer_config(2, ports), {three.fd.get()});
     const bool all = loop.until([&] { return a.has(1) && a.has(2) && b.has(0) && b.has(2) && c.has(0) && c.has(1); });
-    const std::string large(PeerNetwork::kMostMessageBytes, 'x');
+    const std::string large(PeerNetwork::kMaxMessageBytes, 'x');
     const bool sent = b.network->send(0, "first") && b.network->send(0, large) && !b.network->send(0, large + "x") &&
                       a.network->send(1, "") && a.network->send(1, "two") && a.network->send(2, "three");
     const bool got = loop.until([&] { return a.count(large) == 1 && b.count("two") == 1 && c.count("three") == 1; });
@@ -101,7 +101,7 @@ TEST(two_with_the_same_number_hear_of_each_other) {
     assert_int_equal(right_calls, 0);
 }
 
-TEST(another_key_is_told_to_both) {
+TEST(a_wrong_key_is_reported_on_both_sides) {
     Pair pair;
     pair.second.wd_authkey = "another horse";
     pair.start();
@@ -113,7 +113,7 @@ TEST(another_key_is_told_to_both) {
 }
 
 // As one does that is being stopped.
-TEST(who_only_goes_away_refuses_nobody) {
+TEST(a_closed_connection_is_no_refusal) {
     Loop loop;
     const LogFile log;
     const Listener one;
@@ -195,7 +195,7 @@ TEST(the_observer_may_do_anything) {
 
 constexpr int64_t kSecond = 1'000'000;
 
-TEST(what_is_refused_again_and_again_is_told_until_it_is_over) {
+TEST(a_repeated_refusal_is_reported_until_it_stops) {
     const struct {
         int64_t at;
         const char *refused; // then; empty: nobody
@@ -204,7 +204,7 @@ TEST(what_is_refused_again_and_again_is_told_until_it_is_over) {
         {1, "b", ""},     {2, "b", ""},  {3, "b", "b"}, {4, "a", "b"}, {5, "a", "b"}, {6, "a", "a; b"},
         {7, "a", "a; b"}, {8, "a", "a"}, {9, "", "a"},  {13, "", ""},  {30, "b", ""}, {32, "b", "b"},
     };
-    KeptOut kept;
+    RecentRefusals kept;
     for (const auto &[at, refused, told] : steps) {
         if (*refused != '\0') {
             kept.note(refused, at * kSecond);

@@ -57,7 +57,7 @@ Hello hello_from(int from, int to) {
     return hello;
 }
 
-TEST(what_is_unknown_is_passed_over) {
+TEST(unknown_fields_are_skipped) {
     Hello hello = hello_from(3, 1);
     hello.purpose = Hello::Purpose::engine;
     hello.from_address = "3/0/a b";
@@ -93,7 +93,7 @@ TEST(identities_follow_from_addresses) {
     }
 }
 
-TEST(hellos_are_judged) {
+TEST(hellos_are_checked) {
     std::vector<PeerConfig> peers(3);
     peers[1].id = 1;
     peers[2].id = 4;
@@ -117,7 +117,7 @@ TEST(hellos_are_judged) {
         {hello_from(3, 1), "the caller claims to be peer 3, but the configuration of peer 1 has no hostname3"},
     };
     for (const auto &[hello, refusal] : cases) {
-        const std::string got = judge_hello(hello, 1, peers);
+        const std::string got = check_hello(hello, 1, peers);
         assert_string_equal(got.substr(0, strlen(refusal)).c_str(), refusal);
         assert_int_equal(got.empty(), strlen(refusal) == 0);
     }
@@ -143,7 +143,7 @@ TEST(each_pair_and_direction_has_a_key) {
     }
 }
 
-TEST(refusals_are_told_once_and_counted) {
+TEST(refusals_are_logged_once_and_counted) {
     RefusalLog log;
     const std::string first = log.note(1000, "refused 10.0.0.1", "no key");
     const std::string second = log.note(1001, "refused 10.0.0.1", "no key");
@@ -163,10 +163,10 @@ TEST(refusals_are_told_once_and_counted) {
     assert_string_equal(early.c_str(), "");
     assert_string_equal(count.c_str(), "refused 10.0.0.1: no key (1 more times)");
     assert_string_equal(anew.c_str(), "refused 10.0.0.1: no key");
-    assert_in_range(said, 1, RefusalLog::kMostKinds);
+    assert_in_range(said, 1, RefusalLog::kMaxKinds);
 }
 
-Pulse full_pulse() {
+PeerHeartbeat full_heartbeat() {
     return {.version = "5.0.0",
             .cluster = "0123456789abcdef",
             .member = (uint64_t{1} << 47) + 3,
@@ -199,27 +199,28 @@ Pulse full_pulse() {
             .known = {3, 4}};
 }
 
-TEST(a_pulse_says_what_was_meant) {
-    const Pulse pulse = full_pulse();
-    const std::optional<Pulse> read = Pulse::from_text(pulse.text());
-    const std::optional<Pulse> plain = Pulse::from_text(Pulse().text());
-    assert_true(read == pulse);
-    assert_true(plain == Pulse());
+TEST(a_heartbeat_is_read_back) {
+    const PeerHeartbeat heartbeat = full_heartbeat();
+    const std::optional<PeerHeartbeat> read = PeerHeartbeat::from_text(heartbeat.text());
+    const std::optional<PeerHeartbeat> plain = PeerHeartbeat::from_text(PeerHeartbeat().text());
+    assert_true(read == heartbeat);
+    assert_true(plain == PeerHeartbeat());
 }
 
 TEST(other_releases_are_understood) {
-    const std::optional<Pulse> later =
-        Pulse::from_text("pulse\nterm 4\nmood good\nterm_of_office 5\n\nterm 6\nand something behind it");
-    const std::optional<Pulse> odd = Pulse::from_text("pulse\nterm -4\nvoters 99999999999\nfree\nfounder x\nleads yes");
+    const std::optional<PeerHeartbeat> later =
+        PeerHeartbeat::from_text("pulse\nterm 4\nmood good\nterm_of_office 5\n\nterm 6\nand something behind it");
+    const std::optional<PeerHeartbeat> odd =
+        PeerHeartbeat::from_text("pulse\nterm -4\nvoters 99999999999\nfree\nfounder x\nleads yes");
     assert_true(later && later->term == 4);
-    assert_true(odd == Pulse());
+    assert_true(odd == PeerHeartbeat());
     for (const char *text : {"", "\n", "pulses\nterm 4", "puls"}) {
-        assert_false(Pulse::from_text(text).has_value());
+        assert_false(PeerHeartbeat::from_text(text).has_value());
     }
-    // Cut anywhere, it is a pulse that says less, or none.
-    const std::string text = full_pulse().text();
+    // Cut anywhere, it is a heartbeat that says less, or none.
+    const std::string text = full_heartbeat().text();
     for (size_t size = 0; size < text.size(); size++) {
-        (void)Pulse::from_text(text.substr(0, size));
+        (void)PeerHeartbeat::from_text(text.substr(0, size));
     }
 }
 
@@ -268,19 +269,20 @@ TEST(requests_and_answers_arrive_as_they_were) {
     assert_int_equal(strange.code, AnswerCode::unavailable);
 }
 
-TEST(what_is_remembered_is_found_again) {
-    const MemberRecord record{.cluster = "abc", .member = 259, .left = true, .outlives = true, .promise_us = 480'000};
-    const AgreedMemory memory{
+TEST(saved_records_are_read_back) {
+    const MemberRecord record{
+        .cluster = "abc", .member = 259, .left = true, .continues_alone = true, .promise_us = 480'000};
+    const SavedAgreedState memory{
         .revision = 7, .command = 9, .founded = true, .planned = 0b11, .state = "{\"revision\":7}\n"};
     const bool whole = MemberRecord::from_text(record.text()) == record;
-    const AgreedMemory read = AgreedMemory::from_text(memory.text());
+    const SavedAgreedState read = SavedAgreedState::from_text(memory.text());
     assert_true(whole);
     assert_true(read.revision == 7 && read.command == 9 && read.founded && read.planned == 0b11 &&
                 read.state == memory.state);
     for (const char *text : {"", "pgbalancer member 1\n", "pgbalancer member 1\ncluster a\n",
                              "pgbalancer member 2\ncluster a\nmember 3\n", "something else"}) {
         assert_false(MemberRecord::from_text(text).has_value());
-        assert_int_equal(AgreedMemory::from_text(text).revision, 0);
+        assert_int_equal(SavedAgreedState::from_text(text).revision, 0);
     }
 }
 
@@ -317,10 +319,10 @@ voters 1
 
 TEST(files_of_the_first_version_are_read) {
     const auto record = MemberRecord::from_text(kFirstMember);
-    const AgreedMemory memory = AgreedMemory::from_text(kFirstAgreed);
+    const SavedAgreedState memory = SavedAgreedState::from_text(kFirstAgreed);
     const auto agreed = read_agreed(memory.state);
     assert_true(record && record->cluster == "81402d935f1ad13a" && record->member == 264581196452353);
-    assert_true(!record->left && !record->outlives && record->promise_us == 480'000);
+    assert_true(!record->left && !record->continues_alone && record->promise_us == 480'000);
     assert_true(memory.revision == 8 && memory.founded && memory.planned == 1);
     assert_true(agreed && agreed->revision == 8 && agreed->state.nodes.nodes.size() == 2);
     assert_true(agreed->state.nodes.nodes[1].detached && agreed->state.nodes.nodes[1].weight == 0.25);

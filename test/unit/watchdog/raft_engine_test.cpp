@@ -50,8 +50,8 @@ class Loop {
     }
     uv_loop_t *get() { return &loop_; }
 
-    template <class Condition> bool run_until(Condition condition, int64_t patience_us = kPatienceUs) {
-        const int64_t end = monotonic_now_us() + patience_us;
+    template <class Condition> bool run_until(Condition condition, int64_t delay_us = kPatienceUs) {
+        const int64_t end = monotonic_now_us() + delay_us;
         while (!condition() && monotonic_now_us() < end) {
             uv_run(&loop_, UV_RUN_ONCE);
         }
@@ -167,7 +167,7 @@ struct Cluster {
         for (size_t i = 0; i < size; i++) {
             peers.push_back(std::make_unique<Peer>(loop, i + 1));
         }
-        ready = peers[0]->create() && peers[0]->engine->found() && peers[0]->engine->start() &&
+        ready = peers[0]->create() && peers[0]->engine->bootstrap() && peers[0]->engine->start() &&
                 loop.run_until([&] { return peers[0]->leads(); }) && propose_some(*peers[0], 100);
         for (size_t i = 1; i < size; i++) {
             ready = ready && peers[i]->start() && peers[0]->add(*peers[i]) == Outcome::committed;
@@ -218,7 +218,7 @@ TEST(members_that_are_added_get_everything) {
     assert_true(known);
 }
 
-TEST(what_was_agreed_outlives_leaders_and_restarts) {
+TEST(commands_survive_leaders_and_restarts) {
     Cluster cluster(3);
     bool good = cluster.ready;
     for (int round = 0; round < 3 && good; round++) {
@@ -344,7 +344,7 @@ TEST(without_a_majority_nothing_is_agreed) {
     assert_int_equal(unconfirmed, Outcome::refused);
 }
 
-TEST(the_survivor_goes_on_alone_if_told_to) {
+TEST(the_survivor_continues_alone_on_request) {
     Cluster cluster(3);
     Peer &first = *cluster.peers[0];
     Peer &survivor = *cluster.peers[1];
@@ -355,7 +355,7 @@ TEST(the_survivor_goes_on_alone_if_told_to) {
     const bool went_on = cluster.propose_some(first, 3) && cluster.is_known_to(third);
     first.stop();
     cluster.all = known;
-    const bool alone = survivor.create() && survivor.engine->outlive() && survivor.engine->start() &&
+    const bool alone = survivor.create() && survivor.engine->continue_alone() && survivor.engine->start() &&
                        cluster.loop.run_until([&] { return survivor.engine->members().size() == 1; }) &&
                        cluster.propose_some(survivor, 5) && cluster.is_known_to(survivor);
     survivor.stop();
@@ -368,7 +368,7 @@ TEST(the_survivor_goes_on_alone_if_told_to) {
     const bool agrees = third.start() && survivor.add(third) == Outcome::committed && cluster.is_known_to(third);
 
     Peer newcomer(cluster.loop, 4);
-    const bool nothing = newcomer.create() && !newcomer.engine->outlive();
+    const bool nothing = newcomer.create() && !newcomer.engine->continue_alone();
     newcomer.stop();
     assert_true(cluster.ready);
     assert_true(knew);
@@ -382,7 +382,7 @@ TEST(the_survivor_goes_on_alone_if_told_to) {
 }
 
 // A promise to the leader holds although that is gone.
-TEST(who_abstains_neither_votes_nor_stands) {
+TEST(an_abstaining_member_neither_votes_nor_stands) {
     Cluster cluster(3);
     const auto &peers = cluster.peers;
     const bool known = cluster.is_known_to(*peers[1]) && cluster.is_known_to(*peers[2]);
@@ -410,13 +410,13 @@ std::string why_not(Loop &loop, const std::string &directory) {
 TEST(a_directory_that_cannot_be_used_is_an_error) {
     Loop loop;
     Peer peer(loop, 1);
-    const bool founded = peer.create() && peer.engine->found() && peer.engine->start() &&
+    const bool founded = peer.create() && peer.engine->bootstrap() && peer.engine->start() &&
                          loop.run_until([&] { return peer.leads(); }) && peer.propose("one") == Outcome::committed;
     const std::string missing = why_not(loop, peer.directory + "/none");
     const std::string used = why_not(loop, peer.directory);
     const std::string not_writable = why_not(loop, "/proc");
     peer.stop();
-    const bool again = peer.create() && !peer.engine->found();
+    const bool again = peer.create() && !peer.engine->bootstrap();
     peer.stop();
     for (const auto &file : std::filesystem::directory_iterator(peer.directory)) {
         if (file.path().filename().string().starts_with("0000")) {
@@ -449,7 +449,7 @@ class FullDisk {
     }
 };
 
-TEST(a_disk_that_fails_is_told) {
+TEST(a_failing_disk_is_reported) {
     Cluster cluster(2);
     Peer &first = *cluster.peers[0];
     Peer &second = *cluster.peers[1];
@@ -465,8 +465,8 @@ TEST(a_disk_that_fails_is_told) {
     second.stop();
     Peer third(cluster.loop, 3);
     third.heartbeat = std::chrono::milliseconds(2);
-    const bool ready =
-        third.create() && third.engine->found() && third.engine->start() && third.propose("one") == Outcome::committed;
+    const bool ready = third.create() && third.engine->bootstrap() && third.engine->start() &&
+                       third.propose("one") == Outcome::committed;
     {
         const FullDisk full;
         third.engine->propose("lost", [](Outcome) {});

@@ -218,8 +218,8 @@ class SimulatedPeer {
     }
 
     // Who hands leadership over has no lease any more, and gets one again only if that has come to nothing for good.
-    bool resigns() const { return resigns_; }
-    void resign(unsigned successor) {
+    bool has_begun() const { return resigns_; }
+    void begin(unsigned successor) {
         transfer_.data = this;
         const auto on_end = [](struct raft_transfer *transfer) {
             auto *peer = static_cast<SimulatedPeer *>(transfer->data);

@@ -1,9 +1,9 @@
-// watchdog_simulation.h: a cluster of pgbalancers in one process, with a time of its own. Clocks differ and run at
+// simulation.h: a cluster of pgbalancers in one process, with a time of its own. Clocks differ and run at
 // different rates; messages are late, processes are stopped, killed and started again, links are cut, also one way
 // only.
 //
-// What is real: everything between messages and shared memory (watchdog/participant.h). What is not: the consensus
-// engine (watchdog_model_engine.h), the network, and supervisors that have only one thing to decide: now and then the
+// What is real: everything between messages and shared memory (watchdog_core.h). What is not: the consensus
+// engine (model_engine.h), the network, and supervisors that have only one thing to decide: now and then the
 // leader makes another server the primary. After that moment nobody may write to the one before.
 #pragma once
 
@@ -59,7 +59,7 @@ class Machine final : private Surroundings, private PeerNetwork, private ModelEn
 
     int64_t now_us() const override;
     int64_t wall_us() const override { return simulation_now() + wall_offset_us; }
-    bool runs() const { return participant_ != nullptr; }
+    bool runs() const { return core_ != nullptr; }
     bool is_up() const { return up_; }
     bool has_address() const { return address_until_us_ > simulation_now(); }
     bool leads() const { return up_ && shared_.watchdog().leads_until_us > now_us(); }
@@ -75,7 +75,7 @@ class Machine final : private Surroundings, private PeerNetwork, private ModelEn
     WatchdogShm &shm() { return shared_.watchdog(); }
     uint64_t revision() const { return told_.revision; }
     const std::string &state() const { return state_; }
-    Participant &participant() { return *participant_; }
+    WatchdogCore &core() { return *core_; }
     bool ended_in_order() const { return ended_in_order_; }
     int slow_ms = 5;           // for the supervisor to follow
     bool stands_still = false; // the supervisor: it takes nothing over
@@ -97,16 +97,17 @@ class Machine final : private Surroundings, private PeerNetwork, private ModelEn
 
     // Surroundings
     Result<std::unique_ptr<Consensus>> open_engine(uint64_t member, Consensus::Observer &observer) override;
-    Status remember(const MemberRecord &record) override {
+    Status save_member(const MemberRecord &record) override {
         record_ = record;
         return Ok{};
     }
-    Status remember_agreed(std::string_view text) override {
+    Status save_agreed(std::string_view text) override {
         agreed_before_ = std::exchange(agreed_, std::string(text));
         return Ok{};
     }
-    bool tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) override;
-    void end(End how) override;
+    bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
+                            std::optional<std::string_view> text) override;
+    void end(Exit how) override;
 
     // PeerNetwork
     bool is_connected(int peer) const override;
@@ -142,11 +143,11 @@ class Machine final : private Surroundings, private PeerNetwork, private ModelEn
     SharedState shared_;
     bool up_ = false;
     int life_ = 0; // of the instance
-    std::unique_ptr<Participant> participant_;
+    std::unique_ptr<WatchdogCore> core_;
     ModelEngine *engine_ = nullptr;
     int process_ = 0; // counts them: what was for an earlier one is for nobody
     int64_t paused_until_us_ = 0;
-    std::optional<End> ends_;
+    std::optional<Exit> ends_;
     bool ended_in_order_ = false;
 
     // The supervisor
@@ -210,7 +211,7 @@ class Simulation {
             event.call();
             if (now_us_ - looked_us >= 2 * kMs) {
                 looked_us = now_us_;
-                judge();
+                check_caller();
                 if (holds()) {
                     return true;
                 }
@@ -297,8 +298,8 @@ class Simulation {
                     disconnect(i, j);
                 } else if (!connected(i, j) && alive && since == 0) {
                     connected(i, j) = true;
-                    (*this)[i].in_process(0, [this, i, j] { (*this)[i].participant_->on_connected(j); });
-                    (*this)[j].in_process(0, [this, i, j] { (*this)[j].participant_->on_connected(i); });
+                    (*this)[i].in_process(0, [this, i, j] { (*this)[i].core_->on_connected(j); });
+                    (*this)[j].in_process(0, [this, i, j] { (*this)[j].core_->on_connected(i); });
                 }
             }
         }
@@ -310,8 +311,8 @@ class Simulation {
         connection_[{j, i}]++;
         for (const auto &[here, there] : {std::pair(i, j), std::pair(j, i)}) {
             if ((*this)[here].runs()) {
-                (*this)[here].in_process(
-                    0, [this, here = here, there = there] { (*this)[here].participant_->on_lost(there); });
+                (*this)[here].in_process(0,
+                                         [this, here = here, there = there] { (*this)[here].core_->on_lost(there); });
             }
         }
     }
@@ -339,7 +340,7 @@ class Simulation {
         });
     }
 
-    void judge() {
+    void check_caller() {
         int leaders = 0;
         int addresses = 0;
         std::string writers;
@@ -413,16 +414,15 @@ inline void Machine::start_process() {
     process_++;
     ends_.reset();
     paused_until_us_ = 0;
-    participant_ =
-        std::make_unique<Participant>(Participant::Start{.config = config_, .record = record_, .agreed = agreed_},
-                                      shared_, static_cast<Surroundings &>(*this));
-    participant_->use(*this);
+    core_ = std::make_unique<WatchdogCore>(WatchdogCore::Start{.config = config_, .record = record_, .agreed = agreed_},
+                                           shared_, static_cast<Surroundings &>(*this));
+    core_->use(*this);
     tick();
 }
 
 inline void Machine::kill_process() {
     process_++;
-    participant_.reset();
+    core_.reset();
     engine_ = nullptr;
     for (int i = 0; i < simulation_.size(); i++) {
         if (i != number_ && simulation_.connected(i, number_)) {
@@ -438,14 +438,14 @@ inline void Machine::kill() {
 }
 
 inline void Machine::leave() {
-    in_process(0, [this] { participant_->on_leave(); });
+    in_process(0, [this] { core_->on_leave(); });
 }
 
 // Now, or when the process goes on; never if it has ended by then.
 inline void Machine::in_process(int64_t delay_us, std::function<void()> call) {
     simulation_.after(std::max(delay_us, paused_until_us_ - simulation_.now_us()),
                       [this, process = process_, call = std::move(call)]() mutable {
-                          if (process != process_ || !participant_) {
+                          if (process != process_ || !core_) {
                               return;
                           }
                           if (simulation_.now_us() < paused_until_us_) {
@@ -453,16 +453,16 @@ inline void Machine::in_process(int64_t delay_us, std::function<void()> call) {
                               return;
                           }
                           call();
-                          if (participant_ && participant_->has_news() && !ends_) {
-                              participant_->turn();
+                          if (core_ && core_->has_events() && !ends_) {
+                              core_->turn();
                           }
                           if (ends_) {
-                              const End how = *ends_;
+                              const Exit how = *ends_;
                               kill_process();
-                              if (how == End::forget) {
+                              if (how == Exit::reset) {
                                   lose_disk();
                               }
-                              if (how == End::ordered) {
+                              if (how == Exit::normal) {
                                   up_ = false;
                                   life_++;
                                   ended_in_order_ = true;
@@ -482,7 +482,7 @@ inline void Machine::tick() {
         if (engine_ != nullptr) {
             engine_->tick();
         }
-        participant_->turn();
+        core_->turn();
         if (!ends_) {
             tick();
         }
@@ -497,7 +497,7 @@ inline Result<std::unique_ptr<Consensus>> Machine::open_engine(uint64_t member, 
     return std::unique_ptr<Consensus>(std::move(engine));
 }
 
-inline void Machine::end(End how) { ends_ = ends_.value_or(how); }
+inline void Machine::end(Exit how) { ends_ = ends_.value_or(how); }
 
 inline bool Machine::is_connected(int peer) const { return simulation_.connected(number_, peer); }
 
@@ -508,7 +508,7 @@ inline bool Machine::send(int peer, std::string_view message) {
     simulation_.carry(
         number_, peer,
         [&there = simulation_[peer], from = number_, text = std::string(message)] {
-            there.in_process(0, [&there, from, text] { there.participant_->on_message(from, text); });
+            there.in_process(0, [&there, from, text] { there.core_->on_message(from, text); });
         },
         true);
     return true;
@@ -537,7 +537,8 @@ inline std::mt19937_64 &Machine::chance() { return simulation_.chance; }
 
 // ---- The supervisor ----
 
-inline bool Machine::tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) {
+inline bool Machine::send_to_supervisor(ControlType type, std::span<const std::byte> body,
+                                        std::optional<std::string_view> text) {
     heard_us_ =
         std::max(heard_us_, simulation_.now_us() + 200 +
                                 static_cast<int64_t>(simulation_.chance() % static_cast<uint64_t>(slow_ms * kMs)));
@@ -560,7 +561,7 @@ inline bool Machine::tell(ControlType type, std::span<const std::byte> body, std
         answer.code = AnswerCode::done;
         answer.operation = static_cast<uint64_t>(question.request.node);
         in_process(delay, [=, this] {
-            participant_->on_answer({.ticket = question.ticket, .peer = question.peer, .answer = answer}, "text");
+            core_->on_answer({.ticket = question.ticket, .peer = question.peer, .answer = answer}, "text");
         });
     } else if (type == ControlType::leader_answer) {
         PeerAnswerBody answer;
@@ -581,7 +582,7 @@ inline uint64_t Machine::ask(RequestKind kind, int node, bool force) {
     question.request.kind = kind;
     question.request.node = node;
     question.request.force = force;
-    in_process(0, [this, question] { participant_->on_question(question, {}); });
+    in_process(0, [this, question] { core_->on_request(question, {}); });
     return question.ticket;
 }
 
@@ -621,16 +622,16 @@ inline void Machine::adopt(const AgreedBody &body, const std::string &text) {
                      ", primary " + std::to_string(agreed_number(text, "primary").first));
     primary_ = agreed_number(text, "primary").first;
     std::tie(hold_, hold_revision_) = agreed_number(text, "hold");
-    if (participant_) {
+    if (core_) {
         in_process(100, [this, revision = told_.revision] {
-            participant_->on_in_force({.revision = revision, .complied = revision});
+            core_->on_in_force({.revision = revision, .complied = revision});
         });
     }
 }
 
 inline void Machine::propose(const std::string &command) {
     waits_until_us_ = simulation_.now_us() + 5 * kSecondUs;
-    in_process(100, [this, command] { participant_->on_proposal(++tag_, command); });
+    in_process(100, [this, command] { core_->on_proposal(++tag_, command); });
 }
 
 inline void Machine::supervise() {
@@ -693,7 +694,7 @@ inline void Machine::promote() {
         simulation_.show(std::to_string(number_) + " promotes " + std::to_string(hold_) + ", lease for " +
                          std::to_string((lease - now_us()) / kMs) + " ms");
         simulation_.promotions++;
-        simulation_.judge();
+        simulation_.check_caller();
     }
     propose(R"({"set":{"primary":)" + std::to_string(hold_) + R"(,"hold":0}})");
 }

@@ -73,7 +73,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     Status reopen_logs() override { return Ok{}; }
     bool stopping() const override { return false; }
     void on_nodes_changed() override {}
-    bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) override {
+    bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override {
         if (type == ControlType::propose) {
             proposals.push_back(*read_sealed_text(UniqueFd(dup(text))));
             memcpy(&last_tag, body.data(), sizeof last_tag);
@@ -88,7 +88,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     }
     bool is_reloading() const override { return reloading; }
     std::string outdated() const override { return {}; }
-    void look_at_nodes() override {}
+    void check_nodes() override {}
 
     // ---- What the watchdog process does ----
     template <class Body> bool send(ControlType type, const Body &body) {
@@ -144,7 +144,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     }
 };
 
-ClusterState opinion_of_others() {
+ClusterState state_of_the_peers() {
     ClusterState state;
     state.nodes = {.epoch = 9, .system_identifier = 5, .timeline = 1, .primary = 0, .nodes = {}};
     state.nodes.nodes = {{.id = 0, .hostname = "db0", .port = 5432},
@@ -161,9 +161,9 @@ ClusterState opinion_of_others() {
     return state;
 }
 
-TEST(who_follows_takes_over_everything) {
+TEST(a_follower_adopts_the_whole_state) {
     Instance here;
-    const bool taken = here.agree(opinion_of_others(), false);
+    const bool taken = here.agree(state_of_the_peers(), false);
     here.client.after_turn();
     const NodeSnapshot node = here.node(1);
     const std::vector<Schedule> schedules = here.shared.schedules();
@@ -181,9 +181,9 @@ TEST(who_follows_takes_over_everything) {
 TEST(parameters_that_are_impossible_here_stay_agreed) {
     Instance here;
     here.takes_changes = Error{"no such thing here"};
-    here.agree(opinion_of_others(), false);
-    here.agree(opinion_of_others(), false);
-    here.agree(opinion_of_others(), true);
+    here.agree(state_of_the_peers(), false);
+    here.agree(state_of_the_peers(), false);
+    here.agree(state_of_the_peers(), true);
     here.client.after_turn();
     std::string proposed;
     for (const std::string &proposal : here.proposals) {
@@ -193,9 +193,9 @@ TEST(parameters_that_are_impossible_here_stay_agreed) {
     assert_true(proposed.find("\"parameters\"") == std::string::npos);
 }
 
-TEST(who_leads_proposes_what_is_new) {
+TEST(the_leader_proposes_its_changes) {
     Instance here;
-    here.lead(opinion_of_others());
+    here.lead(state_of_the_peers());
     double former = 0;
     here.nodes.set_weight(1, 0.75, former);
     here.client.after_turn();
@@ -206,13 +206,13 @@ TEST(who_leads_proposes_what_is_new) {
     assert_null(strstr(proposal.c_str(), R"("maintenance")"));
 }
 
-TEST(who_leads_decides_for_as_long_as_the_lease) {
+TEST(the_leader_decides_only_during_its_lease) {
     Instance here;
     const int64_t soon = monotonic_now_us() + 3'600'000'000;
     here.watchdog.leads_until_us = soon;
-    here.agree(opinion_of_others(), false);
+    here.agree(state_of_the_peers(), false);
     const bool as_follower = here.client.leads();
-    here.agree(opinion_of_others(), true);
+    here.agree(state_of_the_peers(), true);
     const bool as_leader = here.client.leads();
     here.watchdog.leads_until_us = monotonic_now_us() - 1;
     const bool too_late = here.client.leads();
@@ -228,7 +228,7 @@ TEST(who_leads_decides_for_as_long_as_the_lease) {
 // Nobody can comply with what is not agreed yet. An operator wants to know when nothing is under way any more.
 TEST(a_hold_counts_from_when_it_is_agreed) {
     Instance here;
-    here.lead(opinion_of_others());
+    here.lead(state_of_the_peers());
     here.request(RequestKind::pause, -1);
     const uint64_t begun = here.watchdog.hold_revision;
     here.client.after_turn();
@@ -243,7 +243,7 @@ TEST(a_hold_counts_from_when_it_is_agreed) {
 
 TEST(a_hold_does_not_take_the_revision_of_an_earlier_proposal) {
     Instance here;
-    here.lead(opinion_of_others());
+    here.lead(state_of_the_peers());
     double former = 0;
     here.nodes.set_weight(1, 0.75, former);
     here.client.after_turn();
@@ -265,14 +265,14 @@ TEST(a_restart_counts_the_proposed_primary_as_the_primary) {
     seen.last_check_us = wall_now_us();
     here.shared.publish_observation(0, seen);
     here.nodes.observe(0);
-    here.nodes.end_first_look();
+    here.nodes.end_first_check();
     const auto begun = here.operations.restart({.node = 0, .force = false, .conditions = {}, .patience = 1s});
     assert_true(begun.code == AnswerCode::begun);
     assert_int_equal(here.nodes.primary(), -1);
-    assert_int_equal(here.operations.record().shown.old_primary, 0);
+    assert_int_equal(here.operations.record().published.old_primary, 0);
 }
 
-TEST(others_are_asked_who_finds_a_server_lost) {
+TEST(a_majority_must_find_a_node_lost) {
     Instance here;
     WatchdogView view;
     view.self = 1;
@@ -299,20 +299,20 @@ TEST(others_are_asked_who_finds_a_server_lost) {
 }
 
 // Files that differ must not make a request for one server change another.
-TEST(other_numbers_for_the_same_servers) {
+TEST(differing_node_numbers_block_forwarded_requests) {
     Instance here;
     const auto gap = [&here] {
         FixedText<200> text;
         (void)here.watchdog.gap.read(text);
         return std::string(text.view());
     };
-    ClusterState swapped = opinion_of_others();
+    ClusterState swapped = state_of_the_peers();
     std::swap(swapped.nodes.nodes[0].id, swapped.nodes.nodes[1].id);
     here.agree(swapped, false);
     const std::string told = gap();
     here.request(RequestKind::detach, 1);
     const std::string refused = std::exchange(here.answer, {});
-    here.agree(opinion_of_others(), false);
+    here.agree(state_of_the_peers(), false);
     here.request(RequestKind::detach, 1);
     assert_string_equal(told.c_str(),
                         "db0:5432 is node 0 in this configuration, but node 2 in the leader's configuration");
@@ -321,7 +321,7 @@ TEST(other_numbers_for_the_same_servers) {
     assert_string_equal(here.answer.c_str(), ""); // it is on its way
 }
 
-TEST(what_makes_no_sense_is_refused) {
+TEST(invalid_messages_are_refused) {
     Instance here;
     ControlMessage stranger{.type = ControlType::ready, .body = {}, .fd = {}};
     ControlMessage short_one{.type = ControlType::proposed, .body = {}, .fd = {}};
@@ -426,7 +426,7 @@ TEST(a_pending_change_is_lost_with_the_leadership) {
 
 TEST(nothing_is_proposed_without_a_watchdog_process) {
     Instance leader;
-    leader.lead(opinion_of_others());
+    leader.lead(state_of_the_peers());
     leader.client.on_watchdog_gone();
     leader.pause(5);
     leader.client.after_turn();

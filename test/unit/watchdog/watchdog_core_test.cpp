@@ -16,7 +16,7 @@ int number_from(const char *name, int otherwise) {
     return value == nullptr ? otherwise : parse_number<int>(value).value_or(otherwise);
 }
 
-TEST(they_become_a_cluster) {
+TEST(peers_form_a_cluster) {
     std::string problems;
     for (int seed = 1; seed <= 50; seed++) {
         const int size = 1 + seed % 5;
@@ -98,7 +98,7 @@ void disturb(Simulation &world) {
     }
 }
 
-TEST(never_two) {
+TEST(there_are_never_two_leaders_or_primaries) {
     const int first = number_from("SIMULATION_SEED", 1);
     const int count = number_from("SIMULATION_COUNT", 10);
     std::string problems;
@@ -149,7 +149,7 @@ TEST(promises_outlast_the_process_that_made_them) {
 
 // Two who may not write anyway are not waited for. Had they not heard of the hold, they would go on without the leader,
 // and with the server that he has replaced.
-TEST(nobody_is_promoted_before_a_majority_knows_of_the_hold) {
+TEST(no_node_is_promoted_before_a_majority_knows_of_the_hold) {
     std::string problems;
     for (int seed = 1; seed <= 20; seed++) {
         Simulation world(3, static_cast<uint64_t>(seed));
@@ -176,7 +176,7 @@ TEST(nobody_is_promoted_before_a_majority_knows_of_the_hold) {
 
 // ---- Coming and going ----
 
-TEST(the_last_one_goes_on_alone) {
+TEST(the_last_peer_continues_alone) {
     Simulation world(3, 1);
     world.start_all();
     const bool formed = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
@@ -202,7 +202,7 @@ TEST(the_last_one_goes_on_alone) {
 }
 
 // It has the address, too, although nobody can ask the one that was lost.
-TEST(the_last_one_leads_although_another_was_lost) {
+TEST(the_last_peer_leads_although_another_was_lost) {
     std::string problems;
     for (int seed = 1; seed <= 20; seed++) {
         Simulation world(3, static_cast<uint64_t>(seed));
@@ -231,7 +231,7 @@ TEST(the_last_one_leads_although_another_was_lost) {
 }
 
 // Else nobody would be left who knows that the other has come back.
-TEST(who_goes_while_another_comes_lets_it_in_first) {
+TEST(a_leaving_peer_first_admits_a_new_one) {
     std::string problems;
     for (int delay = 20; delay < 500; delay += 10) { // once it has said who it is
         Simulation world(2, 4);
@@ -254,7 +254,7 @@ TEST(who_goes_while_another_comes_lets_it_in_first) {
 }
 
 // One of two may write whatever becomes of the other. It must not go by that when they are three.
-TEST(who_is_cut_off_knows_who_votes) {
+TEST(an_isolated_peer_knows_the_voters) {
     std::string problems;
     int joined = 0;
     for (int offset = 0; offset < 40; offset += 4) {
@@ -275,7 +275,7 @@ TEST(who_is_cut_off_knows_who_votes) {
     assert_in_range(joined, 1, 9); // it happens before, and after
 }
 
-TEST(who_lacks_the_leader_alone_says_so) {
+TEST(a_peer_reports_that_only_it_lacks_the_leader) {
     Simulation world(3, 1);
     world.start_all();
     const bool begun = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
@@ -291,7 +291,7 @@ TEST(who_lacks_the_leader_alone_says_so) {
     assert_string_equal(reason.c_str(), right.c_str());
 }
 
-TEST(who_left_waits_for_who_went_on) {
+TEST(a_stopped_peer_waits_for_the_peer_that_continued) {
     Simulation world(3, 2);
     world.start_all();
     world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
@@ -309,7 +309,7 @@ TEST(who_left_waits_for_who_went_on) {
     assert_true(all_gone && waits && back);
 }
 
-TEST(all_killed_at_once_come_back_to_what_was_agreed) {
+TEST(the_agreed_state_survives_the_loss_of_all_peers) {
     Simulation world(3, 3);
     world.start_all();
     world.until([&] { return world.is_whole() && world.promotions >= 5; });
@@ -391,7 +391,7 @@ TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
     assert_true(whole);
 }
 
-TEST(one_of_a_former_cluster_is_kept_apart) {
+TEST(a_member_of_a_former_cluster_is_kept_apart) {
     Simulation world(3, 4);
     world.start_all();
     world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
@@ -416,7 +416,7 @@ TEST(one_of_a_former_cluster_is_kept_apart) {
 }
 
 // Neither a process that ends nor a leader that is replaced is noticed by who writes at the others.
-TEST(writers_go_on) {
+TEST(writes_continue) {
     Simulation world(3, 11);
     world.promotes = false;
     world.start_all();
@@ -444,7 +444,7 @@ TEST(writers_go_on) {
 
 // Whoever may not write knows whether that will pass: not at a machine that is cut off, but at one that hung, and while
 // others are elected.
-TEST(whether_waiting_for_it_is_worth_it) {
+TEST(a_peer_reports_whether_it_reaches_a_majority) {
     std::string wrong;
     for (int seed = 0; seed < 20; seed++) {
         Simulation world(3, static_cast<uint64_t>(seed));
@@ -483,7 +483,7 @@ TEST(the_higher_priority_leads_after_a_while) {
     assert_true(founder && replaced && stays && returns);
 }
 
-TEST(who_sees_the_primary_alone_leaves_it_to_the_others) {
+TEST(a_leader_that_alone_reaches_the_primary_steps_down) {
     Simulation world(3, 6);
     world.promotes = false;
     world.start_all();
@@ -498,7 +498,7 @@ TEST(who_sees_the_primary_alone_leaves_it_to_the_others) {
     assert_true(waits && hands_over && stays);
 }
 
-TEST(the_unfit_leads_only_where_nobody_else_can) {
+TEST(an_unfit_peer_leads_only_if_no_other_can) {
     Simulation world(3, 7);
     world.start_all();
     world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
@@ -513,7 +513,7 @@ TEST(the_unfit_leads_only_where_nobody_else_can) {
     assert_true(hands_over && stays);
 }
 
-TEST(the_address_goes_along) {
+TEST(the_address_follows_the_leader) {
     Simulation world(3, 8);
     world.promotes = false;
     world.start_all();
@@ -671,7 +671,7 @@ TEST(a_clock_that_is_off_is_noticed) {
     assert_true(behind < kSecondUs - kDayUs && behind >= -kDayUs);
 }
 
-TEST(who_will_not_come_back_is_removed) {
+TEST(a_dismissed_peer_is_removed) {
     Simulation world(3, 10);
     world.promotes = false;
     world.start_all();
