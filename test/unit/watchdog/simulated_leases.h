@@ -25,7 +25,7 @@ class SimulatedLeases {
         for (unsigned i = 0; i < peers_.size(); i++) {
             Lease &lease = leases_[i];
             // One that has crashed leaves its lease in shared memory.
-            if (peers_[i]->alive() && (!peers_[i]->leads() || peers_[i]->has_begun() || lease.term != term_of(i))) {
+            if (peers_[i]->alive() && (!peers_[i]->leads() || peers_[i]->steps_down() || lease.term != term_of(i))) {
                 lease = {.term = term_of(i), .until = 0, .bound = {}};
             }
             leases += lease.until > now() ? 1 : 0;
@@ -67,7 +67,7 @@ class SimulatedLeases {
         }
     }
     void send_heartbeats(unsigned leader) {
-        for (unsigned i = 0; i < peers_.size() && peers_[leader]->leads() && !peers_[leader]->has_begun(); i++) {
+        for (unsigned i = 0; i < peers_.size() && peers_[leader]->leads() && !peers_[leader]->steps_down(); i++) {
             if (i != leader) {
                 send({.arrives = 0, .from = leader, .to = i, .term = term_of(leader), .sent = now(), .promise = false});
             }
@@ -98,7 +98,7 @@ class SimulatedLeases {
     void renew(unsigned leader) {
         SimulatedPeer &peer = *peers_[leader];
         Lease &lease = leases_[leader];
-        if (peer.leads() && !peer.has_begun() && lease.term == term_of(leader)) {
+        if (peer.leads() && !peer.steps_down() && lease.term == term_of(leader)) {
             lease.bound[leader] = now() + static_cast<int64_t>(kPromiseMs);
             lease.until = std::max(lease.until, leads_until(peer.voters(), static_cast<int>(leader), lease.bound));
             peer.abstain(static_cast<raft_time>(lease.until));

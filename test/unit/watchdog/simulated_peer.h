@@ -110,7 +110,7 @@ class SimulatedPeer {
         raft_io *io = raft_->io;
         raft_close(raft_, nullptr);
         state_ = AgreedState();
-        busy_ = confirming_ = resigns_ = wants_back_ = false;
+        busy_ = confirming_ = steps_down_ = wants_back_ = false;
         confirmed_ = 0;
         raft_init(raft_, io, &fsm_, place_ + 1, address.c_str());
         configure();
@@ -218,23 +218,23 @@ class SimulatedPeer {
     }
 
     // Who hands leadership over has no lease any more, and gets one again only if that has come to nothing for good.
-    bool has_begun() const { return resigns_; }
-    void begin(unsigned successor) {
+    bool steps_down() const { return steps_down_; }
+    void step_down(unsigned successor) {
         transfer_.data = this;
         const auto on_end = [](struct raft_transfer *transfer) {
             auto *peer = static_cast<SimulatedPeer *>(transfer->data);
             peer->confirmed_ = 0;
             peer->wants_back_ = true;
         };
-        if (leads() && !resigns_ && raft_transfer(raft_, &transfer_, successor + 1, on_end) == 0) {
-            resigns_ = true;
+        if (leads() && !steps_down_ && raft_transfer(raft_, &transfer_, successor + 1, on_end) == 0) {
+            steps_down_ = true;
         }
     }
     // To be called now and then.
     void settle() {
-        if (resigns_ && wants_back_ && (!leads() || confirmed_ == raft_->current_term)) {
-            resigns_ = wants_back_ = false;
-        } else if (resigns_ && wants_back_) {
+        if (steps_down_ && wants_back_ && (!leads() || confirmed_ == raft_->current_term)) {
+            steps_down_ = wants_back_ = false;
+        } else if (steps_down_ && wants_back_) {
             confirm();
         }
     }
@@ -304,7 +304,7 @@ class SimulatedPeer {
     raft_change change_{};
     struct raft_barrier barrier_ {};
     struct raft_transfer transfer_ {};
-    bool resigns_ = false;
+    bool steps_down_ = false;
     bool wants_back_ = false;
     bool confirming_ = false;
     raft_term confirmed_ = 0;

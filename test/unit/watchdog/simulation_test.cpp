@@ -121,7 +121,7 @@ class Schedule {
             break;
         case 9:
             for (const auto &leader : peers_) {
-                leader->begin(one);
+                leader->step_down(one);
             }
             break;
         default:
