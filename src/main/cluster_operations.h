@@ -12,11 +12,11 @@
 #include "config/config.h"
 #include "failover/failover_policy.h"
 #include "failover/operation.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
 #include "main/operation_policy.h"
-#include "main/process/child_link.h"
+#include "main/process/child_process.h"
 #include "shm/layout.h"
 #include "shm/shared_state.h"
 

@@ -1,9 +1,9 @@
 #include "main/control_socket.h"
 
+#include "common/descriptors.h"
 #include "common/log.h"
-#include "common/private_socket.h"
 #include "main/nodes/node_table.h"
-#include "main/process/child_link.h"
+#include "main/process/child_process.h"
 #include "main/request_handler.h"
 
 #include <algorithm>

@@ -2,7 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "main/nodes/cluster_report.h"
 #include "main/watchdog_client.h"
 #include "shm/names.h"

@@ -2,7 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/timestamp.h"
+#include "common/text.h"
 #include "main/operation_policy.h"
 #include "main/watchdog_client.h"
 #include "shm/names.h"

@@ -2,13 +2,12 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/random.h"
-#include "common/timestamp.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "config.h"
-#include "config/overrides.h"
+#include "config/config_loader.h"
 #include "main/nodes/cluster_report.h"
-#include "main/process/service_manager.h"
+#include "main/process/daemon.h"
 
 #include <algorithm>
 #include <cerrno>

@@ -1,12 +1,12 @@
 #include "main/watchdog_client.h"
 
 #include "common/clock.h"
-#include "common/file_text.h"
+#include "common/files.h"
 #include "common/log.h"
-#include "common/words.h"
-#include "config/overrides.h"
-#include "failover/vote_policy.h"
-#include "shm/watchdog_report.h"
+#include "common/text.h"
+#include "config/config_loader.h"
+#include "failover/failover_policy.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 #include <fmt/core.h>

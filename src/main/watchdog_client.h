@@ -11,14 +11,13 @@
 #include "common/result.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "main/cluster_operations.h"
 #include "main/nodes/node_table.h"
 #include "main/nodes/stored_state.h"
 #include "main/request_handler.h"
 #include "main/scheduler.h"
 #include "shm/shared_state.h"
-#include "shm/watchdog_report.h"
 
 #include <chrono>
 #include <cstdint>

@@ -1,6 +1,6 @@
 #include "watchdog/agreed_state.h"
 
-#include "common/number_text.h"
+#include "common/text.h"
 #include "watchdog/peer_protocol.h"
 
 #include <algorithm>

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "common/json.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "watchdog/consensus.h"
 #include "watchdog/leader_lease.h"
 

@@ -1,7 +1,7 @@
 #include "watchdog/membership.h"
 
 #include "common/log.h"
-#include "common/random.h"
+#include "common/passwords.h"
 #include "watchdog/peer_heartbeat.h"
 #include "watchdog/peer_protocol.h"
 

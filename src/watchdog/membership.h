@@ -4,7 +4,7 @@
 
 #include "common/log.h"
 #include "common/result.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "watchdog/agreed_state.h"
 #include "watchdog/consensus.h"
 #include "watchdog/leader_lease.h"

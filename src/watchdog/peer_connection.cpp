@@ -1,6 +1,6 @@
 #include "watchdog/peer_connection.h"
 
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "common/unique_fd.h"
 
 #include <algorithm>

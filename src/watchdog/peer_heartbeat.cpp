@@ -1,6 +1,6 @@
 #include "watchdog/peer_heartbeat.h"
 
-#include "common/random.h"
+#include "common/passwords.h"
 #include "watchdog/peer_protocol.h"
 
 #include <algorithm>

@@ -1,8 +1,8 @@
 #include "watchdog/peer_network.h"
 
-#include "common/host_port.h"
 #include "common/log.h"
-#include "common/random.h"
+#include "common/network.h"
+#include "common/passwords.h"
 #include "watchdog/engine_transport.h"
 #include "watchdog/peer_connection.h"
 #include "watchdog/peer_protocol.h"

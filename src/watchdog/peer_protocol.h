@@ -3,8 +3,8 @@
 // its meaning. Pure.
 #pragma once
 
-#include "common/number_text.h"
 #include "common/result.h"
+#include "common/text.h"
 #include "config/config.h"
 
 #include <concepts>

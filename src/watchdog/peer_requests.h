@@ -4,7 +4,7 @@
 // Every request gets an answer: the leader's or, within seconds, an error that says why there is none.
 #pragma once
 
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "watchdog/membership.h"
 #include "watchdog/peer_protocol.h"
 

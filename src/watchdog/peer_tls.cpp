@@ -1,9 +1,8 @@
 #include "watchdog/peer_tls.h"
 
-#include "common/number_text.h"
-#include "common/system_error.h"
+#include "common/result.h"
+#include "common/text.h"
 #include "common/unique_fd.h"
-#include "common/words.h"
 
 #include <algorithm>
 #include <cstring>

@@ -2,7 +2,7 @@
 // sockets are used here; peer_connection.h moves the bytes.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 #include "common/tls_credentials.h"
 #include "config/config.h"

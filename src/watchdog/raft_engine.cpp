@@ -1,9 +1,9 @@
 #include "watchdog/raft_engine.h"
 
 #include "common/clock.h"
-#include "common/heartbeat.h"
+#include "common/event_loop.h"
 #include "common/log.h"
-#include "common/system_error.h"
+#include "common/result.h"
 
 #include <algorithm>
 #include <fcntl.h>

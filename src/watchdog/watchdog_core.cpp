@@ -1,7 +1,7 @@
 #include "watchdog/watchdog_core.h"
 
 #include "common/log.h"
-#include "common/random.h"
+#include "common/passwords.h"
 #include "config.h"
 #include "watchdog/peer_requests.h"
 

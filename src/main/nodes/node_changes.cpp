@@ -2,7 +2,7 @@
 // every change is published: in shared memory, the log, the history and the status file.
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "main/nodes/cluster_report.h"
 #include "main/nodes/node_table.h"
 #include "shm/names.h"

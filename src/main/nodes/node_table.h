@@ -7,7 +7,7 @@
 
 #include "common/clock.h"
 #include "config/config.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "main/nodes/node_policy.h"
 #include "shm/shared_state.h"
 

@@ -1,7 +1,7 @@
 #include "main/nodes/stored_state.h"
 
 #include "common/clock.h"
-#include "common/file_text.h"
+#include "common/files.h"
 #include "common/json.h"
 #include "common/log.h"
 #include "main/nodes/node_table.h"
