@@ -1,7 +1,7 @@
 // handover.h: moves clients from one worker to another.
 //
 // Each worker has an inbox, a socketpair that the supervisor keeps open, so that a dead worker's successor gets the
-// unread messages. A message carries a client's socket and its session's state (session_handover.cpp). A session moves
+// unread messages. A message carries a client's socket and its session's state. A session moves
 // only between transactions and if it is not pinned; the client notices nothing. A server may refuse a login that it
 // accepted before. So the target worker must have a connection for the session's database and user, and is asked to
 // open one first. workload_policy.h decides once per tick which worker gets clients. A client that asks for TLS is
@@ -28,7 +28,6 @@ class Pool;
 class Session;
 class ServingWorker;
 
-// ---- ServedAccounts ----
 // Checks that another worker has a server connection for a session's account (database and user),
 // and asks that worker to open one.
 //
@@ -37,7 +36,6 @@ class ServingWorker;
 //
 // After a password change, only the worker where a client logs in with the new password learns it. That worker sends
 // the secret to the other workers, whose open sessions need it for new server connections.
-
 class ServedAccounts {
   public:
     explicit ServedAccounts(ServingWorker &worker) : worker_(worker) {}
@@ -71,13 +69,11 @@ class ServedAccounts {
 // Handles another worker's message: stores the account's secret, and opens a server connection if asked to.
 void open_connection(ServingWorker &worker, const ControlMessage &message);
 
-// ---- DescriptorWatch ----
 // Detects that a worker is running out of file descriptors.
 //
 // The supervisor ensures enough descriptors at startup, but a limit can be lowered later, and the system can run out.
 // The worker then sets a flag in shared memory: other workers take the new clients, and the health report shows it. The
 // flag is set while a few descriptors remain, because sessions need them for server connections. Runs in a worker.
-
 class DescriptorWatch {
   public:
     explicit DescriptorWatch(WorkloadShm &published) : published_(published) {}
@@ -100,8 +96,6 @@ class DescriptorWatch {
     uint64_t limit_ = UINT64_MAX; // RLIMIT_NOFILE at the last tick
     LogThrottle log_throttle_{60'000};
 };
-
-// ---- Handover ----
 
 class Handover {
   public:

@@ -94,7 +94,6 @@ class ProcessorClock {
     ProcessorTime last_;
 };
 
-// ---- The scheduling policy ----
 // Decides whether a waking worker preempts the running process, or waits for its turn (SCHED_BATCH).
 //
 // A worker wakes up whenever a client or server has sent something. On a busy machine shared with them, each wake-up
@@ -102,7 +101,6 @@ class ProcessorClock {
 // the machine's work. But behind long statements, the worker and all its clients would wait for whole time slices,
 // which take milliseconds. So the worker uses SCHED_BATCH only while its waits are short, and otherwise tries again
 // later. Pure; each worker has one SchedulingPolicy and asks it at every tick.
-
 class SchedulingPolicy {
   public:
     // Returns true if the worker should use SCHED_BATCH now. `passed` covers the `wall_ns` since the last call.

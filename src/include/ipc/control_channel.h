@@ -53,7 +53,7 @@ enum class ControlType : uint16_t {
     operation_report = 40, // OperationReportBody
     proceed = 41,          // no body, supervisor → operation: permits the promotion that the operation asked for
     // worker → worker, through the receiver's inbox
-    session = 48,         // a session as child/session/session_handover.cpp serializes it, and the client's socket
+    session = 48,         // the serialized state of a session, and the client's socket
     open_connection = 49, // AccountBody: open a server connection, so that a session of this account can follow
     tls_client = 50,      // TlsClientBody and the socket of a client that is about to start TLS, and cannot move later
     client = 51,          // no body; the socket of a client that has just connected

@@ -96,7 +96,7 @@ struct CatalogVersionShm {
 };
 inline constexpr size_t kCatalogVersions = 16384;
 
-// When any worker last found a certain digest of functions in a database on a node (child/state/function_watch.h).
+// When any worker last found a certain digest of functions in a database on a node (FunctionWatch in src/child).
 // `finding` is a hash of those three. Times are monotonic milliseconds.
 class FunctionChecksShm {
   public:

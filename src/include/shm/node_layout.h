@@ -84,7 +84,7 @@ enum class HistoryVerdict : uint8_t {
 // Why a standby may not be receiving from the primary.
 enum class StandbyHindrance : uint8_t { unknown, no_source, other_source, slot_missing, wal_gone, replay_waits };
 
-// How a standby's history compares with a primary's (health/history_evidence.h).
+// How a standby's history compares with a primary's (HistoryEvidence in src/health).
 struct StandbyHistory {
     int32_t primary = -1;  // index of the node that it was compared with; -1 = none
     uint32_t timeline = 0; // that node's timeline
@@ -252,7 +252,7 @@ struct alignas(kCacheLineBytes) NodeShm {
     // Written by the health process: a message that names the settings because of which this standby gets no reads.
     SeqlockShm<FixedText<1024>> settings_remark;
     // Commits on the primary wait for this standby (or for a group that includes it), or did so and it may be the only
-    // standby that has them (health/synchronous_set.h). Written by the health process. The supervisor sets it from the
+    // standby that has them (see SynchronousSet). Written by the health process. The supervisor sets it from the
     // saved state at startup, and from the peers' agreed state while there is no primary. The value stays when the
     // primary or the standby is lost.
     std::atomic<bool> synchronous{false};
@@ -265,7 +265,7 @@ enum class SynchronousDoubt : uint8_t {
 };
 
 // Conditions under which a requested server restart is carried out. The request states them, and
-// they are checked when the restart is due (failover/restart_policy.h).
+// they are checked when the restart is due (unmet_condition() in src/failover).
 struct RestartConditions {
     uint8_t pending = 0;               // 1: only if a parameter waits for a restart
     NodeRole role = NodeRole::unknown; // only if the node has this role; unknown = any role

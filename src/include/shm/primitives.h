@@ -43,14 +43,12 @@ inline void drop(CounterShm &counter, uint64_t n = 1) {
     counter.store(counter.load(std::memory_order_relaxed) - n, std::memory_order_relaxed);
 }
 
-// ---- The seqlock ----
 // A value one process writes and any other reads, without a lock.
 //
 // The value lives in shared memory and has one writer at a time, which each declaration names. Readers never make the
 // writer wait: a reader copies the words and then checks whether the sequence has changed. All accesses are atomic, so
 // there is no data race. The fences follow Boehm, "Can seqlocks get along with programming language memory models?"
 // (2012). A writer that is killed during a write leaves an odd sequence, and reads fail until the next write.
-
 template <class T> class SeqlockShm {
     static_assert(std::is_trivially_copyable_v<T>);
     static constexpr size_t kWords = (sizeof(T) + sizeof(uint64_t) - 1) / sizeof(uint64_t);
@@ -100,14 +98,12 @@ template <class T> class SeqlockShm {
     std::array<std::atomic<uint64_t>, kWords> words_{};
 };
 
-// ---- The mutex ----
 // A mutex in shared memory, for data that several processes write and cannot write in one atomic step.
 //
 // If a process is killed while it holds the mutex, the next process still gets it. So the guarded data must be
 // consistent after every single store; nothing repairs it. The mutex is held for less than a microsecond, without a
 // system call or an allocation. An ordinary transaction does not need it, and the supervisor takes it only for an
 // operator's request to reconnect. Lock it with boost::interprocess::scoped_lock.
-
 class RobustMutexShm {
   public:
     // Construct the mutex in the segment before the first fork. It needs no destructor: it disappears with the segment.

@@ -22,12 +22,10 @@
 
 namespace pgbalancer {
 
-// ---- HeldAddress ----
 // Keeps the virtual address on this machine by renewing it regularly. Supervisor only.
 //
 // The address gets a kernel lifetime of two seconds. So even if every process here is stopped, the address is gone
 // before another machine takes it. decide_address() decides when to take and drop it.
-
 class HeldAddress {
   public:
     // `address` is the parsed config.delegate_ip. `config` and `watchdog` must outlive this object.
@@ -92,8 +90,6 @@ struct LeaderCommands {
     bool has_marker() const { return access(marker_file.c_str(), F_OK) == 0; }
     bool any() const { return !(add_address + announce_address + gained + lost).empty(); }
 };
-
-// ---- VirtualAddress ----
 
 class VirtualAddress {
   public:

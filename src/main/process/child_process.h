@@ -1,5 +1,4 @@
-// child_process.h: forks a child and resets its signals, descriptors and rights; then talks to the child and watches
-// it.
+// child_process.h: forks a child, resets its signals, descriptors and rights, talks to it and watches it.
 //
 // Only the supervisor uses this, except that the authenticator calls fork_child() too. Once the service runs, only
 // operators' commands are forked elsewhere (subprocess.h).
@@ -40,12 +39,10 @@ struct ChildSpec {
 // only in the parent.
 Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec);
 
-// ---- ChildWatch ----
 // Finds children that have stopped working, and kills them. Supervisor only.
 //
 // fork_child() registers each child here. A killed child is reaped and replaced by its owner, as after any other death.
 // Process ids are kept in this table and not in shared memory, where a child could change them.
-
 class ChildWatch {
   public:
     // `heartbeats` must outlive this object.
@@ -80,11 +77,9 @@ class ChildWatch {
     std::vector<Child> children_;
 };
 
-// ---- ChildLink ----
 // The supervisor's end of a child's control channel, registered in its event loop.
 //
 // Messages that do not fit into the socket's queue wait here, in order. Supervisor only.
-
 class ChildLink {
   public:
     class Owner {
@@ -125,12 +120,10 @@ class ChildLink {
     bool lost_ = false;
 };
 
-// ---- Inbox ----
 // The socket pair through which a worker receives clients from other workers (child/worker/handover.h).
 //
 // The supervisor creates one inbox per worker and keeps it open, so the replacement of a dead worker gets the queued
 // clients. If the worker is not replaced, the supervisor reads the inbox itself and closes those client connections.
-
 class Inbox {
   public:
     explicit Inbox(ControlChannel::Pair ends)
@@ -151,12 +144,10 @@ class Inbox {
     IoEvent readable_;
 };
 
-// ---- HelperProcess ----
 // A helper process does work that may block or take long. The process runs until the supervisor dismisses it.
 //
 // The dismissal is the only message, so a pipe is enough. When the pipe closes, the process finishes its current work,
 // undoes what must not remain, and exits. The pipe also closes when the supervisor dies.
-
 class HelperProcess {
   public:
     // For `watch`, see ChildSpec.

@@ -34,12 +34,10 @@ class StartNotice {
 // and then exits.
 Result<StartNotice> become_daemon();
 
-// ---- The process title ----
 // The name that ps and /proc show for a process, such as "pgbalancer: worker 0".
 //
 // Linux shows the memory that holds argv and, directly after it, the environment. The object is created in main(), and
 // copies the environment elsewhere to free that memory.
-
 class ProcessTitle {
   public:
     ProcessTitle(int argc, char **argv);
@@ -68,7 +66,6 @@ class ProcessTitle {
 //
 // fcntl locks end when the owner closes *any* descriptor of the file: the owner must not open it again. Supervisor
 // only, except for remove_abandoned (children) and find_owner (other processes).
-
 class LockFile {
   public:
     // Fails if another process holds the lock (the message names its process id), or if the file cannot be created.
