@@ -1,6 +1,5 @@
 // A write that one instance acknowledges is seen by the reads of all others, despite failing links, late messages, and
 // processes that are suspended or restarted.
-#include "common/number_text.h"
 #include "unit/watchdog/simulation.h"
 #include "watchdog/commit_notice.h"
 
@@ -397,11 +396,6 @@ class Clients {
     Simulation &world_;
     std::vector<AtMachine> machines_;
 };
-
-int number_from(const char *name, int otherwise) {
-    const char *value = getenv(name);
-    return value == nullptr ? otherwise : parse_number<int>(value).value_or(otherwise);
-}
 
 TEST(whole_clusters) {
     std::string problems;

@@ -3,9 +3,9 @@
 
 #include "common/clock.h"
 #include "common/unique_fd.h"
+#include "unit/watchdog/peers.h"
 
 #include <algorithm>
-#include <arpa/inet.h>
 #include <csignal>
 #include <cstdlib>
 #include <filesystem>
@@ -13,7 +13,6 @@
 #include <memory>
 #include <string>
 #include <sys/resource.h>
-#include <sys/socket.h>
 #include <vector>
 
 #include "unit/test.h"
@@ -24,16 +23,7 @@ using Role = Consensus::Role;
 
 constexpr int64_t kPatienceUs = 30'000'000;
 
-std::string free_address() {
-    const UniqueFd socket(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-    sockaddr_in address{};
-    address.sin_family = AF_INET;
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    socklen_t length = sizeof address;
-    bind(socket.get(), reinterpret_cast<sockaddr *>(&address), length);
-    getsockname(socket.get(), reinterpret_cast<sockaddr *>(&address), &length);
-    return "127.0.0.1:" + std::to_string(ntohs(address.sin_port));
-}
+std::string free_address() { return "127.0.0.1:" + std::to_string(test::Listener().port); }
 
 class Loop {
   public:

@@ -7,10 +7,12 @@
 // leader makes another server the primary. After that moment nobody may write to the one before.
 #pragma once
 
+#include "common/text.h"
 #include "unit/watchdog/model_engine.h"
 #include "watchdog/watchdog_core.h"
 
 #include <cstdio>
+#include <cstdlib>
 #include <cstring>
 #include <queue>
 #include <set>
@@ -19,6 +21,12 @@ namespace pgbalancer::test {
 
 constexpr int64_t kMs = 1000;
 constexpr int64_t kSecondUs = 1'000'000;
+
+// Returns the value of an environment variable, such as SIMULATION_SEED.
+inline int number_from(const char *name, int otherwise) {
+    const char *value = getenv(name);
+    return value == nullptr ? otherwise : parse_number<int>(value).value_or(otherwise);
+}
 
 class Simulation;
 

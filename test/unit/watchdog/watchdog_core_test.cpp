@@ -1,8 +1,6 @@
 // Clusters of simulated machines: what must never happen, whatever fails, and what must hold in the end.
 #include "unit/watchdog/simulation.h"
 
-#include "common/number_text.h"
-
 #include <algorithm>
 #include <cstdlib>
 
@@ -10,11 +8,6 @@
 
 using namespace pgbalancer;
 using namespace pgbalancer::test;
-
-int number_from(const char *name, int otherwise) {
-    const char *value = getenv(name);
-    return value == nullptr ? otherwise : parse_number<int>(value).value_or(otherwise);
-}
 
 TEST(peers_form_a_cluster) {
     std::string problems;
