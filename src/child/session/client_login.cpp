@@ -23,16 +23,10 @@ ParameterSet::Entries startup_entries(const StartupMessage &startup) {
     });
     ParameterSet::Entries entries;
     for (const auto &[name, value] : startup.settings) {
-        std::string lower(name);
-        for (char &c : lower) {
-            if (c >= 'A' && c <= 'Z') {
-                c = static_cast<char>(c - 'A' + 'a');
-            }
-        }
         // PostgreSQL does not convert the values in a startup packet, whatever client_encoding is. It would refuse a
         // literal with bytes that are not valid in the server's encoding, so those are left to be converted.
         const bool unconverted = other_encoding && !std::ranges::all_of(value, is_ascii) && is_utf8(value);
-        entries.push_back({std::move(lower),
+        entries.push_back({lower_case(name),
                            unconverted ? unconverted_setting_statement(name, value) : setting_statement(name, value)});
     }
     return entries;
@@ -416,7 +410,7 @@ void ClientLogin::complete(Session &session) {
         }
     }
     std::string out;
-    append_authentication(out, 0);
+    MessageWriter(out).begin('R').u32(0).end(); // AuthenticationOk
     for (const auto &entry : session.settings.reported()->entries()) {
         append_parameter_status(out, entry.name, entry.value);
     }

@@ -7,6 +7,7 @@
 #include "child/server/preparing.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
+#include "common/text.h"
 #include "sql/catalog_facts.h"
 
 #include <algorithm>
@@ -25,6 +26,7 @@ bool is_letter(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 
 bool is_word_part(char c) { return is_letter(c) || (c >= '0' && c <= '9'); }
 
+// Scans a text for the settings that it resets; see settings_reset_in().
 class ResetFinder {
   public:
     explicit ResetFinder(std::string_view text) : text_(text) {}
@@ -84,8 +86,7 @@ class ResetFinder {
     std::string word() {
         std::string word;
         while (at_ < text_.size() && is_word_part(text_[at_])) {
-            const char c = text_[at_++];
-            word.push_back(c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c);
+            word.push_back(lower(text_[at_++]));
         }
         return word;
     }
@@ -233,7 +234,7 @@ class ResetFinder {
                 what.clear();
                 break;
             }
-            what.push_back(c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c);
+            what.push_back(lower(c));
         }
         add(std::move(what));
     }
@@ -382,9 +383,9 @@ bool may_be_hidden_reset(const Session &session, std::string_view name, std::str
 
 // Refuses a Query whose reset the server connection would get wrong. Returns Step::next if the Query may run.
 Step check_reset_in_query(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text) {
-    const ResetCheck birth = check_reset(session, statement, effects, text);
-    if (birth != ResetCheck::refuse) {
-        return birth == ResetCheck::wait ? Step::wait : Step::next;
+    const ResetCheck check = check_reset(session, statement, effects, text);
+    if (check != ResetCheck::refuse) {
+        return check == ResetCheck::wait ? Step::wait : Step::next;
     }
     if (awaits_answers(session)) {
         return Step::wait; // after an earlier error, the server must skip this Query; our Sync would end that
