@@ -14,7 +14,7 @@ using AfterMessage = ClientBuffer::AfterMessage;
 struct Handler {
     ClientBuffer buffer;
     std::string done;
-    char waits_at = 0; // what waits for an exchange when it comes
+    char waits_at = 0; // the message that waits for a query of pgbalancer's own
 
     size_t process(std::string_view bytes) {
         size_t pos = 0;
@@ -76,7 +76,7 @@ TEST(no_message_overtakes_a_waiting_one) {
     h.buffer.await(Wait::client);
     h.resume(Wait::own_query);
     const std::string still = h.done;
-    h.resume(Wait::lease); // which nobody waits for
+    h.resume(Wait::lease); // the buffer does not wait for a lease
     const std::string also = h.done;
     h.resume(Wait::client);
     assert_string_equal(before.c_str(), "a");
@@ -85,7 +85,7 @@ TEST(no_message_overtakes_a_waiting_one) {
     assert_string_equal(h.done.c_str(), "abc");
 }
 
-// The answer may come before whoever asked has returned.
+// The answer may arrive before the handler that asked has returned.
 TEST(a_wait_may_end_inside_the_handler) {
     ClientBuffer buffer;
     int calls = 0;

@@ -148,7 +148,7 @@ TEST(a_shape_belongs_to_one_preparation) {
     assert_int_equal(there.touch(*a)->shape, 0);
 }
 
-// Against a list, newest first.
+// Compares ServerStatements with a list, newest first.
 TEST(the_order_of_use_is_kept) {
     Fixture f;
     constexpr size_t kLimit = 7;
@@ -274,7 +274,7 @@ TEST(a_truncated_description_is_refused) {
     const std::string whole_columns = columns({{"a", 1, 2, 23, 4, 8, 0}, {"", 1, 2, 23, 4, 8, 0}});
     const std::string whole_parameters = parameters({23, 25});
     const auto taken = [](const std::string &bytes, bool (ShapeHash::*add)(std::string_view)) {
-        const std::vector<char> exact(bytes.begin(), bytes.end()); // nothing readable behind it
+        const std::vector<char> exact(bytes.begin(), bytes.end()); // no readable bytes follow
         ShapeHash hash;
         return (hash.*add)({exact.data(), exact.size()});
     };
@@ -577,7 +577,7 @@ TEST(names_are_found_among_others) {
     assert_true(client.named().empty());
 }
 
-// Unless it stands for another statement by now.
+// The description is ignored if the name refers to another statement by now.
 TEST(the_description_that_a_client_saw_is_kept) {
     Fixture f;
     ClientStatements client;
@@ -617,7 +617,7 @@ const NeedCase kNeedCases[] = {
     {"there as a newer version", 1, 0, {true, 2, 0}, false, Need::nothing},
     {"the client has parsed it anew since", 2, 0, {true, 1, 7}, false, Need::parse},
     {"likewise, and was shown what it returns", 2, 5, {true, 1, 7}, false, Need::parse_and_compare},
-    {"nobody has described it there", 1, 5, {true, 1, 0}, false, Need::compare},
+    {"it was not described on this connection", 1, 5, {true, 1, 0}, false, Need::compare},
     {"it returns the same", 1, 5, {true, 1, 5}, false, Need::nothing},
     {"it returns something else", 1, 5, {true, 1, 7}, false, Need::refusal},
     // Otherwise it would be parsed and compared without end.

@@ -61,7 +61,7 @@ TEST(saved_values_are_parsed) {
     }
 }
 
-// The question that fails where nothing was drawn is asked of those alone who have always drawn.
+// The cheap query fails if a sequence has no value, so it is used only for sources that have always had one.
 TEST(the_cheap_query_is_used_until_a_value_is_missing) {
     SequenceSources sources;
     assert_null(sources.find("t"));

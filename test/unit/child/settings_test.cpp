@@ -39,7 +39,7 @@ std::string shown(const ParameterSet &set) {
 struct Step {
     enum class Does { set, reset, found } does;
     std::string_view what;       // "a=1", a name or "all", and all that was found
-    bool restores = false;       // the server connection was born with what the client has started with
+    bool restores = false;       // the server connection was opened with the startup settings
     std::string_view asked = {}; // by the probe, besides the usual: one name
 };
 constexpr auto kSet = Step::Does::set;
@@ -63,7 +63,7 @@ const Case kCases[] = {
      "a=1",
      ""},
     {"where the client's own is restored both are the same", "a=1", {{kSet, "a=2"}, {kReset, "a", true}}, "a=1", "a=1"},
-    {"what the client has not started with goes", "a=1", {{kSet, "b=2"}, {kReset, "b"}}, "a=1", "a=1"},
+    {"a setting without a startup value is removed", "a=1", {{kSet, "b=2"}, {kReset, "b"}}, "a=1", "a=1"},
     {"RESET ALL", "a=1", {{kSet, "b=2"}, {kReset, "all"}}, "a=1", ""},
     {"RESET ALL where it restores", "a=1", {{kSet, "b=2"}, {kReset, "all", true}}, "a=1", "a=1"},
     {"a custom setting remains, empty", "a=1", {{kSet, "x.y=2"}, {kReset, "x.y"}}, "a=1 x.y=", "a=1 x.y="},
@@ -73,18 +73,18 @@ const Case kCases[] = {
      {{kSet, "c=1"}, {kFound, "b=2"}},
      "a=1 b=2",
      "b=2"},
-    {"there it has been restored", "a=1 b=1", {{kFound, "b=2", true}}, "a=1 b=2", "a=1 b=2"},
+    {"the same on a connection that restores", "a=1 b=1", {{kFound, "b=2", true}}, "a=1 b=2", "a=1 b=2"},
     {"a custom setting that was set before and is not found is empty",
      "",
      {{kSet, "x.y=2"}, {kFound, "b=2"}},
      "b=2 x.y=",
      "b=2 x.y="},
-    {"one of the start was asked for and is not found: it is empty where it would have been restored",
+    {"a custom startup setting that the probe does not find is empty on a connection that restores",
      "x.y=1",
      {{kFound, "", true, "x.y"}},
      "x.y=",
      "x.y="},
-    {"and to be set again elsewhere", "x.y=1", {{kFound, "", false, "x.y"}}, "x.y=1", "x.y="},
+    {"on other connections it must be set again", "x.y=1", {{kFound, "", false, "x.y"}}, "x.y=1", "x.y="},
 };
 
 TEST(statements_change_settings) {
@@ -125,7 +125,7 @@ TEST(startup_settings_are_restored_after_a_reset) {
     assert_string_equal(none.c_str(), "");
 }
 
-// In PostgreSQL's order, and only what is news.
+// In PostgreSQL's order, and only the changed values.
 TEST(only_changed_settings_are_reported) {
     ParameterSetTable table;
     ClientSettings client(table.empty());
@@ -307,7 +307,7 @@ TEST(resets_are_found_in_do_blocks) {
     });
 }
 
-// Nothing is read behind the end: under a sanitizer, each prefix stands at the end of its memory.
+// Nothing is read beyond the end: under a sanitizer, each prefix stands at the end of its memory.
 TEST(no_scan_reads_beyond_the_text) {
     const std::string_view whole =
         "DO $$ x \"RESET \"a\".b; SET SESSION TIME ZONE DEFAULT; SET %I = DEFAULT; /* -- */ -- \n"

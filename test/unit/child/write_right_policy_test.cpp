@@ -18,19 +18,19 @@ TEST(the_write_right_is_held_awaited_or_lost) {
     const int64_t until = 100 * kSecond;
     const int64_t began = 10 * kSecond;
     const Case cases[] = {
-        {"there are no others", {.until_us = kForEver, .began_us = began}, until, WriteRight::held},
-        {"its time is not over", {until, began, false}, until - 1, WriteRight::held},
-        {"over, and nobody can renew it", {until, began, false}, until, WriteRight::lost},
-        {"over, and it will be renewed", {until, began, true}, until, WriteRight::awaited},
-        {"still", {until, began, true}, until + 2 * kSecond - 1, WriteRight::awaited},
-        {"it should have been", {until, began, true}, until + 2 * kSecond, WriteRight::lost},
-        {"this process is a new one, the instance is not",
+        {"a single instance", {.until_us = kForEver, .began_us = began}, until, WriteRight::held},
+        {"not expired", {until, began, false}, until - 1, WriteRight::held},
+        {"expired, without a majority", {until, began, false}, until, WriteRight::lost},
+        {"expired, with a majority", {until, began, true}, until, WriteRight::awaited},
+        {"expired for almost two seconds", {until, began, true}, until + 2 * kSecond - 1, WriteRight::awaited},
+        {"not renewed within two seconds", {until, began, true}, until + 2 * kSecond, WriteRight::lost},
+        {"a new worker in an instance whose right has expired",
          {until, until + kSecond, false},
          until + kSecond,
          WriteRight::lost},
-        {"just started, the others are not found yet", {0, began, false}, began, WriteRight::awaited},
-        {"nor soon", {0, began, false}, began + 2 * kSecond, WriteRight::lost},
-        {"they are there, and do not agree", {0, began, true}, began + 2 * kSecond, WriteRight::lost},
+        {"just started, no peer found yet", {0, began, false}, began, WriteRight::awaited},
+        {"no peer found within two seconds", {0, began, false}, began + 2 * kSecond, WriteRight::lost},
+        {"a majority that grants no right", {0, began, true}, began + 2 * kSecond, WriteRight::lost},
     };
     for (const Case &c : cases) {
         const WriteRight right = decide_write_right(c.facts, c.now_us);
