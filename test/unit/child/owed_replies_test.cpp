@@ -136,11 +136,9 @@ TEST(syncs_sent_before_a_copy_are_not_answered) {
     for (const auto &c : cases) {
         Server server;
         server.send(c.sent);
-        const bool copying = server.begin_copy_in();
-        const std::string left = server.owed();
-        assert_int_equal(copying, c.copying);
+        assert_int_equal(server.begin_copy_in(), c.copying);
         assert_int_equal(server.copying_in(), c.copying);
-        assert_string_equal(left.c_str(), std::string(c.left).c_str());
+        assert_string_equal(server.owed().c_str(), std::string(c.left).c_str());
     }
     Server server;
     server.send("Qc");

@@ -18,10 +18,9 @@ TEST(subpools_converge_to_equal_shares) {
         has--;
         needer++;
     }
-    const bool back = yields_slot(needer, has, 0);
     assert_int_equal(has, 3);
     assert_int_equal(needer, 3);
-    assert_false(back);
+    assert_false(yields_slot(needer, has, 0));
     assert_false(yields_slot(3, 2, 0));
     assert_false(yields_slot(1, 4, kYieldWhenIdleMs - 1));
 }

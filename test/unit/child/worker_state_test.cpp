@@ -24,10 +24,8 @@ std::string warnings(int64_t life, int64_t from, int64_t to) {
 }
 
 TEST(the_warning_repeats_daily_before_and_after_expiry) {
-    const std::string year = warnings(365 * kDay, 400, 280);
-    const std::string week = warnings(5 * kDay, 100, -49);
-    assert_string_equal(year.c_str(), "336 312 288 ");
-    assert_string_equal(week.c_str(), "24 0 -24 -48 ");
+    assert_string_equal(warnings(365 * kDay, 400, 280).c_str(), "336 312 288 ");
+    assert_string_equal(warnings(5 * kDay, 100, -49).c_str(), "24 0 -24 -48 ");
 }
 
 TEST(a_new_certificate_gets_its_own_warning) {
