@@ -1,7 +1,7 @@
 #include "authenticator/password_check.h"
 
-#include "common/c_handle.h"
-#include "common/words.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <cerrno>

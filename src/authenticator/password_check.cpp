@@ -1,6 +1,6 @@
 #include "authenticator/password_check.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cerrno>

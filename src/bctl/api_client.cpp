@@ -1,8 +1,8 @@
 #include "bctl/api_client.h"
 
-#include "common/c_handle.h"
+#include "common/text.h"
 #include "common/text_table.h"
-#include "common/words.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <chrono>

@@ -2,9 +2,9 @@
 #include "bctl/command_line.h"
 #include "bctl/session.h"
 #include "bctl/settings.h"
-#include "common/number_text.h"
 #include "common/options.h"
 #include "common/password_prompt.h"
+#include "common/text.h"
 #include "common/text_table.h"
 #include "config.h"
 

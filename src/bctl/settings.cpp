@@ -1,7 +1,7 @@
 #include "bctl/settings.h"
 
-#include "common/edited_file.h"
-#include "common/host_port.h"
+#include "common/files.h"
+#include "common/network.h"
 #include "common/unique_fd.h"
 #include "common/yaml.h"
 

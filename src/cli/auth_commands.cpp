@@ -1,15 +1,14 @@
 // auth_commands.cpp: the commands for the files that authenticate clients. `pgbalancer passwd` writes a user's line in
 // pool_passwd. `pgbalancer hba-test` shows which line of pool_hba_file matches a client. Neither contacts the service.
-#include "child/hba_verdict.h"
-#include "child/password_entry.h"
+#include "child/credentials.h"
 #include "cli/commands.h"
-#include "common/edited_file.h"
+#include "common/files.h"
 #include "common/options.h"
 #include "common/password_prompt.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
-#include "main/process/spawn_policy.h"
-#include "pgclient/environment.h"
+#include "main/process/child_policy.h"
+#include "pgclient/connection.h"
 
 #include <algorithm>
 #include <array>

@@ -2,7 +2,7 @@
 // can serve clients, and whether it survives the loss of a server. They block, and change nothing on the servers.
 #pragma once
 
-#include "cli/setup/installation.h"
+#include "cli/setup/config_files.h"
 #include "config/config.h"
 
 #include <string>

@@ -1,7 +1,7 @@
 #include "cli/command_line.h"
 
-#include "common/number_text.h"
 #include "common/options.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <climits>

@@ -5,7 +5,7 @@
 #include "common/result.h"
 #include "config.h"
 #include "config/config_loader.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 
 #include <chrono>
 #include <span>

@@ -5,7 +5,7 @@
 #include "cli/command_line.h"
 #include "common/result.h"
 #include "config/config.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 
 #include <chrono>
 #include <optional>

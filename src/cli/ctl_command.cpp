@@ -2,13 +2,12 @@
 // prints the answer. The supervisor writes the answers, including the tables (main/nodes/cluster_report.h).
 #include "cli/commands.h"
 #include "common/clock.h"
-#include "common/number_text.h"
 #include "common/options.h"
-#include "common/timestamp.h"
+#include "common/text.h"
 #include "ipc/control_channel.h"
-#include "main/process/spawn_policy.h"
-#include "main/requests/control_socket.h"
-#include "pgclient/server_version.h"
+#include "main/control_socket.h"
+#include "main/process/child_policy.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <cmath>

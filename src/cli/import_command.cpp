@@ -2,12 +2,12 @@
 // the differences, and prints the result or writes it to a directory.
 #include "cli/commands.h"
 #include "cli/migration/translation.h"
-#include "cli/setup/installation.h"
-#include "common/edited_file.h"
+#include "cli/setup/config_files.h"
+#include "common/files.h"
 #include "common/options.h"
-#include "common/random.h"
+#include "common/passwords.h"
 #include "config/config_loader.h"
-#include "main/process/named_files.h"
+#include "main/service.h"
 
 #include <algorithm>
 #include <array>

@@ -4,8 +4,8 @@
 #include "cli/commands.h"
 #include "config.h"
 #include "config/config_loader.h"
-#include "main/process/outside_command.h"
-#include "main/process/process_title.h"
+#include "main/process/daemon.h"
+#include "main/process/subprocess.h"
 
 #include <cstdio>
 #include <span>

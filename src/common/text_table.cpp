@@ -1,6 +1,6 @@
 #include "common/text_table.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstdint>

@@ -1,6 +1,6 @@
 #include "config/config.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "config/value_text.h"
 
 #include <algorithm>

@@ -1,6 +1,6 @@
 // config_changes.cpp: changes to a running configuration. Decides what a reload applies, and edits the text of the
 // overrides file.
-#include "common/words.h"
+#include "common/text.h"
 #include "config/config_loader.h"
 #include "config/config_reader.h"
 #include "config/parameters.h"

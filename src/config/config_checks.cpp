@@ -1,10 +1,9 @@
 #include "config/config_checks.h"
 
-#include "common/own_machine.h"
-#include "common/private_keys.h"
-#include "common/typed_text.h"
+#include "common/network.h"
+#include "common/privileges.h"
+#include "common/text.h"
 #include "common/unique_fd.h"
-#include "common/words.h"
 #include "config.h"
 #include "config/discovery.h"
 #include "config/parameter_types.h"

@@ -1,9 +1,8 @@
 #include "config/config_loader.h"
 
-#include "common/edited_file.h"
-#include "common/number_text.h"
+#include "common/files.h"
 #include "common/result.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "config/config.h"
 #include "config/config_checks.h"
 #include "config/config_reader.h"

@@ -1,5 +1,5 @@
 // config_manual.cpp: generates the sample file, the manual and the man page from the parameter table.
-#include "common/words.h"
+#include "common/text.h"
 #include "config/config_loader.h"
 #include "config/config_reader.h"
 #include "config/parameters.h"

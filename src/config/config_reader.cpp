@@ -1,7 +1,6 @@
 #include "config/config_reader.h"
 
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "common/yaml.h"
 #include "config/parameters.h"
 #include "config/value_text.h"

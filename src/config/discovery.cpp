@@ -1,7 +1,6 @@
 #include "config/discovery.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "config/value_text.h"
 
 #include <algorithm>

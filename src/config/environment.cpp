@@ -1,8 +1,8 @@
 // environment.cpp: reads the settings that come from this machine: PGBALANCER_CONF_* variables, and its own
 // pgbalancer_node_id.
-#include "common/edited_file.h"
-#include "common/own_machine.h"
-#include "common/words.h"
+#include "common/files.h"
+#include "common/network.h"
+#include "common/text.h"
 #include "config/config_reader.h"
 #include "config/parameters.h"
 

@@ -1,6 +1,6 @@
 #include "config/foreign_parameters.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <iterator>

@@ -2,7 +2,7 @@
 //
 // A row has the name, the section, the type with the member that stores the value, what a change needs, one line of
 // help, and an optional note. The default is the member's initializer in config.h.
-#include "common/cpu_count.h"
+#include "common/privileges.h"
 #include "config/parameters.h"
 
 #include <chrono>

@@ -1,8 +1,7 @@
 #include "config/parameter_types.h"
 
-#include "common/auth_address.h"
-#include "common/number_text.h"
-#include "common/pattern.h"
+#include "common/network.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <arpa/inet.h>

@@ -9,7 +9,7 @@
 #pragma once
 
 #include "common/result.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "config/config.h"
 #include "config/value_text.h"
 

@@ -1,9 +1,7 @@
 #include "config/parameters.h"
 
-#include "common/masking.h"
-#include "common/number_text.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "config/config_loader.h"
 #include "config/foreign_parameters.h"
 

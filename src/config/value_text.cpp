@@ -1,7 +1,7 @@
 #include "config/value_text.h"
 
 #include "common/result.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <charconv>

@@ -1,8 +1,8 @@
 // watchdog_checks.cpp: checks that the watchdog parameters fit together.
 #include "config/config_checks.h"
 
-#include "common/own_machine.h"
-#include "common/words.h"
+#include "common/network.h"
+#include "common/text.h"
 #include "config/config_reader.h"
 #include "config/parameters.h"
 

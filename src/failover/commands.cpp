@@ -1,6 +1,6 @@
 #include "failover/commands.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <charconv>

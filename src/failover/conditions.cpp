@@ -2,12 +2,10 @@
 // evaluates it.
 #include "failover/conditions.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "failover/commands.h"
-#include "pgclient/sql_text.h"
-#include "pgclient/synchronous_names.h"
-#include "shm/watchdog_report.h"
+#include "pgclient/server_text.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 

@@ -1,8 +1,8 @@
 // demotion.cpp: the old primary's part of a switchover. See Demotion in steps.h.
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/steps.h"
-#include "pgclient/lsn_text.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,7 +1,7 @@
 // failover.cpp: replaces a lost primary: promotes a standby, and makes the other standbys follow it. See
 // run_failover().
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/steps.h"
 
 #include <algorithm>

@@ -1,6 +1,6 @@
 // following.cpp: makes standbys receive WAL from a new primary, and finds the login for that.
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/commands.h"
 #include "failover/steps.h"
 

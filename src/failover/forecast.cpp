@@ -1,8 +1,8 @@
 #include "failover/forecast.h"
 
 #include "common/clock.h"
-#include "common/system_error.h"
-#include "config/discovery_source.h"
+#include "common/result.h"
+#include "config/discovery.h"
 #include "failover/failover_policy.h"
 #include "shm/names.h"
 

@@ -1,7 +1,7 @@
 // promotion.cpp: queries the servers, chooses the standby to promote with successor.h, and promotes it.
 #include "common/log.h"
 #include "failover/steps.h"
-#include "pgclient/standing.h"
+#include "pgclient/server_queries.h"
 
 #include <algorithm>
 

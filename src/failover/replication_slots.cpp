@@ -1,6 +1,6 @@
 // replication_slots.cpp: moves the standbys' physical slots to a new primary, and keeps logical failover slots usable.
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/steps.h"
 
 #include <algorithm>

@@ -1,8 +1,8 @@
 // restart.cpp: restarts one server with restart_command, while new transactions are kept away from that server.
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/operation.h"
 #include "failover/steps.h"
-#include "pgclient/server_version.h"
+#include "pgclient/server_text.h"
 #include "shm/names.h"
 
 #include <optional>

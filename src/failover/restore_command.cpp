@@ -2,7 +2,7 @@
 #include "failover/steps.h"
 
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 
 namespace pgbalancer {
 

@@ -1,9 +1,8 @@
 #include "failover/running_operation.h"
 
 #include "common/log.h"
-#include "common/number_text.h"
-#include "common/own_machine.h"
-#include "common/words.h"
+#include "common/network.h"
+#include "common/text.h"
 #include "failover/steps.h"
 
 #include <cerrno>

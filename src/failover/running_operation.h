@@ -3,7 +3,7 @@
 #pragma once
 
 #include "common/clock.h"
-#include "common/heartbeat.h"
+#include "common/event_loop.h"
 #include "common/result.h"
 #include "common/shell_command.h"
 #include "config/config.h"
@@ -13,8 +13,7 @@
 #include "ipc/control_channel.h"
 #include "pgclient/connection.h"
 #include "pgclient/conninfo.h"
-#include "pgclient/environment.h"
-#include "pgclient/sql_text.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <chrono>

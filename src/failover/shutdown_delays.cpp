@@ -1,6 +1,6 @@
 // shutdown_delays.cpp: keeps a primary's WAL archiver and the receivers of its WAL from delaying its shutdown.
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/steps.h"
 
 #include <optional>

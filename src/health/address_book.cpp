@@ -2,7 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>

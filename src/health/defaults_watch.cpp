@@ -2,7 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "pgclient/connection.h"
 #include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"

@@ -11,7 +11,7 @@
 #include "config/config.h"
 #include "health/address_book.h"
 #include "pgclient/node_connection.h"
-#include "shm/role_members.h"
+#include "shm/catalog_layout.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

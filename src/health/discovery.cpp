@@ -3,9 +3,9 @@
 #include "common/clock.h"
 #include "common/json.h"
 #include "common/log.h"
-#include "common/words.h"
-#include "config/discovery_source.h"
-#include "config/node_tags.h"
+#include "common/text.h"
+#include "config/config.h"
+#include "config/discovery.h"
 
 #include <algorithm>
 #include <cstdlib>

@@ -7,7 +7,7 @@
 #include "common/event_loop.h"
 #include "common/result.h"
 #include "config/config.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

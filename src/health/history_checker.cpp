@@ -1,7 +1,7 @@
 #include "health/history_checker.h"
 
 #include "common/clock.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "pgclient/conninfo.h"
 #include "pgclient/logins.h"
 

@@ -2,8 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 

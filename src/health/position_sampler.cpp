@@ -2,12 +2,12 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/number_text.h"
-#include "common/wal_position.h"
+#include "common/text.h"
 #include "pgclient/connection.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 #include "shm/names.h"
+#include "shm/node_layout.h"
 
 #include <algorithm>
 #include <cstdint>

@@ -2,7 +2,7 @@
 // the set of synchronous standbys. Pure; PositionSampler supplies the samples and publishes the results.
 #pragma once
 
-#include "common/words.h"
+#include "common/text.h"
 #include "shm/layout.h"
 
 #include <cstddef>

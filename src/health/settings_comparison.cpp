@@ -1,7 +1,7 @@
 #include "health/settings_comparison.h"
 
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "pgclient/connection.h"
 
 #include <algorithm>

@@ -2,8 +2,8 @@
 
 #include "common/log.h"
 #include "common/privileges.h"
-#include "config/config_text.h"
-#include "config/log_options.h"
+#include "config/config.h"
+#include "config/config_loader.h"
 
 namespace pgbalancer {
 

@@ -1,7 +1,7 @@
 #include "pgclient/connection.h"
 
 #include "common/clock.h"
-#include "common/private_keys.h"
+#include "common/privileges.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>

@@ -1,9 +1,8 @@
 #include "pgclient/logins.h"
 
 #include "common/clock.h"
-#include "common/number_text.h"
-#include "common/private_socket.h"
-#include "common/words.h"
+#include "common/descriptors.h"
+#include "common/text.h"
 #include "pgclient/connection.h"
 #include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"

@@ -1,6 +1,6 @@
 #include "pgclient/server_queries.h"
 
-#include "common/number_text.h"
+#include "common/text.h"
 #include "pgclient/connection.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"

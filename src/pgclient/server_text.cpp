@@ -1,7 +1,6 @@
 #include "pgclient/server_text.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <array>

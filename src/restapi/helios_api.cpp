@@ -1,8 +1,6 @@
 // helios_api.cpp: HeliosProxy's admin API, at rest_api_helios_port, for tools and scripts that were written for it.
-#include "common/auth_address.h"
-#include "common/host_port.h"
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/network.h"
+#include "common/text.h"
 #include "config.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"

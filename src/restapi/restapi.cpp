@@ -5,7 +5,7 @@
 #include "common/log.h"
 #include "config/config_loader.h"
 #include "ipc/control_loop.h"
-#include "pgclient/environment.h"
+#include "pgclient/connection.h"
 #include "restapi/core/api_server.h"
 #include "restapi/patroni/patroni_api.h"
 

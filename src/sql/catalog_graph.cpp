@@ -1,6 +1,6 @@
 #include "sql/catalog_graph.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/classifier.h"
 
 #include <algorithm>

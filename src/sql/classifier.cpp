@@ -2,7 +2,7 @@
 // StatementClassifier; a table covers the other kinds.
 #include "sql/classifier.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 #include "sql/parse_tree.h"

@@ -1,6 +1,6 @@
 #include "sql/fingerprint.h"
 
-#include "common/random.h"
+#include "common/passwords.h"
 #include "sql/statement_text.h"
 #include "sql/token_folder.h"
 #include "sql/token_scanner.h"

@@ -1,7 +1,7 @@
 // function_traits.cpp: decides what a user's function does by itself, from its declaration and its text. Pure.
 #include "sql/catalog_graph.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/classifier.h"
 
 #include <algorithm>

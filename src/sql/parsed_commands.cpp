@@ -1,7 +1,6 @@
 #include "sql/parsed_commands.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/parse_tree.h"
 #include "sql/statement_text.h"
 

@@ -1,6 +1,6 @@
 #include "sql/sequence_calls.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>

@@ -1,7 +1,7 @@
 // word_classifier.cpp: finds what a text reads and changes from its tokens alone, without the grammar.
 #include "sql/classifier.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>

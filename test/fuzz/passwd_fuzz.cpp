@@ -1,6 +1,6 @@
 // pool_passwd: any file is either read or refused with a reason; SASLprep takes any password.
 #include "child/login/passwords.h"
-#include "common/auth_saslprep.h"
+#include "common/passwords.h"
 
 #include <cstdlib>
 

@@ -6,7 +6,7 @@
 #pragma once
 
 #include "child/state/probe.h"
-#include "sql/function_check_query.h"
+#include "sql/catalog_facts.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>

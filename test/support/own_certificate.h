@@ -1,7 +1,7 @@
 // own_certificate.h: a certificate that signs itself, for as long as a test lives, and its key.
 #pragma once
 
-#include "common/c_handle.h"
+#include "common/unique_fd.h"
 
 #include <cstdlib>
 #include <openssl/evp.h>

@@ -1,7 +1,7 @@
 // same_file.h: what a file of rules or maps includes, for fuzz targets.
 #pragma once
 
-#include "child/login/auth_records.h"
+#include "child/login/hba_file.h"
 
 #include <string>
 #include <string_view>

@@ -1,7 +1,7 @@
 // tls_client.h: a client's end of TLS, bytes in and out, and what the other end shows.
 #pragma once
 
-#include "common/c_handle.h"
+#include "common/unique_fd.h"
 #include "support/memory_file.h"
 #include "support/own_certificate.h"
 

@@ -1,7 +1,7 @@
 // catalog_rows.h: catalog facts for tests, from rows of the catalog query written as text.
 #pragma once
 
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/catalog_facts.h"
 
 #include <string_view>

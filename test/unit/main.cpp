@@ -1,7 +1,7 @@
 // main.cpp: runs the unit tests that are linked into a program.
 //
 // PROGRAM runs all tests, PROGRAM NAME... runs those of the named files, and PROGRAM --list prints the names.
-#include "pgclient/environment.h"
+#include "pgclient/connection.h"
 
 #include <csignal>
 #include <cstdio>

@@ -1,11 +1,10 @@
 #include "child/base/login_services.h"
 
 #include "child/base/worker_state.h"
-#include "child/login/auth_query_answer.h"
-#include "child/login/lookup_policy.h"
-#include "common/passed_descriptor.h"
+#include "child/login/password_lookup.h"
+#include "common/descriptors.h"
 #include "pgclient/logins.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <array>

@@ -3,11 +3,10 @@
 // identity, and gets the result through a virtual function of Worker. Nothing blocks.
 #pragma once
 
-#include "authenticator/login_question.h"
-#include "child/login/fetched_secrets.h"
-#include "child/login/lookup_policy.h"
+#include "authenticator/password_check.h"
+#include "child/login/password_lookup.h"
+#include "common/dns.h"
 #include "common/event_loop.h"
-#include "common/host_names.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
 #include "pgclient/node_connection.h"

@@ -1,11 +1,11 @@
 #include "child/base/worker_state.h"
 
 #include "common/log.h"
-#include "common/random.h"
-#include "common/timestamp.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "config/config_loader.h"
-#include "ipc/control_message.h"
-#include "sql/setting_command.h"
+#include "ipc/control_channel.h"
+#include "sql/parsed_commands.h"
 
 #include <utility>
 

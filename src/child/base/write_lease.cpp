@@ -1,8 +1,8 @@
 #include "child/base/write_lease.h"
 
 #include "child/base/worker_state.h"
-#include "common/bell.h"
 #include "common/clock.h"
+#include "common/descriptors.h"
 #include "common/log.h"
 #include "shm/shared_state.h"
 

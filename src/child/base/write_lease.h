@@ -2,8 +2,8 @@
 // use the primary, and when it may acknowledge a write. One object of each class per worker; nothing blocks.
 #pragma once
 
+#include "child/base/write_right_policy.h"
 #include "child/protocol/wire.h"
-#include "child/state/write_right_policy.h"
 #include "common/event_loop.h"
 
 #include <cstdint>

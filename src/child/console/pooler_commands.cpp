@@ -1,18 +1,15 @@
 #include "child/console/pooler_commands.h"
 
 #include "child/base/worker_state.h"
-#include "child/protocol/client_encoding.h"
 #include "child/protocol/wire.h"
-#include "child/state/pending_setting.h"
 #include "child/state/probe.h"
-#include "child/state/setting_names.h"
-#include "common/timestamp.h"
-#include "common/words.h"
+#include "child/state/statement_text.h"
+#include "common/text.h"
 #include "config.h"
 #include "config/config_loader.h"
 #include "shm/names.h"
 #include "shm/node_report.h"
-#include "shm/watchdog_report.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 #include <concepts>

@@ -6,7 +6,7 @@
 
 #include "child/routing/router.h"
 #include "child/state/parameter_set.h"
-#include "child/state/setting_names.h"
+#include "child/state/statement_text.h"
 #include "sql/catalog_facts.h"
 #include "sql/fingerprint.h"
 

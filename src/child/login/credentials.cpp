@@ -2,11 +2,10 @@
 #include "child/login/hba.h"
 #include "child/login/passwords.h"
 #include "child/protocol/tls_context.h"
+#include "common/dns.h"
 #include "common/event_loop.h"
-#include "common/host_names.h"
-#include "common/scram_keys.h"
-#include "common/userlist.h"
-#include "pgclient/role_members_question.h"
+#include "common/passwords.h"
+#include "pgclient/server_queries.h"
 
 #include <algorithm>
 #include <ctime>

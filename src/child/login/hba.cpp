@@ -1,6 +1,6 @@
 #include "child/login/hba.h"
 
-#include "common/c_handle.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <cerrno>

@@ -14,7 +14,7 @@
 #include "child/login/hba_file.h"
 #include "child/login/hba_names.h"
 #include "child/login/passwords.h"
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "common/result.h"
 #include "config/config.h"
 

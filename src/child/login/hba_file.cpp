@@ -1,8 +1,7 @@
 #include "child/login/hba_file.h"
 
-#include "common/edited_file.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/files.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cerrno>

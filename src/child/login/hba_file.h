@@ -10,7 +10,7 @@
 // at most ten deep. Reading blocks on the disk: it happens at start, at reload and in `check`, never for a connection.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 
 #include <cstddef>

@@ -4,7 +4,7 @@
 
 #include "child/login/hba_file.h"
 #include "common/result.h"
-#include "shm/role_members.h"
+#include "shm/catalog_layout.h"
 
 #include <memory>
 #include <optional>

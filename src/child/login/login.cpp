@@ -1,7 +1,7 @@
 #include "child/login/login.h"
 
 #include "child/protocol/wire.h"
-#include "common/random.h"
+#include "common/passwords.h"
 
 #include <algorithm>
 

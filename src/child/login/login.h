@@ -13,7 +13,7 @@
 #include "child/login/scram.h"
 #include "child/protocol/startup.h"
 #include "child/protocol/tls_stream.h"
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "shm/shared_state.h"
 
 #include <cstddef>

@@ -1,6 +1,6 @@
 #include "child/login/password_lookup.h"
 
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <tuple>

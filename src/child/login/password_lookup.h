@@ -2,9 +2,9 @@
 // the cache of results. No I/O and no clock; times are in milliseconds. The worker's AuthQuery runs the query.
 #pragma once
 
-#include "common/auth_secret.h"
+#include "common/passwords.h"
 #include "config/config.h"
-#include "pgclient/libpq_handles.h"
+#include "pgclient/connection.h"
 
 #include <cstddef>
 #include <cstdint>

@@ -1,11 +1,7 @@
 #include "child/login/passwords.h"
 
-#include "common/auth_saslprep.h"
-#include "common/pgpass.h"
-#include "common/random.h"
-#include "common/typed_text.h"
-#include "common/userlist.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 
 #include <cstdint>
 #include <cstring>

@@ -6,10 +6,9 @@
 
 #include "child/login/hba_file.h"
 #include "child/protocol/tls_stream.h"
-#include "common/auth_address.h"
-#include "common/auth_secret.h"
+#include "common/network.h"
+#include "common/passwords.h"
 #include "common/result.h"
-#include "common/scram_keys.h"
 #include "config/config.h"
 
 #include <array>

@@ -1,8 +1,8 @@
 #include "child/login/scram.h"
 
 #include "child/protocol/wire.h"
-#include "common/random.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <array>

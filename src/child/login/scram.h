@@ -7,7 +7,7 @@
 #pragma once
 
 #include "child/login/passwords.h"
-#include "common/auth_secret.h"
+#include "common/passwords.h"
 #include "common/result.h"
 
 #include <cstdint>

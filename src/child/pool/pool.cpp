@@ -5,7 +5,7 @@
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
-#include "child/state/setting_names.h"
+#include "child/state/statement_text.h"
 #include "common/log.h"
 
 #include <algorithm>

@@ -12,12 +12,12 @@
 // pool_opening.cpp, pool_pause.cpp, pool_login_checks.cpp and pool_queries.cpp.
 #pragma once
 
+#include "child/base/write_right_policy.h"
 #include "child/server/server_closing.h"
 #include "child/server/server_connection.h"
 #include "child/server/server_login.h"
 #include "child/state/database.h"
 #include "child/state/parameter_set.h"
-#include "child/state/write_right_policy.h"
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "shm/shared_state.h"

@@ -3,9 +3,9 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/sequence_values.h"
 #include "child/session/session.h"
-#include "child/state/restored_numbers.h"
-#include "child/state/saved_numbers.h"
+#include "child/state/sequences.h"
 #include "common/clock.h"
 #include "common/log.h"
 

@@ -1,7 +1,7 @@
 #include "child/protocol/batched_io.h"
 
 #include "child/protocol/endpoint.h"
-#include "common/c_handle.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <cerrno>

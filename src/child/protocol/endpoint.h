@@ -12,7 +12,7 @@
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
 #include "shm/layout.h"
-#include "shm/values.h"
+#include "shm/primitives.h"
 
 #include <array>
 #include <cstddef>

@@ -1,7 +1,6 @@
 #include "child/protocol/pooler_settings.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cinttypes>

@@ -1,8 +1,7 @@
 #include "child/protocol/proxy_protocol.h"
 
 #include "child/protocol/wire.h"
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <array>

@@ -4,8 +4,8 @@
 // The header comes before the client's first byte. The extra fields of version 2 (TLVs) are skipped. Parsing is pure.
 #pragma once
 
-#include "common/auth_address.h"
 #include "common/log.h"
+#include "common/network.h"
 #include "common/result.h"
 
 #include <cstddef>

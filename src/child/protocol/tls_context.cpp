@@ -1,10 +1,9 @@
 #include "child/protocol/tls_context.h"
 
 #include "child/credentials.h"
-#include "common/c_handle.h"
-#include "common/edited_file.h"
-#include "common/timestamp.h"
-#include "common/words.h"
+#include "common/files.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <arpa/inet.h>

@@ -7,7 +7,7 @@
 #include "common/result.h"
 #include "common/tls_credentials.h"
 #include "config/config.h"
-#include "pgclient/server_tls.h"
+#include "pgclient/connection.h"
 
 #include <cstdint>
 #include <memory>

@@ -2,8 +2,7 @@
 
 #include "child/credentials.h"
 #include "child/protocol/wire.h"
-#include "common/c_handle.h"
-#include "common/system_error.h"
+#include "common/result.h"
 #include "common/tls_credentials.h"
 #include "common/unique_fd.h"
 

@@ -1,6 +1,6 @@
 #include "child/protocol/wire.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <iconv.h>

@@ -11,8 +11,8 @@
 
 #include "child/routing/topology.h"
 #include "config/config.h"
-#include "shm/route_reason.h"
-#include "shm/table_marks.h"
+#include "shm/catalog_layout.h"
+#include "shm/names.h"
 #include "sql/classification.h"
 
 #include <algorithm>

@@ -1,8 +1,7 @@
 #include "child/routing/routing_need.h"
 
-#include "child/state/shown_settings.h"
-#include "common/pattern.h"
-#include "common/words.h"
+#include "child/state/statement_text.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <iterator>

@@ -8,7 +8,7 @@
 
 #include "child/routing/router.h"
 #include "child/state/parameter_set.h"
-#include "common/pattern.h"
+#include "common/text.h"
 #include "config/config.h"
 #include "sql/catalog_facts.h"
 #include "sql/statement_cache.h"

@@ -1,7 +1,7 @@
 #include "child/server/connection_state.h"
 
 #include "child/state/database.h"
-#include "child/state/saved_numbers.h"
+#include "child/state/sequences.h"
 
 #include <algorithm>
 

@@ -3,13 +3,13 @@
 // pgbalancer's own query). Single-threaded, no I/O.
 #pragma once
 
-#include "child/protocol/expectation.h"
+#include "child/protocol/pipeline.h"
 #include "child/protocol/wire.h"
+#include "child/session/deferred_transaction.h"
 #include "child/state/parameter_set.h"
 #include "child/state/probe.h"
-#include "child/state/virtual_transaction.h"
 #include "common/result.h"
-#include "sql/sequence_questions.h"
+#include "sql/sequence_calls.h"
 
 #include <algorithm>
 #include <cstddef>

@@ -5,10 +5,8 @@
 // the server reported last. Base class of ServerConnection, which sends and receives the messages. Pure: no I/O.
 #pragma once
 
-#include "child/protocol/expectation.h"
-#include "child/state/client_statements.h"
+#include "child/protocol/pipeline.h"
 #include "child/state/prepared_statement.h"
-#include "child/state/statements_under_way.h"
 
 #include <cstddef>
 #include <cstdint>

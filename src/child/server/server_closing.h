@@ -3,11 +3,11 @@
 // Pools owns one object of each class. Nothing blocks.
 #pragma once
 
-#include "child/protocol/tls_opening.h"
+#include "child/protocol/tls_stream.h"
 #include "child/server/server_login.h"
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 
 #include <cstdint>
 #include <list>

@@ -4,10 +4,10 @@
 #include "child/pool/pool.h"
 #include "child/server/statement_replay.h"
 #include "child/session/session.h"
-#include "common/bell.h"
 #include "common/clock.h"
+#include "common/descriptors.h"
 #include "common/log.h"
-#include "common/pattern.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cerrno>

@@ -13,10 +13,10 @@
 #include "child/server/connection_state.h"
 #include "child/server/owed_replies.h"
 #include "child/server/server_login.h"
-#include "child/state/changed_tables.h"
-#include "child/state/loss_policy.h"
+#include "child/session/lease.h"
+#include "child/session/server_loss.h"
+#include "child/session/standby_reads.h"
 #include "child/state/parameter_set.h"
-#include "child/state/read_guard.h"
 #include "common/event_loop.h"
 #include "shm/layout.h"
 

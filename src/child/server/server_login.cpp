@@ -1,9 +1,7 @@
 #include "child/server/server_login.h"
 
 #include "child/base/worker_state.h"
-#include "child/login/auth_key_cache.h"
-#include "child/login/auth_md5.h"
-#include "child/login/auth_policy.h"
+#include "child/login/passwords.h"
 #include "child/pool/pool.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"

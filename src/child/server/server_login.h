@@ -2,13 +2,13 @@
 // Start-up). ServerConnection drives the steps: password_command, name lookup, connect, TLS, authentication.
 #pragma once
 
-#include "child/login/auth_scram.h"
-#include "child/protocol/tls_opening.h"
+#include "child/login/scram.h"
+#include "child/protocol/tls_stream.h"
 #include "child/state/parameter_set.h"
 #include "common/dns.h"
 #include "common/event_loop.h"
 #include "common/result.h"
-#include "pgclient/asked_password.h"
+#include "pgclient/logins.h"
 
 #include <chrono>
 #include <cstdint>

@@ -5,7 +5,7 @@
 #include "child/server/server_connection.h"
 #include "child/session/session.h"
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <utility>

@@ -1,7 +1,7 @@
 #include "child/server/statement_replay.h"
 
 #include "child/server/server_connection.h"
-#include "sql/parameter_count.h"
+#include "sql/statement_text.h"
 
 #include <algorithm>
 #include <fmt/core.h>

@@ -6,9 +6,8 @@
 // A StatementReplay object lives for one client message. It sends messages and queues their replies, but never waits.
 #pragma once
 
-#include "child/protocol/expectation.h"
-#include "child/state/client_statements.h"
-#include "child/state/statements_here.h"
+#include "child/protocol/pipeline.h"
+#include "child/state/prepared_statement.h"
 #include "sql/classification.h"
 
 #include <cstdint>

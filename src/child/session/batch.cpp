@@ -2,7 +2,7 @@
 //
 // Parse and Bind take the same steps as a Query (statement.cpp). The client's statement names exist only in the
 // session; Preparing replaces them with pgbalancer's names on the way to the server.
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 
 #include <algorithm>

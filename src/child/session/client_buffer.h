@@ -4,7 +4,7 @@
 // large to keep, or if its end need not be parsed. Pure: the session reads the socket and handles the messages.
 #pragma once
 
-#include "child/protocol/buffer.h"
+#include "child/protocol/endpoint.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>

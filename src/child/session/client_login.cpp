@@ -2,10 +2,9 @@
 
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
-#include "common/random.h"
-#include "common/rest_api_client.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
+#include "shm/layout.h"
 #include "shm/shared_state.h"
 
 #include <algorithm>

@@ -5,7 +5,7 @@
 #pragma once
 
 #include "child/login/login.h"
-#include "child/protocol/proxy_header.h"
+#include "child/protocol/proxy_protocol.h"
 #include "child/state/parameter_set.h"
 #include "common/event_loop.h"
 #include "shm/shared_state.h"

@@ -8,10 +8,10 @@
 //   it gives them five seconds to disconnect, and then refuses the statement.
 //
 // Step::next means that the statement goes to the server like any other.
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
-#include "common/number_text.h"
-#include "sql/about_clients.h"
+#include "common/text.h"
+#include "sql/parsed_commands.h"
 
 #include <chrono>
 #include <fmt/core.h>

@@ -3,13 +3,13 @@
 // Its main parts are Traces (traces.cpp), TableChanges (table_changes.cpp) and OwnQuery (own_query.cpp).
 #pragma once
 
-#include "child/protocol/expectation.h"
+#include "child/protocol/pipeline.h"
 #include "child/session/server_loss.h"
 #include "child/state/prepared_statement.h"
 #include "child/state/probe.h"
 #include "child/state/statement_text.h"
 #include "common/result.h"
-#include "shm/table_marks.h"
+#include "shm/catalog_layout.h"
 #include "sql/catalog_facts.h"
 #include "sql/classification.h"
 #include "sql/statement_cache.h"

@@ -1,7 +1,7 @@
 #include "child/session/local_answers.h"
 
 #include "child/console/pooler_commands.h"
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
 

@@ -2,7 +2,7 @@
 // (deferred_transaction.h), DEALLOCATE, SHOW POOL_…, statements about other clients, and its own errors.
 #pragma once
 
-#include "child/protocol/refused_batch.h"
+#include "child/protocol/pipeline.h"
 #include "child/protocol/wire.h"
 #include "child/session/statement.h"
 #include "common/event_loop.h"

@@ -1,9 +1,9 @@
 // node_selection.cpp: choosing the node for a session's next Query or batch, and counting and logging the choice.
 // The router (../routing/router.h) decides; this file collects its inputs.
-#include "child/console/asker.h"
+#include "child/console/pooler_commands.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
-#include "common/masking.h"
+#include "common/passwords.h"
 
 #include <fmt/core.h>
 #include <utility>

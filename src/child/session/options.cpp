@@ -1,14 +1,13 @@
 #include "child/session/options.h"
 
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
 #include "common/clock.h"
-#include "common/number_text.h"
-#include "common/wal_position.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "shm/names.h"
-#include "sql/setting_command.h"
+#include "shm/node_layout.h"
+#include "sql/parsed_commands.h"
 
 #include <algorithm>
 #include <array>

@@ -4,7 +4,7 @@
 // session sets the client's startup value again before it passes on ReadyForQuery. Later statements in the same text,
 // function or batch would still see the default. They need a connection whose startup packet had the session's
 // settings, and from then on the session uses only such connections.
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
 #include "common/text.h"

@@ -7,7 +7,7 @@
 // lastval() alone, a temporary sequence is enough.
 #include "child/session/serving_worker.h"
 #include "sql/catalog_facts.h"
-#include "sql/statement_rest.h"
+#include "sql/statement_text.h"
 
 #include <algorithm>
 #include <optional>

@@ -2,7 +2,7 @@
 
 #include "child/session/serving_worker.h"
 #include "sql/catalog_facts.h"
-#include "sql/statement_rest.h"
+#include "sql/statement_text.h"
 
 #include <algorithm>
 #include <optional>

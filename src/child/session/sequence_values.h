@@ -6,9 +6,9 @@
 #pragma once
 
 #include "child/protocol/wire.h"
-#include "child/server/drawn_here.h"
+#include "child/server/connection_state.h"
 #include "child/state/sequences.h"
-#include "sql/sequence_questions.h"
+#include "sql/sequence_calls.h"
 #include "sql/statement_cache.h"
 
 #include <cstdint>

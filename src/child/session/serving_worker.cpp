@@ -1,6 +1,6 @@
 #include "child/session/serving_worker.h"
 
-#include "child/login/door.h"
+#include "child/login/login.h"
 #include "child/protocol/wire.h"
 #include "common/log.h"
 

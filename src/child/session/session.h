@@ -13,7 +13,7 @@
 #include "child/pool/pool.h"
 #include "child/protocol/endpoint.h"
 #include "child/protocol/wire.h"
-#include "child/routing/destination.h"
+#include "child/routing/router.h"
 #include "child/server/server_connection.h"
 #include "child/session/client_buffer.h"
 #include "child/session/client_login.h"

@@ -2,8 +2,8 @@
 
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
-#include "common/host_port.h"
-#include "common/typed_text.h"
+#include "common/network.h"
+#include "common/text.h"
 #include "shm/shared_state.h"
 
 #include <algorithm>

@@ -9,7 +9,7 @@
 
 #include "child/session/statement.h"
 #include "child/state/parameter_set.h"
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 

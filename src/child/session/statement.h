@@ -6,7 +6,7 @@
 #pragma once
 
 #include "child/protocol/wire.h"
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 #include "child/session/client_buffer.h"
 #include "child/state/prepared_statement.h"
 #include "shm/layout.h"

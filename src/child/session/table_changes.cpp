@@ -5,7 +5,7 @@
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
 #include "sql/catalog_facts.h"
-#include "sql/word_classifier.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <iterator>

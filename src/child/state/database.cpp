@@ -1,9 +1,9 @@
 #include "child/state/database.h"
 
-#include "child/protocol/client_encoding.h"
+#include "child/protocol/wire.h"
 #include "child/state/statement_text.h"
-#include "common/words.h"
-#include "sql/function_check_query.h"
+#include "common/text.h"
+#include "sql/catalog_facts.h"
 
 #include <algorithm>
 #include <cctype>

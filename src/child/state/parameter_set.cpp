@@ -1,6 +1,6 @@
 #include "child/state/parameter_set.h"
 
-#include "common/number_text.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstdlib>

@@ -7,7 +7,7 @@
 // connection) lists what is prepared there, least recently used first. Single-threaded.
 #pragma once
 
-#include "child/protocol/expectation.h"
+#include "child/protocol/pipeline.h"
 #include "child/state/parameter_set.h"
 #include "sql/statement_cache.h"
 

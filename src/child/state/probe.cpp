@@ -1,9 +1,7 @@
 #include "child/state/probe.h"
 
-#include "child/protocol/client_encoding.h"
 #include "child/protocol/wire.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/catalog_facts.h"
 
 #include <algorithm>

@@ -8,7 +8,7 @@
 #include "child/state/parameter_set.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
-#include "sql/sequence_questions.h"
+#include "sql/sequence_calls.h"
 
 #include <cstddef>
 #include <cstdint>

@@ -1,6 +1,6 @@
 #include "child/state/statement_text.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <array>

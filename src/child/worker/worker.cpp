@@ -6,9 +6,9 @@
 #include "common/event_loop.h"
 #include "common/log.h"
 #include "common/network.h"
+#include "config/config.h"
 #include "config/config_loader.h"
-#include "config/log_options.h"
-#include "pgclient/environment.h"
+#include "pgclient/connection.h"
 
 #include <cerrno>
 #include <csignal>

@@ -1,9 +1,8 @@
 // draft.cpp: collects the lines of an imported configuration, and turns them into the text of a file. Pure.
 #include "cli/migration/translation.h"
-#include "common/masking.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "config/config_loader.h"
-#include "config/config_text.h"
 
 #include <algorithm>
 #include <fmt/core.h>

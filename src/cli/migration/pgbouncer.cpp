@@ -1,11 +1,9 @@
 // pgbouncer.cpp: reads a pgbouncer.ini, and converts the parameters that need more than renaming. Each function
 // handles a group of related parameters; kConversions, near the end, says which.
 #include "cli/migration/translation.h"
-#include "common/number_text.h"
-#include "common/own_machine.h"
-#include "common/typed_text.h"
-#include "common/words.h"
-#include "config/list_text.h"
+#include "common/network.h"
+#include "common/text.h"
+#include "config/value_text.h"
 
 #include <algorithm>
 #include <filesystem>

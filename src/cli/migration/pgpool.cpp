@@ -1,12 +1,10 @@
 // pgpool.cpp: reads a pgpool.conf, and converts the parameters that need more than renaming. Each function handles a
 // group of related parameters; kConversions, near the end, says which.
 #include "cli/migration/translation.h"
-#include "common/auth_secret.h"
-#include "common/number_text.h"
-#include "common/own_machine.h"
-#include "common/typed_text.h"
-#include "common/words.h"
-#include "config/conf_reader.h"
+#include "common/network.h"
+#include "common/passwords.h"
+#include "common/text.h"
+#include "config/config_reader.h"
 
 #include <algorithm>
 #include <filesystem>

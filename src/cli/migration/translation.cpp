@@ -1,13 +1,11 @@
 // translation.cpp: the parts of an import that pgpool-II and pgbouncer share. import_configuration() is at the end.
 #include "cli/migration/translation.h"
 
-#include "common/auth_secret.h"
-#include "common/edited_file.h"
-#include "common/number_text.h"
-#include "common/userlist.h"
-#include "common/words.h"
+#include "common/files.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "config/config_loader.h"
-#include "config/setting.h"
+#include "config/config_reader.h"
 
 #include <algorithm>
 #include <filesystem>

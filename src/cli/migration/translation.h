@@ -5,7 +5,7 @@
 // Reads the file, its includes and the password files that it names; writes nothing.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 #include "config/foreign_parameters.h"
 

@@ -1,10 +1,8 @@
 #include "cli/setup/cluster_search.h"
 
-#include "common/c_handle.h"
-#include "common/host_port.h"
-#include "common/number_text.h"
-#include "common/own_machine.h"
-#include "common/words.h"
+#include "common/network.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
 #include "pgclient/connection.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"

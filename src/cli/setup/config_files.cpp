@@ -1,15 +1,12 @@
 #include "cli/setup/config_files.h"
 
 #include "cli/setup/roles.h"
-#include "common/edited_file.h"
-#include "common/number_text.h"
-#include "common/own_machine.h"
-#include "common/random.h"
-#include "common/system_error.h"
-#include "common/tcp_listener.h"
-#include "common/words.h"
-#include "common/writable_directory.h"
-#include "failover/server_commands.h"
+#include "common/files.h"
+#include "common/network.h"
+#include "common/passwords.h"
+#include "common/result.h"
+#include "common/text.h"
+#include "failover/commands.h"
 
 #include <algorithm>
 #include <array>

@@ -1,7 +1,7 @@
 #include "cli/setup/roles.h"
 
 #include "common/clock.h"
-#include "common/scram_keys.h"
+#include "common/passwords.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 

@@ -1,9 +1,8 @@
 #include "cli/setup/server_info.h"
 
-#include "common/c_handle.h"
-#include "common/number_text.h"
-#include "common/own_machine.h"
-#include "common/words.h"
+#include "common/network.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>

@@ -2,7 +2,7 @@
 // if the login is refused. Everything here blocks.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 #include "pgclient/connection.h"
 #include "pgclient/conninfo.h"

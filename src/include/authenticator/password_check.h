@@ -5,7 +5,7 @@
 // values, usable in any process. Secrets are wiped from memory.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 
 #include <chrono>

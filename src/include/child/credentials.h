@@ -2,9 +2,8 @@
 // pool_passwd, pool_hba_file, the certificate and its key. The files are read from disk, as a worker reads them.
 #pragma once
 
-#include "common/auth_address.h"
-#include "common/auth_crypto.h"
-#include "common/auth_secret.h"
+#include "common/network.h"
+#include "common/passwords.h"
 #include "common/result.h"
 #include "config/config.h"
 

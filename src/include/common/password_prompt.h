@@ -4,7 +4,7 @@
 // and the caller gets no password.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 
 #include <cstdint>

@@ -4,8 +4,7 @@
 #pragma once
 
 #include "common/result.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstdlib>

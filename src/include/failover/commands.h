@@ -4,8 +4,8 @@
 
 #include "common/shell_command.h"
 #include "config/config.h"
+#include "pgclient/connection.h"
 #include "pgclient/conninfo.h"
-#include "pgclient/environment.h"
 #include "pgclient/logins.h"
 
 #include <cstdint>

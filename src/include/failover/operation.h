@@ -9,7 +9,7 @@
 #include "common/shell_command.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
-#include "shm/restart_conditions.h"
+#include "shm/node_layout.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

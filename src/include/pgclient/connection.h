@@ -5,8 +5,8 @@
 // connect_options() is the list of libpq keywords for all logins that the configuration describes.
 #pragma once
 
-#include "common/c_handle.h"
 #include "common/result.h"
+#include "common/unique_fd.h"
 #include "config/config.h"
 #include "pgclient/conninfo.h"
 #include "pgclient/logins.h"

@@ -2,7 +2,7 @@
 // privileges are tested, and how a password is obtained from password_command.
 #pragma once
 
-#include "common/auth_crypto.h"
+#include "common/passwords.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
 #include "config/config.h"

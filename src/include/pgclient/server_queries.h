@@ -3,8 +3,8 @@
 
 #include "common/result.h"
 #include "config/config.h"
+#include "shm/catalog_layout.h"
 #include "shm/layout.h"
-#include "shm/role_members.h"
 
 #include <libpq-fe.h>
 #include <optional>

@@ -1,10 +1,9 @@
 #include "main/nodes/cluster_report.h"
 
+#include "common/text.h"
 #include "common/text_table.h"
-#include "common/timestamp.h"
-#include "common/words.h"
 #include "failover/forecast.h"
-#include "failover/restart_policy.h"
+#include "failover/operation.h"
 #include "shm/names.h"
 #include "shm/shared_state.h"
 

@@ -4,7 +4,7 @@
 #include "common/descriptors.h"
 #include "common/text.h"
 #include "config.h"
-#include "failover/server_commands.h"
+#include "failover/commands.h"
 #include "main/process/subprocess.h"
 
 #include <algorithm>

@@ -6,7 +6,7 @@
 #include "common/privileges.h"
 #include "common/text.h"
 #include "main/process/subprocess.h"
-#include "pgclient/asked_password.h"
+#include "pgclient/logins.h"
 
 #include <algorithm>
 #include <array>

@@ -1,7 +1,7 @@
 #include "restapi/access/access_policy.h"
 
-#include "common/host_port.h"
-#include "common/words.h"
+#include "common/network.h"
+#include "common/text.h"
 
 #include <algorithm>
 

@@ -2,7 +2,7 @@
 // when rest_api_auth is off, the web pages that may use the API, and the rate limit. Pure.
 #pragma once
 
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "config/config.h"
 #include "restapi/access/credentials.h"
 #include "restapi/http/http_message.h"

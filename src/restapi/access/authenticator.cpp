@@ -1,11 +1,8 @@
 #include "restapi/access/authenticator.h"
 
-#include "common/auth_crypto.h"
-#include "common/auth_saslprep.h"
-#include "common/edited_file.h"
-#include "common/random.h"
-#include "common/scram_keys.h"
-#include "common/words.h"
+#include "common/files.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "restapi/access/credentials.h"
 
 #include <algorithm>

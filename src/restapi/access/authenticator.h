@@ -4,8 +4,7 @@
 // the REST API process. configure() and changes of keys or users access the disk; checking credentials does not.
 #pragma once
 
-#include "common/auth_crypto.h"
-#include "common/auth_secret.h"
+#include "common/passwords.h"
 #include "common/result.h"
 #include "config/config.h"
 #include "restapi/access/credentials.h"

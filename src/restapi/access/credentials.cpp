@@ -1,11 +1,9 @@
 #include "restapi/access/credentials.h"
 
-#include "common/auth_crypto.h"
-#include "common/edited_file.h"
-#include "common/file_text.h"
+#include "common/files.h"
 #include "common/json.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cerrno>

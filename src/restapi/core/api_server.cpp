@@ -2,7 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/tcp_listener.h"
+#include "common/network.h"
 #include "restapi/access/access_policy.h"
 #include "restapi/access/credentials.h"
 #include "restapi/core/reports.h"

@@ -6,7 +6,7 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "common/tcp_listener.h"
+#include "common/network.h"
 #include "config/config.h"
 #include "config/config_loader.h"
 #include "restapi/access/access_policy.h"

@@ -1,7 +1,7 @@
 #include "restapi/core/reports.h"
 
 #include "common/clock.h"
-#include "common/timestamp.h"
+#include "common/text.h"
 #include "restapi/http/http_message.h"
 #include "shm/names.h"
 

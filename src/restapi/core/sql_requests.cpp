@@ -1,10 +1,10 @@
 #include "restapi/core/sql_requests.h"
 
-#include "common/auth_address.h"
 #include "common/clock.h"
-#include "common/rest_api_client.h"
-#include "pgclient/server_error.h"
+#include "common/network.h"
+#include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
+#include "shm/layout.h"
 
 #include <algorithm>
 #include <cstdlib>

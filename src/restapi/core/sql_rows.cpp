@@ -1,7 +1,7 @@
 #include "restapi/core/sql_rows.h"
 
 #include "common/json.h"
-#include "common/number_text.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstdint>

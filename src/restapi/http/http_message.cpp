@@ -1,7 +1,6 @@
 #include "restapi/http/http_message.h"
 
-#include "common/timestamp.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cmath>

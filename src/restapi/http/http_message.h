@@ -1,8 +1,8 @@
 // http_message.h: requests, responses and their senders as plain values, and the JSON in their bodies. Pure.
 #pragma once
 
-#include "common/auth_address.h"
 #include "common/json.h"
+#include "common/network.h"
 
 #include <cstdint>
 #include <optional>

@@ -1,7 +1,6 @@
 #include "restapi/http/http_parser.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <utility>

@@ -1,9 +1,9 @@
 // http_server.cpp: first HttpConnection, which serves one client, then HttpServer, which accepts the clients.
 #include "restapi/http/http_server.h"
 
-#include "common/c_handle.h"
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <array>

@@ -1,6 +1,6 @@
 #include "restapi/http/metrics_text.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <charconv>

@@ -1,6 +1,6 @@
 // control_routes.cpp: shows and controls pgbalancer itself: its state (pause, maintenance, shutdown), its pool of
 // server connections, and its configuration.
-#include "common/number_text.h"
+#include "common/text.h"
 #include "config/config_loader.h"
 #include "ipc/control_channel.h"
 #include "restapi/core/api_server.h"

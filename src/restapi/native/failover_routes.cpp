@@ -1,13 +1,13 @@
 // failover_routes.cpp: high availability: the events and operations so far, the forecast for the next failover, and the
 // watchdog.
 #include "common/clock.h"
-#include "common/number_text.h"
+#include "common/text.h"
 #include "failover/forecast.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 #include "restapi/http/http_message.h"
 #include "restapi/native/native_api.h"
-#include "shm/watchdog_report.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 #include <functional>

@@ -1,7 +1,7 @@
 // health_routes.cpp: GET health, health/* and status, used by people, load balancers and Kubernetes.
 #include "common/clock.h"
 #include "config.h"
-#include "config/size_text.h"
+#include "config/value_text.h"
 #include "failover/conditions.h"
 #include "failover/forecast.h"
 #include "restapi/core/api_server.h"
@@ -9,7 +9,7 @@
 #include "restapi/http/http_message.h"
 #include "restapi/native/native_api.h"
 #include "shm/names.h"
-#include "shm/watchdog_report.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 

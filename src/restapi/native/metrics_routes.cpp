@@ -8,8 +8,7 @@
 #include "restapi/core/reports.h"
 #include "restapi/http/metrics_text.h"
 #include "shm/names.h"
-#include "shm/route_reason.h"
-#include "shm/watchdog_report.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 #include <string>

@@ -1,7 +1,7 @@
 // native_api.cpp: joins the route tables of the native API, and serves its OpenAPI document and the dashboard.
 #include "restapi/native/native_api.h"
 
-#include "common/words.h"
+#include "common/text.h"
 #include "config.h"
 #include "restapi/access/credentials.h"
 #include "restapi/http/http_message.h"

@@ -1,16 +1,14 @@
 // node_routes.cpp: shows and changes nodes, and lists the changes that are scheduled.
 #include "common/clock.h"
-#include "common/number_text.h"
-#include "common/timestamp.h"
+#include "common/text.h"
 #include "failover/forecast.h"
-#include "pgclient/lsn_text.h"
-#include "pgclient/server_version.h"
+#include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 #include "restapi/http/http_message.h"
 #include "restapi/native/native_api.h"
 #include "shm/names.h"
-#include "shm/watchdog_report.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 

@@ -1,8 +1,8 @@
 // change_routes.cpp: Patroni's routes that change the cluster: switchover, failover, restart, reinitialize and reload.
 // A change runs at once, and the response has its outcome, or it is scheduled. Statuses and texts are Patroni's.
 #include "common/clock.h"
-#include "failover/restart_policy.h"
-#include "pgclient/server_version.h"
+#include "failover/operation.h"
+#include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
 #include "restapi/http/http_message.h"
 #include "restapi/patroni/member.h"

@@ -1,9 +1,9 @@
 #include "restapi/patroni/member.h"
 
-#include "common/timestamp.h"
+#include "common/text.h"
 #include "config.h"
-#include "config/size_text.h"
-#include "pgclient/server_version.h"
+#include "config/value_text.h"
+#include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 

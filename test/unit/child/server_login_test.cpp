@@ -1,8 +1,7 @@
 // How pgbalancer answers a server's login messages, and which messages it rejects.
 #include "child/server/server_login.h"
 
-#include "child/login/auth_key_cache.h"
-#include "child/login/auth_passwd.h"
+#include "child/login/passwords.h"
 #include "child/protocol/wire.h"
 
 #include "unit/test.h"

@@ -1,6 +1,6 @@
 // A client's settings after its statements, its application_name, and the settings that a text resets.
 #include "child/session/settings.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/classifier.h"
 
 #include <algorithm>

@@ -1,5 +1,5 @@
 // Several pgbalancers: which of them this one is, what does not fit together, what a reload changes.
-#include "common/own_machine.h"
+#include "common/network.h"
 #include "config/config_reader.h"
 #include "unit/config/test_configs.h"
 

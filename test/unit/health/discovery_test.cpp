@@ -1,7 +1,7 @@
 // The parser of GET /cluster: responses of Patroni 2 to 4, during a failover, and from other programs.
 #include "health/discovery.h"
 
-#include "ipc/control_message.h"
+#include "ipc/control_channel.h"
 
 #include <string>
 

@@ -1,7 +1,7 @@
 // What password_command is run as, and what counts as a password among what it prints.
 #include "main/process/password_service.h"
 
-#include "pgclient/asked_password.h"
+#include "pgclient/logins.h"
 
 #include <string>
 

@@ -1,6 +1,6 @@
 // The helpers of WatchdogClient: agreed parameters that this pgbalancer cannot apply, and events for changes of leader.
 #include "common/log.h"
-#include "config/overrides.h"
+#include "config/config_loader.h"
 #include "main/watchdog_client.h"
 
 #include "unit/test.h"

@@ -1,6 +1,6 @@
 // Converting the rows of a statement to JSON, in steps of limited size.
 #include "common/json.h"
-#include "pgclient/libpq_handles.h"
+#include "pgclient/connection.h"
 #include "restapi/core/sql_rows.h"
 
 #include <algorithm>

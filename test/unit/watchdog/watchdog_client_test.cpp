@@ -4,8 +4,8 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "config/overrides.h"
-#include "main/process/process_title.h"
+#include "config/config_loader.h"
+#include "main/process/daemon.h"
 #include "watchdog/agreed_state.h"
 
 #include <cstring>

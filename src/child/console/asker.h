@@ -1,2 +1,0 @@
-// MOVED
-#include "child/console/pooler_commands.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "child/login/hba_file.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "child/login/password_lookup.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "child/protocol/tls_stream.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "child/protocol/proxy_protocol.h"

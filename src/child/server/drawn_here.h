@@ -1,2 +1,0 @@
-// MOVED
-#include "child/server/connection_state.h"

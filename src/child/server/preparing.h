@@ -1,2 +1,0 @@
-// MOVED
-#include "child/server/statement_replay.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "child/session/lease.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "child/session/server_loss.h"

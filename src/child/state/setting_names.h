@@ -1,2 +1,0 @@
-// MOVED
-#include "child/state/statement_text.h"

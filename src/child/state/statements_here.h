@@ -1,2 +1,0 @@
-// MOVED
-#include "child/state/prepared_statement.h"

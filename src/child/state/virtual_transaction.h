@@ -1,2 +1,0 @@
-// MOVED
-#include "child/session/deferred_transaction.h"

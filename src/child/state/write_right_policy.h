@@ -1,2 +1,0 @@
-// MOVED
-#include "child/base/write_right_policy.h"

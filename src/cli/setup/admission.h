@@ -1,2 +1,0 @@
-// MOVED
-#include "cli/setup/server_info.h"

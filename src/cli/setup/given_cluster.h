@@ -1,2 +1,0 @@
-// MOVED
-#include "cli/setup/cluster_search.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "cli/setup/config_files.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "authenticator/password_check.h"

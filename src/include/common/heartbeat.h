@@ -1,2 +1,0 @@
-// MOVED
-#include "common/event_loop.h"

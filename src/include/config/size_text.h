@@ -1,2 +1,0 @@
-// MOVED
-#include "config/value_text.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "failover/commands.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "ipc/control_channel.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "pgclient/server_text.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "pgclient/connection.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "shm/node_layout.h"

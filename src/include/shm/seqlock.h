@@ -1,2 +1,0 @@
-// MOVED
-#include "shm/primitives.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "shm/catalog_layout.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "shm/shared_state.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "sql/parsed_commands.h"

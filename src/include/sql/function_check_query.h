@@ -1,2 +1,0 @@
-// MOVED
-#include "sql/catalog_facts.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "sql/statement_text.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "sql/sequence_calls.h"

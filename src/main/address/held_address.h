@@ -1,2 +1,0 @@
-// MOVED
-#include "main/address/virtual_address.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "main/process/child_process.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "main/process/daemon.h"

@@ -1,2 +1,0 @@
-// MOVED
-#include "main/control_socket.h"
