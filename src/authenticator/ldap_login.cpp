@@ -97,8 +97,8 @@ std::vector<NameAttribute> name_attributes(const LdapRule &rule) {
 // Extracts the user's name from a value of that attribute. Returns nullopt if the value has another form.
 std::optional<std::string> name_in(std::string_view value, const NameAttribute &form) {
     const size_t around = form.before.size() + form.after.size();
-    if (value.size() <= around || !same_word(value.substr(0, form.before.size()), form.before) ||
-        !same_word(value.substr(value.size() - form.after.size()), form.after)) {
+    if (value.size() <= around || !equals_ignoring_case(value.substr(0, form.before.size()), form.before) ||
+        !equals_ignoring_case(value.substr(value.size() - form.after.size()), form.after)) {
         return std::nullopt;
     }
     return std::string(value.substr(form.before.size(), value.size() - around));
@@ -162,30 +162,30 @@ class ReadTimeout {
 // One password check at one LDAP server, from connecting to the answer.
 class LdapConversation {
   public:
-    LdapConversation(std::string uri, std::chrono::milliseconds patience) : uri_(std::move(uri)), timeout_(patience) {}
+    LdapConversation(std::string uri, std::chrono::milliseconds timeout) : uri_(std::move(uri)), timeout_(timeout) {}
 
-    LoginAnswer ask(const LdapRule &rule, const LoginQuestion &question) {
+    PasswordCheckResult ask(const LdapRule &rule, const PasswordCheckRequest &request) {
         if (!connect(rule)) {
             return refuse();
         }
         const std::optional<std::string> name =
-            rule.searches ? find(rule, question.user) : simple_bind_name(rule, question.user);
+            rule.searches ? find(rule, request.user) : simple_bind_name(rule, request.user);
         if (!name) {
             return refuse();
         }
         const std::string &dn = *name;
         // A server may treat an empty name or password as an anonymous login, which proves nothing.
-        if (dn.empty() || question.password.empty()) {
-            return {.right = false, .why_not = "the user name or password is empty"};
+        if (dn.empty() || request.password.empty()) {
+            return {.accepted = false, .why_not = "the user name or password is empty"};
         }
-        if (!bind(dn, question.password, fmt::format("LDAP login failed for user \"{}\" on server \"{}\"", dn, uri_))) {
+        if (!bind(dn, request.password, fmt::format("LDAP login failed for user \"{}\" on server \"{}\"", dn, uri_))) {
             return refuse();
         }
-        if (!question.checks_spelling) {
-            return {.right = true};
+        if (!request.checks_spelling) {
+            return {.accepted = true};
         }
         const auto spellings = is_dn(dn) ? names_in_entry(dn, name_attributes(rule)) : name_of_account();
-        return was_unreachable() ? refuse() : check_user_spelling(question.user, spellings);
+        return was_unreachable() ? refuse() : check_user_spelling(request.user, spellings);
     }
 
     // Whether the server was unreachable, too slow or busy. The caller then tries the next server.
@@ -195,7 +195,7 @@ class LdapConversation {
     }
 
   private:
-    LoginAnswer refuse() { return {.right = false, .why_not = std::move(why_)}; }
+    PasswordCheckResult refuse() { return {.accepted = false, .why_not = std::move(why_)}; }
 
     bool check(int code, const std::string &what) {
         code_ = code;
@@ -405,21 +405,21 @@ Status read_ldap_url(const std::string &url, LdapRule &rule) {
 
 int ldap_subtree_scope() { return LDAP_SCOPE_SUBTREE; }
 
-LoginAnswer check_with_ldap(const LdapRule &rule, const LoginQuestion &question) {
+PasswordCheckResult check_with_ldap(const LdapRule &rule, const PasswordCheckRequest &request) {
     // PostgreSQL also refuses these characters when the user's name becomes part of a search filter.
-    if (rule.searches && question.user.find_first_of("*()\\/") != std::string::npos) {
-        return {.right = false, .why_not = "invalid character in user name for LDAP authentication"};
+    if (rule.searches && request.user.find_first_of("*()\\/") != std::string::npos) {
+        return {.accepted = false, .why_not = "invalid character in user name for LDAP authentication"};
     }
     const auto uris = uris_of(rule);
     if (!uris) {
-        return {.right = false, .why_not = uris.error().message};
+        return {.accepted = false, .why_not = uris.error().message};
     }
-    const auto each = std::min(kLdapServerTimeout, question.patience / std::max<int64_t>(std::ssize(*uris), 1));
-    LoginAnswer answer;
+    const auto each = std::min(kLdapServerTimeout, request.timeout / std::max<int64_t>(std::ssize(*uris), 1));
+    PasswordCheckResult answer;
     for (const std::string &uri : *uris) {
         LdapConversation conversation(uri, each);
-        answer = conversation.ask(rule, question);
-        if (answer.right || !conversation.was_unreachable()) {
+        answer = conversation.ask(rule, request);
+        if (answer.accepted || !conversation.was_unreachable()) {
             break;
         }
     }

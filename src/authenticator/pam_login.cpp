@@ -73,14 +73,14 @@ std::vector<std::string> spellings_of(const pam_handle_t *pam, const std::string
 
 } // namespace
 
-LoginAnswer check_with_pam(const PamRule &rule, const LoginQuestion &question) {
-    PamConversation state{.password = std::string(question.password.view()), .messages = {}};
+PasswordCheckResult check_with_pam(const PamRule &rule, const PasswordCheckRequest &request) {
+    PamConversation state{.password = std::string(request.password.view()), .messages = {}};
     const pam_conv conversation{.conv = converse, .appdata_ptr = &state};
     pam_handle_t *pam = nullptr;
-    int code = pam_start(rule.service.c_str(), question.user.c_str(), &conversation, &pam);
+    int code = pam_start(rule.service.c_str(), request.user.c_str(), &conversation, &pam);
     std::string step = "pam_start";
-    if (code == PAM_SUCCESS && !question.client.empty()) {
-        const std::string client = rule.uses_host_name ? host_name(question.client) : question.client;
+    if (code == PAM_SUCCESS && !request.client.empty()) {
+        const std::string client = rule.uses_host_name ? host_name(request.client) : request.client;
         step = "pam_set_item(PAM_RHOST)";
         code = pam_set_item(pam, PAM_RHOST, client.c_str());
     }
@@ -92,12 +92,12 @@ LoginAnswer check_with_pam(const PamRule &rule, const LoginQuestion &question) {
         step = "pam_acct_mgmt"; // fails if the account or the password has expired, for example
         code = pam_acct_mgmt(pam, 0);
     }
-    LoginAnswer answer{.right = code == PAM_SUCCESS, .why_not = {}};
-    if (!answer.right) {
+    PasswordCheckResult answer{.accepted = code == PAM_SUCCESS, .why_not = {}};
+    if (!answer.accepted) {
         answer.why_not = fmt::format("{} failed for service \"{}\": {}{}", step, rule.service, pam_strerror(pam, code),
                                      state.messages.empty() ? "" : fmt::format(" ({})", state.messages));
-    } else if (question.checks_spelling) {
-        answer = check_user_spelling(question.user, spellings_of(pam, question.user));
+    } else if (request.checks_spelling) {
+        answer = check_user_spelling(request.user, spellings_of(pam, request.user));
     }
     if (pam != nullptr) {
         pam_end(pam, code);

@@ -70,59 +70,61 @@ template <class Rule, class Do> void each_field_of_ldap(Rule &rule, Do &&with) {
     with(rule.bind_dn), with(rule.bind_password), with(rule.attribute), with(rule.filter);
 }
 
-template <class Question, class Do> void each_field(Question &question, Do &&with) {
-    if (auto *pam = std::get_if<PamRule>(&question.rule)) {
+template <class Question, class Do> void each_field(Question &request, Do &&with) {
+    if (auto *pam = std::get_if<PamRule>(&request.rule)) {
         with(pam->service), with(pam->uses_host_name);
     } else {
-        each_field_of_ldap(std::get<LdapRule>(question.rule), with);
+        each_field_of_ldap(std::get<LdapRule>(request.rule), with);
     }
-    with(question.client), with(question.user), with(question.password), with(question.patience);
-    with(question.checks_spelling);
+    with(request.client), with(request.user), with(request.password), with(request.timeout);
+    with(request.checks_spelling);
 }
 
 } // namespace
 
-LoginAnswer check_user_spelling(const std::string &user, const std::vector<std::string> &spellings) {
+PasswordCheckResult check_user_spelling(const std::string &user, const std::vector<std::string> &spellings) {
     if (std::ranges::find(spellings, user) != spellings.end()) {
-        return {.right = true};
+        return {.accepted = true};
     }
-    const auto stored = std::ranges::find_if(spellings, [&user](const auto &name) { return same_word(name, user); });
+    const auto stored =
+        std::ranges::find_if(spellings, [&user](const auto &name) { return equals_ignoring_case(name, user); });
     if (stored != spellings.end()) {
-        return {.right = false, .why_not = fmt::format("the user's name is spelled \"{}\"", *stored)};
+        return {.accepted = false, .why_not = fmt::format("the user's name is spelled \"{}\"", *stored)};
     }
     const bool plain = std::ranges::all_of(user, [](char c) { return c > ' ' && c <= '~' && c == lower(c); });
-    return plain ? LoginAnswer{.right = true}
-                 : LoginAnswer{.right = false,
-                               .why_not = "could not confirm the spelling of the user name, so the name must be in "
-                                          "lower-case ASCII without spaces, or be listed in server_user_map"};
+    return plain ? PasswordCheckResult{.accepted = true}
+                 : PasswordCheckResult{.accepted = false,
+                                       .why_not =
+                                           "could not confirm the spelling of the user name, so the name must be in "
+                                           "lower-case ASCII without spaces, or be listed in server_user_map"};
 }
 
-SecretText write_question(const LoginQuestion &question) {
+SecretText encode_check_request(const PasswordCheckRequest &request) {
     SecretText packet;
     FieldWriter fields(packet);
-    fields(static_cast<int>(question.rule.index()));
-    each_field(question, fields);
+    fields(static_cast<int>(request.rule.index()));
+    each_field(request, fields);
     return packet;
 }
 
-std::optional<LoginQuestion> decode_check_request(std::string_view packet) {
-    LoginQuestion question;
+std::optional<PasswordCheckRequest> decode_check_request(std::string_view packet) {
+    PasswordCheckRequest request;
     FieldParser fields(packet);
     int kind = 0;
     fields(kind);
     if (kind != 0) {
-        question.rule = PamRule();
+        request.rule = PamRule();
     }
-    each_field(question, fields);
-    return fields.complete() ? std::optional(std::move(question)) : std::nullopt;
+    each_field(request, fields);
+    return fields.complete() ? std::optional(std::move(request)) : std::nullopt;
 }
 
-std::string encode_check_result(const LoginAnswer &answer) {
-    return (answer.right ? "+" : "-") + answer.why_not.substr(0, kMaxReasonBytes);
+std::string encode_check_result(const PasswordCheckResult &answer) {
+    return (answer.accepted ? "+" : "-") + answer.why_not.substr(0, kMaxReasonBytes);
 }
 
-LoginAnswer read_answer(std::string_view packet) {
-    return {.right = packet == "+", .why_not = std::string(packet.substr(packet.empty() ? 0 : 1))};
+PasswordCheckResult decode_check_result(std::string_view packet) {
+    return {.accepted = packet == "+", .why_not = std::string(packet.substr(packet.empty() ? 0 : 1))};
 }
 
 namespace {
@@ -137,7 +139,7 @@ void disable_core_dumps() {
     setrlimit(RLIMIT_CORE, &limit);
 }
 
-std::optional<LoginQuestion> receive_check_request(int socket) {
+std::optional<PasswordCheckRequest> receive_check_request(int socket) {
     std::vector<char, WipingAllocator<char>> packet(kMaxRequestBytes);
     ssize_t size = -1;
     do {
@@ -148,18 +150,17 @@ std::optional<LoginQuestion> receive_check_request(int socket) {
 
 } // namespace
 
-int answer_login(int socket) {
+int run_password_check(int socket) {
     disable_core_dumps();
-    const auto question = receive_check_request(socket);
-    if (!question) {
+    const auto request = receive_check_request(socket);
+    if (!request) {
         return 0; // no valid request: the worker has given up
     }
     using std::chrono::seconds;
-    alarm(static_cast<unsigned>(std::chrono::ceil<seconds>(question->patience).count()) + 1);
-    const auto *pam = std::get_if<PamRule>(&question->rule);
-    const std::string answer =
-        encode_check_result(pam != nullptr ? check_with_pam(*pam, *question)
-                                           : check_with_ldap(std::get<LdapRule>(question->rule), *question));
+    alarm(static_cast<unsigned>(std::chrono::ceil<seconds>(request->timeout).count()) + 1);
+    const auto *pam = std::get_if<PamRule>(&request->rule);
+    const std::string answer = encode_check_result(
+        pam != nullptr ? check_with_pam(*pam, *request) : check_with_ldap(std::get<LdapRule>(request->rule), *request));
     (void)send(socket, answer.data(), answer.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
     return 0;
 }

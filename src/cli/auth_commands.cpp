@@ -161,11 +161,11 @@ files on disk, which may differ from the rules that the running pgbalancer has l
 Exit code: 0 the client may log in, 1 the client is refused, 2 the test could not be done.
 )";
 
-Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
+Result<HbaTestClient> parse_hba_test(std::span<const std::string> words) {
     if (words.size() < 3) {
         return Error{"hba-test needs a user, a database and an address"};
     }
-    ImaginedClient client{.user = words[0], .database = words[1], .address = {}};
+    HbaTestClient client{.user = words[0], .database = words[1], .address = {}};
     if (words[2] != "local") {
         const auto address = PeerAddress::from_text(words[2]);
         if (!address) {
@@ -243,7 +243,7 @@ int run_hba_test(const CommandLine &line) {
         return kExitNotTested;
     }
     (void)forget_libpq_environment();
-    const auto verdict = judge_by_hba(*config, *client);
+    const auto verdict = find_hba_line(*config, *client);
     if (!verdict) {
         fprintf(stderr, "%s\n", verdict.error().message.c_str());
         return kExitNotTested;

@@ -67,8 +67,8 @@ bool refuses_all_clients(const Config &config) {
 // creates.
 std::vector<std::string> missing_directories(const Config &config) {
     std::vector<std::string> needed = config.unix_socket_directories;
-    std::erase_if(needed, [&](const std::string &directory) { return does_without(config, directory); });
-    if (config.pgbalancer_user.empty() && service_starter(config.source_path) == ServiceStarter::nobody) {
+    std::erase_if(needed, [&](const std::string &directory) { return may_skip_socket_directory(config, directory); });
+    if (config.pgbalancer_user.empty() && service_starter(config.source_path) == ServiceStarter::none) {
         needed.push_back(std::filesystem::path(config.pid_file_name).parent_path());
         const std::filesystem::path work_dir = config.work_dir;
         needed.push_back(access(work_dir.c_str(), F_OK) == 0 ? work_dir : work_dir.parent_path());
@@ -120,8 +120,8 @@ bool try_logins(const Config &config) {
     bool all_work = true;
     for (const BackendConfig &backend : config.backends) {
         const std::string node = configured_node_label(backend);
-        for (const NeededLogin &needed : needed_logins(config, backend)) {
-            const LoginOpinion result = try_login(config, backend, needed, kLoginTimeout);
+        for (const RequiredLogin &needed : required_logins(config, backend)) {
+            const LoginTestResult result = try_login(config, backend, needed, kLoginTimeout);
             if (result.is_silent) {
                 fprintf(stderr, "%s cannot be reached: %s\n", node.c_str(), result.reason.c_str());
                 all_work = false;
@@ -132,9 +132,8 @@ bool try_logins(const Config &config) {
                 purposes += (purposes.empty() ? "" : ", ") + std::string(name_of(purpose));
             }
             const bool works = result.verdict == LoginVerdict::accepted;
-            const auto hint = works
-                                  ? std::nullopt
-                                  : missing_admission({.host = backend.hostname, .port = backend.port}, result.reason);
+            const auto hint =
+                works ? std::nullopt : hba_advice({.host = backend.hostname, .port = backend.port}, result.reason);
             fprintf(works ? stdout : stderr, "%s: %s (%s): %s%s\n", node.c_str(), purposes.c_str(),
                     needed.login.user.c_str(), works ? "works" : result.reason.c_str(),
                     hint ? ("\n  " + *hint).c_str() : "");
@@ -210,21 +209,21 @@ class ClusterCheck {
     int size() const { return static_cast<int>(servers_.size()); }
     const BackendConfig &backend(int node) const { return config_.backends[static_cast<size_t>(node)]; }
     const Server &server(int node) const { return servers_[static_cast<size_t>(node)]; }
-    AskedNode &node_state(int node) { return cluster_.nodes[static_cast<size_t>(node)]; }
+    ServerAnswers &node_state(int node) { return cluster_.nodes[static_cast<size_t>(node)]; }
     bool is_standby(int node) { return node_state(node).present && node_state(node).role == NodeRole::standby; }
 
     void query_server(const BackendConfig &node) {
-        AskedNode &state = cluster_.nodes.emplace_back();
+        ServerAnswers &state = cluster_.nodes.emplace_back();
         Server &facts = servers_.emplace_back();
         LoginAttempt attempt = log_in(node, admin_login(config_), kLoginTimeout);
         if (!attempt.problem.empty()) {
             return;
         }
-        const ServerLink link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
+        const BlockingConnection link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
         (void)link.run_script("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
-        auto rows = link.query(conditions_question(node, {}));
+        auto rows = link.query(conditions_query(node, {}));
         if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
-            rows = link.query(conditions_question(node, {.superuser = false}));
+            rows = link.query(conditions_query(node, {.superuser = false}));
         }
         if (!rows) {
             findings_.push_back({.text = fmt::format("warning: {} was not checked: {}", configured_node_label(node),
@@ -234,7 +233,7 @@ class ClusterCheck {
         state.answers = read_answers(*rows);
         state.role = role_in(state.answers);
         state.present = true;
-        if (const auto portrait = portray(link)) {
+        if (const auto portrait = inspect_server(link)) {
             facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(portrait->cluster));
             facts.timeline = portrait->timeline;
         }
@@ -317,12 +316,12 @@ class ClusterCheck {
                                .system_identifier = server(node).system_identifier,
                                .listen_port = number_or_zero<int>(node_state(node).answers["port"])};
         for (int other = 0; other < size() && subject.standby_conninfo.empty(); other++) {
-            if (other != node && node_state(other).present && may_lend_login(config_, server(other).conninfo)) {
+            if (other != node && node_state(other).present && may_copy_conninfo(config_, server(other).conninfo)) {
                 subject.standby_conninfo = server(other).conninfo;
             }
         }
-        ShellCommand filled = fill_in(command, {.node = subject.node, .new_primary = subject.primary}, "check");
-        for (const Environment &more : {environment_, command_environment(config_, subject)}) {
+        ShellCommand filled = expand_command(command, {.node = subject.node, .new_primary = subject.primary}, "check");
+        for (const EnvironmentVariables &more : {environment_, command_environment(config_, subject)}) {
             filled.environment.insert(filled.environment.end(), more.begin(), more.end());
         }
         Answers answers;
@@ -375,8 +374,8 @@ class ClusterCheck {
     }
 
     const Config &config_;
-    AskedCluster cluster_;
-    Environment environment_;
+    ClusterAnswers cluster_;
+    EnvironmentVariables environment_;
     std::vector<Server> servers_; // in the same order as cluster_.nodes
     // For each node and condition, the operations whose check command reported it.
     std::map<std::pair<int, std::string>, unsigned> tried_for_;
@@ -388,7 +387,7 @@ class ClusterCheck {
     if (chdir("/") != 0 || (geteuid() != owner.user && !become_account(owner.user, owner.group, false))) {
         _exit(1);
     }
-    give_up_file_rights();
+    drop_file_capabilities();
     for (const ClusterFinding &finding : ClusterCheck(config).run()) {
         dprintf(output, "%c%s%c", finding.prevents ? '!' : ' ', finding.text.c_str(), '\0');
     }
@@ -402,7 +401,7 @@ std::string configured_node_label(const BackendConfig &backend) {
 }
 
 bool are_named_files_usable(Config config) {
-    if (!succeeded(learn_passphrase(config))) {
+    if (!succeeded(read_ssl_passphrase(config))) {
         return false;
     }
     const CredentialProblems problems = check_named_files(config);
@@ -420,7 +419,7 @@ std::vector<std::string> find_setup_problems(const Config &config) {
         found.push_back("pgbalancer cannot start: " + directory_problem(directory));
     }
     for (const std::string &directory : config.unix_socket_directories) {
-        if (does_without(config, directory)) {
+        if (may_skip_socket_directory(config, directory)) {
             found.push_back("a Unix-domain socket will not be created: " + directory_problem(directory));
         }
     }

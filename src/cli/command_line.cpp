@@ -177,7 +177,7 @@ ConfigLoad load_configuration(const CommandLine &line) {
     const bool tolerates_errors = line.command == Command::stop || line.command == Command::status ||
                                   line.command == Command::ctl || line.command == Command::passwd;
     if (!load.config && tolerates_errors) {
-        load.config = std::move(load.flawed);
+        load.config = std::move(load.partial_config);
     }
     return load;
 }

@@ -165,7 +165,7 @@ int run_import(const CommandLine &line) {
         return 0;
     }
     request.random_key = random_key();
-    const auto defaults = understand_configuration(request.path, "");
+    const auto defaults = parse_existing_config(request.path, "");
     if (const auto owner = find_service_owner(defaults ? defaults->config.work_dir : "")) {
         request.account = owner->name;
         request.may_write = [owner = *owner](const std::string &directory) { return may_write(owner, directory); };

@@ -55,7 +55,6 @@ or a prompt.
 )";
 
 constexpr size_t kMaxRoleLength = 50; // leaves room for the suffix "_admin"
-constexpr auto kInitLoginTimeout = 5s;
 constexpr size_t kMaxInitFileBytes = 1 << 18;
 
 struct InitOptions {
@@ -119,17 +118,17 @@ std::string configured_login(const Config &config) {
     }
     return hosts.empty() || config.cluster_admin_user.empty()
                ? std::string()
-               : conninfo_of({{"host", hosts},
-                              {"port", ports},
-                              {"user", config.cluster_admin_user},
-                              {"password", config.cluster_admin_password}});
+               : format_conninfo({{"host", hosts},
+                                  {"port", ports},
+                                  {"user", config.cluster_admin_user},
+                                  {"password", config.cluster_admin_password}});
 }
 
 std::string name_of(const ServerAddress &server) { return host_and_port(server.host, server.port); }
 
 // Returns advice on how to make an unreachable standby reachable.
-std::string unreachable_standby_hint(const HiddenMember &standby, const ServerAddress &primary) {
-    if (const auto admission = missing_admission(standby.place, standby.reason)) {
+std::string unreachable_standby_hint(const UnreachableStandby &standby, const ServerAddress &primary) {
+    if (const auto admission = hba_advice(standby.place, standby.reason)) {
         return *admission + "\n    Then run \"pgbalancer init\" again";
     }
     if (find_sqlstate(standby.reason) == "28P01") {
@@ -150,7 +149,7 @@ std::string recovery_hint(const Config &config, const BackendConfig &backend) {
 // Returns the configured node for this server, even under another host name, or null. Resolves host names.
 const BackendConfig *node_at(const Config &config, const ServerAddress &server) {
     const auto found = std::ranges::find_if(config.backends, [&](const BackendConfig &backend) {
-        return lead_to_one_server(server, backend_address(backend));
+        return is_same_server(server, backend_address(backend));
     });
     return found == config.backends.end() ? nullptr : &*found;
 }
@@ -179,14 +178,14 @@ class InitCommand {
     Status load_draft();
     Status write_files();
     Status write_password_files();
-    const SilentServer *find_unreachable(const ServerAddress &server) const;
+    const UnreachableServer *find_unreachable(const ServerAddress &server) const;
     void check_logins();
     void check_operations();
     void report_unreachable_servers();
     void report_remaining_work();
     void report_unreadable_files();
-    std::vector<DraftPart> parts() const;
-    Result<ServerLink> connect_as_admin(const ServerAddress &server) const;
+    std::vector<ConfigSection> parts() const;
+    Result<BlockingConnection> connect_as_admin(const ServerAddress &server) const;
     bool may_create_superuser() const;
     bool wants_commands() const;
 
@@ -194,11 +193,11 @@ class InitCommand {
     std::string config_file_;
     OwnRoles own_;
     std::string api_secret_;
-    ServiceStarter starter_ = ServiceStarter::nobody;
+    ServiceStarter starter_ = ServiceStarter::none;
     ServiceOwner owner_;
-    PresentConfiguration present_;
-    GivenCluster cluster_;
-    std::vector<ServerPortrait> former_nodes_; // see NodeDraft::former
+    ExistingConfig present_;
+    InspectedCluster cluster_;
+    std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
     std::string new_roles_; // describes the created roles, for the report
     std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
@@ -235,7 +234,7 @@ Status InitCommand::run() {
         Status written = write_files();
         if (written) {
             printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
-                   role_script(role_needs(config_, own_)).c_str());
+                   role_script(required_roles(config_, own_)).c_str());
             add_to_do("have a superuser run the SQL; then run \"pgbalancer init\" without arguments to find the "
                       "standbys and start pgbalancer");
         }
@@ -283,7 +282,7 @@ Status InitCommand::read_existing_config() {
         }
         text = file->text.view();
     }
-    auto present = understand_configuration(config_file_, std::move(text));
+    auto present = parse_existing_config(config_file_, std::move(text));
     if (!present) {
         return present.error();
     }
@@ -291,39 +290,38 @@ Status InitCommand::read_existing_config() {
     // Keep the role names from an earlier run, which may have had another --role.
     const std::string &former = present_.config.health_check_user;
     own_.user = !former.empty() && present_.config.cluster_admin_user == former + "_admin" ? former : own_.user;
-    starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::nobody;
+    starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::none;
     auto owner = find_service_owner(present_.config.work_dir);
     if (!owner) {
         return owner.error();
     }
     owner_ = std::move(*owner);
-    return provide_parent(config_file_);
+    return create_parent_directory(config_file_);
 }
 
 Status InitCommand::examine_cluster() {
-    GivenLogin login(options_.conninfo.empty() ? configured_login(present_.config) : options_.conninfo,
-                     prompt_password);
+    InitLogin login(options_.conninfo.empty() ? configured_login(present_.config) : options_.conninfo, prompt_password);
     if (Status good = login.check(); !good) {
         return good;
     }
-    auto cluster = look_at_cluster(login, present_.config);
+    auto cluster = inspect_cluster(login, present_.config);
     if (!cluster) {
         return cluster.error();
     }
     cluster_ = std::move(*cluster);
     own_.database = cluster_.primary.database();
-    if (!present_.says("health_check_password")) {
-        own_.user = name_free_of_standbys(cluster_.primary, own_.user);
+    if (!present_.sets("health_check_password")) {
+        own_.user = role_name_unused_by_standbys(cluster_.primary, own_.user);
     }
     tls_ = login.tls();
-    for (ServerPortrait &member : cluster_.members) {
+    for (ServerInfo &member : cluster_.members) {
         member.address = address_for_roles(member);
     }
     return Ok{};
 }
 
 Status InitCommand::use_named_servers() {
-    const GivenLogin login(options_.conninfo, prompt_password);
+    const InitLogin login(options_.conninfo, prompt_password);
     if (Status good = login.check(); !good) {
         return good;
     }
@@ -333,17 +331,17 @@ Status InitCommand::use_named_servers() {
         if (server.host.empty()) {
             return Error{"--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2"};
         }
-        const auto same = [&](const ServerAddress &other) { return lead_to_one_server(server, other); };
+        const auto same = [&](const ServerAddress &other) { return is_same_server(server, other); };
         const BackendConfig *node = node_at(present_.config, server);
-        if (std::ranges::none_of(cluster_.members, same, &ServerPortrait::address)) {
+        if (std::ranges::none_of(cluster_.members, same, &ServerInfo::address)) {
             cluster_.members.emplace_back().address = node != nullptr ? backend_address(*node) : server;
-            cluster_.members.back().asked_by_superuser = true;
+            cluster_.members.back().login_is_superuser = true;
         }
     }
     return Ok{};
 }
 
-bool InitCommand::may_create_superuser() const { return cluster_.members.front().asked_by_superuser; }
+bool InitCommand::may_create_superuser() const { return cluster_.members.front().login_is_superuser; }
 
 // Returns true if the server commands should be configured. That needs the data directories, read by a superuser.
 bool InitCommand::wants_commands() const {
@@ -351,9 +349,9 @@ bool InitCommand::wants_commands() const {
            !cluster_.members.front().data_directory.empty();
 }
 
-std::vector<DraftPart> InitCommand::parts() const {
-    const bool has_directories = is_usual_file(config_file_) || present_.says("work_dir");
-    std::vector<DraftPart> parts{
+std::vector<ConfigSection> InitCommand::parts() const {
+    const bool has_directories = is_default_config_file(config_file_) || present_.sets("work_dir");
+    std::vector<ConfigSection> parts{
         draft_nodes(present_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
         draft_logins(present_, own_, cluster_.manager.empty() && may_create_superuser()),
         draft_server_tls(tls_),
@@ -368,9 +366,9 @@ std::vector<DraftPart> InitCommand::parts() const {
                          .settings = {{"listen_addresses", options_.listen}}});
     }
     if (!has_directories) {
-        parts.push_back(draft_own_places());
+        parts.push_back(draft_state_paths());
     }
-    if (starter_ == ServiceStarter::nobody && geteuid() == 0) {
+    if (starter_ == ServiceStarter::none && geteuid() == 0) {
         parts.push_back({.comment = "The account that pgbalancer switches to when root starts it.",
                          .settings = {{"pgbalancer_user", owner_.name}}});
     }
@@ -384,19 +382,19 @@ std::vector<DraftPart> InitCommand::parts() const {
 
 // Builds text_ and config_. config_ lists the nodes even with backend_discovery, because the later checks need them.
 Status InitCommand::load_draft() {
-    std::vector<DraftPart> all = parts();
-    auto text = with_parts(present_, all);
+    std::vector<ConfigSection> all = parts();
+    auto text = append_sections(present_, all);
     if (!text) {
         return text.error();
     }
     config_ = std::move(*load_config_text(*text, config_file_).config);
-    if (present_.says("backend_discovery")) {
+    if (present_.sets("backend_discovery")) {
         all.erase(all.begin());
-        text = with_parts(present_, all);
+        text = append_sections(present_, all);
     } else if (!discovery_.empty()) {
         all.front() = {.comment = "pgbalancer gets the list of servers from Patroni. Patroni chooses the primary.",
                        .settings = {{"backend_discovery", discovery_}}};
-        text = with_parts(present_, all);
+        text = append_sections(present_, all);
     }
     if (!text) {
         return text.error();
@@ -407,12 +405,13 @@ Status InitCommand::load_draft() {
 
 Status InitCommand::create_roles() {
     const ServerAddress &primary = cluster_.members.front().address;
-    if (accepts_all(config_, primary)) {
+    if (accepts_all_logins(config_, primary)) {
         return Ok{};
     }
-    const RoleNeeds needs = role_needs(config_, own_);
-    const Passwords passwords = present_.says("health_check_password") ? Passwords::known_before : Passwords::made_now;
-    if (const Status made = provide_roles(cluster_.primary, needs, passwords); !made) {
+    const RequiredRoles needs = required_roles(config_, own_);
+    const Passwords passwords =
+        present_.sets("health_check_password") ? Passwords::from_configuration : Passwords::newly_generated;
+    if (const Status made = create_or_alter_roles(cluster_.primary, needs, passwords); !made) {
         const char *hint =
             "\nIf you have no superuser login, print the SQL for your administrator: pgbalancer init --print-sql";
         return make_error("could not create the roles on {}: {}{}", name_of(primary), made.error().message,
@@ -420,32 +419,33 @@ Status InitCommand::create_roles() {
     }
     new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
                  (needs.admin.empty() ? "" : "the superuser " + needs.admin);
-    await_replicas(cluster_.primary);
+    wait_for_standbys(cluster_.primary);
     return Ok{};
 }
 
-Result<ServerLink> InitCommand::connect_as_admin(const ServerAddress &server) const {
+Result<BlockingConnection> InitCommand::connect_as_admin(const ServerAddress &server) const {
     BackendConfig backend = config_.backends.front();
     backend.hostname = server.host;
     backend.port = server.port;
     LoginAttempt attempt = log_in(backend, admin_login(config_), kInitLoginTimeout);
-    return attempt.problem.empty() ? Result<ServerLink>(ServerLink(std::move(attempt.connection), server))
-                                   : Error{judge_refusal(attempt.problem, attempt.needs_password).reason};
+    return attempt.problem.empty()
+               ? Result<BlockingConnection>(BlockingConnection(std::move(attempt.connection), server))
+               : Error{classify_login_failure(attempt.problem, attempt.needs_password).reason};
 }
 
 // Matches the configured nodes with the servers that were found, which the configuration may know by other names.
 void InitCommand::match_configured_nodes() {
-    std::map<std::string, const BackendConfig *> known; // keyed by ServerPortrait::instance
+    std::map<std::string, const BackendConfig *> known; // keyed by ServerInfo::instance
     for (const BackendConfig &backend : present_.config.backends) {
         const ServerAddress address = backend_address(backend);
         const auto link =
-            find_unreachable(address) == nullptr ? connect_as_admin(address) : Result<ServerLink>(Error{});
-        const auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            find_unreachable(address) == nullptr ? connect_as_admin(address) : Result<BlockingConnection>(Error{});
+        const auto portrait = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
         if (!portrait) {
             continue;
         }
         const auto [first, is_first] = known.emplace(portrait->instance, &backend);
-        const auto member = std::ranges::find(cluster_.members, portrait->instance, &ServerPortrait::instance);
+        const auto member = std::ranges::find(cluster_.members, portrait->instance, &ServerInfo::instance);
         if (!is_first) {
             add_to_do("{} is the same server as {}: remove one of them from {}", configured_node_label(backend),
                       configured_node_label(*first->second), config_file_);
@@ -453,7 +453,7 @@ void InitCommand::match_configured_nodes() {
             member->address = address;
         } else if (portrait->cluster == cluster_.members.front().cluster && portrait->in_recovery) {
             cluster_.members.push_back(*portrait);
-        } else if (std::ranges::find(cluster_.former, portrait->instance, &ServerPortrait::instance) ==
+        } else if (std::ranges::find(cluster_.former, portrait->instance, &ServerInfo::instance) ==
                    cluster_.former.end()) {
             add_to_do("{} is not a standby of {}: {}", configured_node_label(backend),
                       name_of(cluster_.members.front().address), recovery_hint(config_, backend));
@@ -462,7 +462,7 @@ void InitCommand::match_configured_nodes() {
             }
         }
     }
-    for (const ServerPortrait &former : cluster_.former) {
+    for (const ServerInfo &former : cluster_.former) {
         const std::string primary = name_of(cluster_.members.front().address);
         if (const BackendConfig *node = node_at(present_.config, former.address)) {
             former_nodes_.emplace_back(former).address = backend_address(*node);
@@ -476,22 +476,22 @@ void InitCommand::match_configured_nodes() {
     }
 }
 
-const SilentServer *InitCommand::find_unreachable(const ServerAddress &server) const {
-    const auto found = std::ranges::find(cluster_.silent, server, &SilentServer::address);
+const UnreachableServer *InitCommand::find_unreachable(const ServerAddress &server) const {
+    const auto found = std::ranges::find(cluster_.silent, server, &UnreachableServer::address);
     return found == cluster_.silent.end() ? nullptr : &*found;
 }
 
 void InitCommand::find_standbys() {
     match_configured_nodes();
-    Membership found = find_members(std::move(cluster_.members),
-                                    [this](const ServerAddress &server) { return connect_as_admin(server); });
+    MemberSearchResult found = find_members(std::move(cluster_.members),
+                                            [this](const ServerAddress &server) { return connect_as_admin(server); });
     cluster_.members = std::move(found.members);
-    for (const HiddenMember &standby : found.hidden) {
+    for (const UnreachableStandby &standby : found.hidden) {
         add_to_do("the standby \"{}\" at {} could not be reached: {}", standby.name, standby.place.host,
                   unreachable_standby_hint(standby, cluster_.members.front().address));
     }
-    for (ServerPortrait &member : cluster_.members) {
-        member.address = node_at(present_.config, member.address) == nullptr ? quickest_way(member) : member.address;
+    for (ServerInfo &member : cluster_.members) {
+        member.address = node_at(present_.config, member.address) == nullptr ? fastest_address(member) : member.address;
         add_done(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
     }
     if (!new_roles_.empty()) {
@@ -503,16 +503,16 @@ void InitCommand::detect_cluster_manager() {
     if (cluster_.manager.empty()) {
         return;
     }
-    if (cluster_.manager == "Patroni" && !present_.says("backend_discovery") && !present_.says("backend_hostname0")) {
+    if (cluster_.manager == "Patroni" && !present_.sets("backend_discovery") && !present_.sets("backend_hostname0")) {
         std::vector<std::string> hosts;
-        for (const ServerPortrait &member : cluster_.members) {
+        for (const ServerInfo &member : cluster_.members) {
             hosts.push_back(member.address.host);
         }
         discovery_ = find_patroni(hosts);
     }
     add_done("Managed by",
              cluster_.manager + ": pgbalancer uses the primary that this tool chooses, and never promotes a standby");
-    if (cluster_.manager == "Patroni" && discovery_.empty() && !present_.says("backend_discovery")) {
+    if (cluster_.manager == "Patroni" && discovery_.empty() && !present_.sets("backend_discovery")) {
         add_to_do(
             "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "
             "{} and remove the servers there, so that pgbalancer follows Patroni without delay",
@@ -523,10 +523,11 @@ void InitCommand::detect_cluster_manager() {
 void InitCommand::check_logins() {
     for (const BackendConfig &backend : config_.backends) {
         const ServerAddress server = backend_address(backend);
-        const SilentServer *silent = find_unreachable(server);
-        for (const NeededLogin &needed : needed_logins(config_, backend)) {
-            const LoginOpinion result = silent != nullptr ? LoginOpinion{.reason = silent->reason, .is_silent = true}
-                                                          : try_login(config_, backend, needed, kInitLoginTimeout);
+        const UnreachableServer *silent = find_unreachable(server);
+        for (const RequiredLogin &needed : required_logins(config_, backend)) {
+            const LoginTestResult result = silent != nullptr
+                                               ? LoginTestResult{.reason = silent->reason, .is_silent = true}
+                                               : try_login(config_, backend, needed, kInitLoginTimeout);
             if (result.verdict == LoginVerdict::accepted) {
                 continue;
             }
@@ -536,7 +537,7 @@ void InitCommand::check_logins() {
                           configured_node_label(backend), result.reason);
                 break;
             }
-            const auto admission = missing_admission(server, result.reason);
+            const auto admission = hba_advice(server, result.reason);
             add_to_do("{} failed the login test for role {}: {}", name_of(server), needed.login.user,
                       admission.value_or(result.reason));
             if (admission) {
@@ -547,7 +548,7 @@ void InitCommand::check_logins() {
 }
 
 void InitCommand::check_operations() {
-    if (wants_commands() && !present_.says("recovery_command") && config_.recovery_command.empty()) {
+    if (wants_commands() && !present_.sets("recovery_command") && config_.recovery_command.empty()) {
         add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
                   "\n    Install the program, and run \"pgbalancer init\" again",
                   server_program_path());
@@ -562,7 +563,7 @@ void InitCommand::check_operations() {
 
 // Reports the servers that were named, but were not added to the configuration because they did not answer.
 void InitCommand::report_unreachable_servers() {
-    for (const SilentServer &silent : cluster_.silent) {
+    for (const UnreachableServer &silent : cluster_.silent) {
         if (node_at(config_, silent.address) == nullptr) {
             add_to_do(
                 "{} cannot be reached and was not added: {}\n    Run \"pgbalancer init\" again when the server answers",
@@ -574,7 +575,7 @@ void InitCommand::report_unreachable_servers() {
 void InitCommand::report_remaining_work() {
     report_unreadable_files();
     {
-        const BorrowedAccount as_service(owner_.user, owner_.group);
+        const ScopedAccount as_service(owner_.user, owner_.group);
         for (const std::string &problem : find_setup_problems(config_)) {
             add_to_do("{}", problem);
         }
@@ -583,7 +584,7 @@ void InitCommand::report_remaining_work() {
         add_to_do("these roles have no password, so they cannot log in through pgbalancer: {}",
                   fmt::join(cluster_.without_password, ", "));
     }
-    if (std::ranges::all_of(config_.listen_addresses, names_own_machine)) {
+    if (std::ranges::all_of(config_.listen_addresses, is_local_host)) {
         add_to_do("to accept clients from other machines, set listen_addresses = '*' in {} and restart pgbalancer",
                   config_file_);
     }
@@ -592,7 +593,7 @@ void InitCommand::report_remaining_work() {
 Status InitCommand::write_files() {
     for (const std::string &directory :
          {config_.work_dir, std::string(std::filesystem::path(config_.pid_file_name).parent_path())}) {
-        if (Status made = provide_directory(directory, owner_); !made) {
+        if (Status made = create_service_directory(directory, owner_); !made) {
             return made;
         }
     }
@@ -600,7 +601,7 @@ Status InitCommand::write_files() {
         return written;
     }
     add_done("Written", config_file_);
-    return write_for_service(config_file_, text_, owner_, FileRight::read);
+    return write_for_service(config_file_, text_, owner_, FileAccess::read);
 }
 
 Status InitCommand::write_password_files() {
@@ -608,7 +609,7 @@ Status InitCommand::write_password_files() {
     if (is_missing(config_.pool_passwd)) {
         const char *text = "# One user:secret line for each user whose password is not fetched from the servers. To "
                            "add one: pgbalancer passwd USER\n";
-        if (Status written = write_for_service(config_.pool_passwd, text, owner_, FileRight::write); !written) {
+        if (Status written = write_for_service(config_.pool_passwd, text, owner_, FileAccess::write); !written) {
             return written;
         }
     }
@@ -620,14 +621,14 @@ Status InitCommand::write_password_files() {
                                      host_and_port(config_.rest_api_hostname, config_.rest_api_port), password));
     return write_for_service(config_.rest_api_users_file,
                              fmt::format("admin:admin:{}\n", format_verifier(new_verifier(password))), owner_,
-                             FileRight::write);
+                             FileAccess::write);
 }
 
 // Reports the TLS files for server connections that the service's account cannot read.
 void InitCommand::report_unreadable_files() {
     for (const std::string *path :
          {&config_.backend_ssl_ca_cert, &config_.backend_ssl_crl_file, &config_.backend_ssl_cert}) {
-        const BorrowedAccount borrowed(owner_.user, owner_.group);
+        const ScopedAccount borrowed(owner_.user, owner_.group);
         if (borrowed && !path->empty() && *path != kSystemAuthorities &&
             faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
             add_to_do("the service runs as {}, and that account cannot read {}", owner_.name, *path);

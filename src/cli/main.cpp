@@ -27,7 +27,7 @@ int main(int argc, char **argv) {
     case Command::passwd: return run_passwd(*line);
     case Command::hba_test: return run_hba_test(*line);
     case Command::import: return run_import(*line);
-    case Command::run_command: return run_outside_command();
+    case Command::run_command: return run_command_service();
     case Command::init:
         title.set("init"); // hides the arguments from ps: a connection string may contain a password
         return run_init(*line);

@@ -100,7 +100,7 @@ int run_serve(const CommandLine &line, ProcessTitle &title) {
     ConfigLoad load = load_configuration(line);
     // Get the passphrase before becoming a daemon, because the user may have to type it on the terminal.
     if (!load.config || !succeeded(become_service_account(*load.config, AccountFor::service)) ||
-        !succeeded(learn_passphrase(*load.config))) {
+        !succeeded(read_ssl_passphrase(*load.config))) {
         return kExitDoNotRestart;
     }
     if (line.foreground) {
@@ -115,10 +115,10 @@ int run_serve(const CommandLine &line, ProcessTitle &title) {
     if (!notice) {
         return report_error(make_error("could not start as a daemon: {}", notice.error().message));
     }
-    const ServiceEnd end = run_service(std::move(load), title, *notice);
+    const ServiceExit end = run_service(std::move(load), title, *notice);
     // This notice has an effect only if the service never became ready.
-    notice->tell(end.exit_code != 0 ? end.exit_code : 1,
-                 end.failure.empty() ? "stopped before startup was complete" : end.failure);
+    notice->report(end.exit_code != 0 ? end.exit_code : 1,
+                   end.failure.empty() ? "stopped before startup was complete" : end.failure);
     return end.exit_code;
 }
 

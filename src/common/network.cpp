@@ -188,7 +188,7 @@ bool AddressRange::contains(const PeerAddress &address) const {
 
 // ---- This machine's addresses ----
 
-bool names_own_machine(std::string_view host) {
+bool is_local_host(std::string_view host) {
     return host == "localhost" || host == "::1" || host.starts_with("127.") || host.starts_with('/');
 }
 
@@ -209,8 +209,9 @@ bool is_own_name(std::string_view host) {
     }
     const std::string_view name(buffer);
     const bool both_whole = host.find('.') != std::string_view::npos && name.find('.') != std::string_view::npos;
-    return !host.empty() && (both_whole ? same_word(host, name)
-                                        : same_word(host.substr(0, host.find('.')), name.substr(0, name.find('.'))));
+    return !host.empty() &&
+           (both_whole ? equals_ignoring_case(host, name)
+                       : equals_ignoring_case(host.substr(0, host.find('.')), name.substr(0, name.find('.'))));
 }
 
 std::string own_address_towards(const std::string &host, uint16_t port) {

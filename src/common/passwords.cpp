@@ -253,7 +253,7 @@ bool lower_hex(std::string_view text) { return text.find_first_not_of("012345678
 bool seems_md5(std::string_view text) {
     constexpr size_t kPrefix = 3;
     constexpr size_t kLeastDigits = 24;
-    return text.size() >= kPrefix + kLeastDigits && same_word(text.substr(0, kPrefix), "md5") &&
+    return text.size() >= kPrefix + kLeastDigits && equals_ignoring_case(text.substr(0, kPrefix), "md5") &&
            lower_hex(lower_case(text.substr(kPrefix, kLeastDigits)));
 }
 
@@ -310,7 +310,7 @@ Result<Secret> parse_secret(std::string_view text) {
     if (text.starts_with("TEXT")) {
         return plain_secret(text.substr(4));
     }
-    if (same_word(text.substr(0, kVerifierPrefix.size()), kVerifierPrefix)) {
+    if (equals_ignoring_case(text.substr(0, kVerifierPrefix.size()), kVerifierPrefix)) {
         return parse_verifier(text.starts_with(kVerifierPrefix) ? text.substr(kVerifierPrefix.size()) : "");
     }
     if (text.starts_with("AES")) {
@@ -431,7 +431,7 @@ bool is_pgpass_line(std::string_view line) {
 
 // ---- Masking passwords in other text, before it is logged or returned ----
 
-bool holds_password(std::string_view text) {
+bool contains_password(std::string_view text) {
     constexpr std::array<std::string_view, 4> kAssignments{"password=", "passwd=", "secret=", "secrets="};
     std::string packed = lower_case(text);
     std::erase_if(packed, is_space);

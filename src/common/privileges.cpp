@@ -89,7 +89,7 @@ bool may_set_addresses() {
 
 void drop_network_capabilities() { drop_capabilities(kNetwork); }
 
-void give_up_file_rights() {
+void drop_file_capabilities() {
     if (geteuid() != 0) {
         drop_capabilities({CAP_DAC_READ_SEARCH, CAP_NET_BIND_SERVICE});
     }
@@ -175,7 +175,7 @@ std::string private_key_name(const std::string &path) {
 }
 
 // Format of each key: a line with its path, a line with owner, mode and size, and then its text.
-std::string guarded_keys_text() {
+std::string root_keys_text() {
     std::string text;
     for (const auto &[path, key] : root_keys()) {
         const std::string_view content = key.file.text.view();

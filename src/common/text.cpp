@@ -36,7 +36,9 @@ bool has_shape(std::string_view text, std::string_view shape) {
     return true;
 }
 
-bool is_utc(std::string_view zone) { return same_word(zone, "Z") || same_word(zone, "UTC") || same_word(zone, "GMT"); }
+bool is_utc(std::string_view zone) {
+    return equals_ignoring_case(zone, "Z") || equals_ignoring_case(zone, "UTC") || equals_ignoring_case(zone, "GMT");
+}
 
 // A sign and two or four digits, perhaps with a colon.
 bool is_offset(std::string_view text) {
@@ -99,7 +101,7 @@ std::string_view trimmed(std::string_view text) {
     return text;
 }
 
-bool same_word(std::string_view a, std::string_view b) {
+bool equals_ignoring_case(std::string_view a, std::string_view b) {
     return std::ranges::equal(a, b, [](char x, char y) { return lower(x) == lower(y); });
 }
 
@@ -321,7 +323,7 @@ std::string_view without_outer_blanks(std::string_view text) {
     return text;
 }
 
-bool is_enclosed_otherwise(std::string_view text) {
+bool has_foreign_quotes(std::string_view text) {
     return text.size() >= 2 && text.front() == text.back() && (text.front() == '"' || text.front() == '`');
 }
 

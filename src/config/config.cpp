@@ -44,8 +44,8 @@ bool is_tag_name(std::string_view text) {
 }
 
 std::variant<bool, double, std::string> typed(std::string_view text) {
-    if (same_word(text, "true") || same_word(text, "false")) {
-        return same_word(text, "true");
+    if (equals_ignoring_case(text, "true") || equals_ignoring_case(text, "false")) {
+        return equals_ignoring_case(text, "true");
     }
     double number = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
@@ -89,7 +89,8 @@ Result<Ok, std::string> NodeTags::add(NodeTag tag) {
         return fmt::format("has a tag name with characters other than letters, digits, '_', '-' and '.': \"{}\"",
                            printable(tag.name));
     }
-    const auto *const flag = std::ranges::find_if(kFlags, [&tag](auto known) { return same_word(known, tag.name); });
+    const auto *const flag =
+        std::ranges::find_if(kFlags, [&tag](auto known) { return equals_ignoring_case(known, tag.name); });
     if (flag != std::end(kFlags)) {
         tag.name = *flag;
         if (!std::holds_alternative<bool>(tag.value)) {

@@ -29,47 +29,46 @@ const BackendConfig *find_backend(const Config &config, int node) {
 
 // Puts the nodes at the indexes that the supervisor has assigned (`next.places`).
 std::vector<BackendConfig> use_assigned_slots(const Config &running, const Config &next) {
-    std::vector<BackendConfig> places = running.backends;
-    places.resize(next.places.size());
-    for (size_t i = 0; i < places.size(); i++) {
-        const bool unchanged = i < running.backends.size() && !places[i].removed && places[i].id == next.places[i];
-        const BackendConfig *node = unchanged ? &running.backends[i] : find_backend(next, next.places[i]);
+    std::vector<BackendConfig> slots = running.backends;
+    slots.resize(next.slots.size());
+    for (size_t i = 0; i < slots.size(); i++) {
+        const bool unchanged = i < running.backends.size() && !slots[i].removed && slots[i].id == next.slots[i];
+        const BackendConfig *node = unchanged ? &running.backends[i] : find_backend(next, next.slots[i]);
         if (node != nullptr) {
-            places[i] = *node;
+            slots[i] = *node;
         }
-        places[i].removed = node == nullptr;
+        slots[i].removed = node == nullptr;
     }
-    return places;
+    return slots;
 }
 
 // Assigns an index to each node. A removed node keeps its index while any process may still use it. A new node takes a
 // vacant index, or is appended.
 std::vector<BackendConfig> assign_slots(const Config &running, const Config &next) {
-    if (!next.places.empty()) {
+    if (!next.slots.empty()) {
         return use_assigned_slots(running, next);
     }
-    std::vector<BackendConfig> places = running.backends;
-    for (BackendConfig &slot : places) {
+    std::vector<BackendConfig> slots = running.backends;
+    for (BackendConfig &slot : slots) {
         slot.removed = std::ranges::none_of(
             next.backends, [&slot](const BackendConfig &backend) { return is_same_node(backend, slot); });
         slot.vacant = slot.vacant && slot.removed;
     }
     for (const BackendConfig &backend : next.backends) {
-        if (std::ranges::any_of(places,
-                                [&backend](const BackendConfig &slot) { return is_same_node(backend, slot); })) {
+        if (std::ranges::any_of(slots, [&backend](const BackendConfig &slot) { return is_same_node(backend, slot); })) {
             continue;
         }
-        if (const auto vacant = std::ranges::find_if(places, &BackendConfig::vacant); vacant != places.end()) {
+        if (const auto vacant = std::ranges::find_if(slots, &BackendConfig::vacant); vacant != slots.end()) {
             *vacant = backend;
         } else {
-            places.push_back(backend);
+            slots.push_back(backend);
         }
     }
-    return places;
+    return slots;
 }
 
 bool slots_suffice(const Config &running, const Config &next) {
-    return assign_slots(running, next).size() <= running.backend_places;
+    return assign_slots(running, next).size() <= running.backend_slots;
 }
 
 bool inherits_global(const Parameter &parameter, const ConstConfigPart &part) {

@@ -176,7 +176,7 @@ void check_authentication(const ConfigCheck &check) {
         }
         return;
     }
-    if (std::ranges::all_of(config.listen_addresses, names_own_machine)) {
+    if (std::ranges::all_of(config.listen_addresses, is_local_host)) {
         return;
     }
     check.problems.warning(line, "{}",
@@ -255,11 +255,10 @@ void check_failover(const ConfigCheck &check) {
             0, "cluster_admin_user is not set: a failover will use health_check_user, which must then be a superuser");
     }
     const auto local = std::ranges::find_if(config.backends, [](const BackendConfig &backend) {
-        return may_become_primary(backend) && backend.replication_hostname.empty() &&
-               names_own_machine(backend.hostname);
+        return may_become_primary(backend) && backend.replication_hostname.empty() && is_local_host(backend.hostname);
     });
     const bool others = std::ranges::any_of(config.backends, [](const BackendConfig &backend) {
-        return !backend.hostname.empty() && !backend.removed && !names_own_machine(backend.hostname);
+        return !backend.hostname.empty() && !backend.removed && !is_local_host(backend.hostname);
     });
     if (local != config.backends.end() && others) {
         const std::string name = numbered_name(kBackendHostname, local->id);
@@ -341,7 +340,7 @@ bool is_numeric(std::string_view address) {
 // Returns true if listening on `one` certainly conflicts with `other`. Other host names may resolve to anything.
 bool covers(std::string_view one, std::string_view other) {
     const bool loopback = one == "localhost" && (other == "127.0.0.1" || other == "::1");
-    return one == "*" || same_word(one, other) || loopback ||
+    return one == "*" || equals_ignoring_case(one, other) || loopback ||
            (one == "0.0.0.0" && (other == "localhost" || (is_numeric(other) && !is_ipv6(other)))) ||
            (one == "::" && is_ipv6(other));
 }
@@ -539,7 +538,7 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
         return warning("the value is not valid UTF-8: save the file as UTF-8");
     }
     // A password may really contain such quotes, so a secret gets only a warning.
-    if (setting.bare && is_enclosed_otherwise(value) && parameter.info().form != TypeInfo::list) {
+    if (setting.bare && has_foreign_quotes(value) && parameter.info().form != TypeInfo::list) {
         return FormProblem{"only single quotes can enclose a value; other quotes count as part of the value",
                            parameter.is_text(TextKind::secret) ? ConfigSeverity::warning : ConfigSeverity::error};
     }

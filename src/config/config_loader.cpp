@@ -38,7 +38,7 @@ bool exists(const std::string &path) {
 bool is_yaml(std::string_view path) {
     const size_t dot = path.rfind('.');
     return dot != std::string_view::npos &&
-           (same_word(path.substr(dot), ".yaml") || same_word(path.substr(dot), ".yml"));
+           (equals_ignoring_case(path.substr(dot), ".yaml") || equals_ignoring_case(path.substr(dot), ".yml"));
 }
 
 std::string absolute(const std::string &path) {
@@ -212,11 +212,11 @@ class ConfigBuilder {
                                            : origin.line == 0           ? "API"
                                                               : fmt::format("{}:{}", config_.source_path, origin.line));
             }
-            config_.backend_places =
+            config_.backend_slots =
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
             load.config = std::move(config_);
         } else if (complete_ && instance_is_known_) {
-            load.flawed = std::move(config_);
+            load.partial_config = std::move(config_);
         }
         load.problems = problems_.take();
         std::ranges::move(other_problems_, std::back_inserter(load.problems));
@@ -352,7 +352,7 @@ ConfigLoad load_config_text(std::string_view text, const std::string &path) {
     builder.check();
     ConfigLoad load = builder.finish(std::string(text));
     if (load.config) {
-        load.config->places = parts.places;
+        load.config->slots = parts.slots;
     }
     return load;
 }
@@ -387,7 +387,7 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
     const ConfigText parts{.file = std::move(*text),
                            .overrides = changed ? *changed : "",
                            .members = members_text(builder.config().members),
-                           .places = {},
+                           .slots = {},
                            .own_number = own_number,
                            .variables = config_variables_text(variables)};
     return builder.finish(parts.joined());
@@ -395,7 +395,7 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
 
 std::string ConfigText::joined() const {
     std::string text = file + kBorder + overrides + kBorder + members + kBorder;
-    for (const int number : places) {
+    for (const int number : slots) {
         text += std::to_string(number) + " ";
     }
     text +=
@@ -412,17 +412,17 @@ ConfigText ConfigText::split(std::string_view text) {
     parts.file = take_until(text, kBorder);
     parts.overrides = take_until(text, kBorder);
     parts.members = take_until(text, kBorder);
-    std::string_view places = take_until(text, kBorder);
+    std::string_view slots = take_until(text, kBorder);
     parts.own_number = parse_number<int>(take_until(text, kBorder)).value_or(-1);
     parts.variables = take_until(text, kBorder);
     parts.keys = text;
-    while (const auto number = parse_number<int>(take_until(places, ' '))) {
-        parts.places.push_back(*number);
+    while (const auto number = parse_number<int>(take_until(slots, ' '))) {
+        parts.slots.push_back(*number);
     }
     return parts;
 }
 
-std::vector<int> places_of(const Config &config) {
+std::vector<int> slots_of(const Config &config) {
     std::vector<int> numbers;
     for (const BackendConfig &backend : config.backends) {
         numbers.push_back(backend.removed ? -1 : backend.id);

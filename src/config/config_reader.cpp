@@ -336,7 +336,7 @@ class YamlReader {
 
     void read_parameter(std::string name, int line) {
         const auto *group =
-            std::ranges::find_if(kGroups, [&](const Group &known) { return same_word(name, known.key); });
+            std::ranges::find_if(kGroups, [&](const Group &known) { return equals_ignoring_case(name, known.key); });
         if (group != std::end(kGroups)) {
             read_group(*group);
         } else {
@@ -445,7 +445,7 @@ class YamlReader {
             if (!key.empty() && key.back() >= '0' && key.back() <= '9') { // the digits would merge with the appended id
                 problems_.error(key_line, "in {}, names must not end in a number", group.key);
                 skip_node();
-            } else if (same_word(key, "id")) {
+            } else if (equals_ignoring_case(key, "id")) {
                 std::string text;
                 number = read_scalar(key, text) ? parse_number_of(group.kind, text) : std::nullopt;
             } else {

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-using enum Fate;
+using enum ImportAction;
 using enum ForeignProgram;
 
 constexpr std::string_view kAlwaysWritten = "log lines already include this information";
@@ -279,8 +279,9 @@ std::string_view without_number(std::string_view name) {
 }
 
 bool fits(std::string_view known, std::string_view name) {
-    return known.ends_with('*') ? same_word(known.substr(0, known.size() - 1), name.substr(0, known.size() - 1))
-                                : same_word(known, name) || same_word(known, without_number(name));
+    return known.ends_with('*')
+               ? equals_ignoring_case(known.substr(0, known.size() - 1), name.substr(0, known.size() - 1))
+               : equals_ignoring_case(known, name) || equals_ignoring_case(known, without_number(name));
 }
 
 } // namespace
@@ -301,7 +302,8 @@ std::string_view name_of(ForeignProgram program) {
 bool is_pgbouncer_text(std::string_view text) {
     while (!text.empty()) {
         const std::string_view line = trimmed(take_until(text, '\n'));
-        if (same_word(line.substr(0, 11), "[databases]") || same_word(line.substr(0, 11), "[pgbouncer]")) {
+        if (equals_ignoring_case(line.substr(0, 11), "[databases]") ||
+            equals_ignoring_case(line.substr(0, 11), "[pgbouncer]")) {
             return true;
         }
     }

@@ -61,7 +61,7 @@ constexpr EnumWord kClientAuthMethods[] = {{"scram-sha-256", ClientAuthMethod::s
 constexpr EnumWord kLoadBalancePolicies[] = {{"random", LoadBalancePolicy::random},
                                              {"least-connections", LoadBalancePolicy::least_connections}};
 
-constexpr EnumWord kUseOfRing[] = {{"auto", UseOfRing::automatic}, {"off", UseOfRing::off}};
+constexpr EnumWord kIoUringModes[] = {{"auto", IoUringMode::automatic}, {"off", IoUringMode::off}};
 
 constexpr EnumWord kDisableOnWrite[] = {{"off", DisableOnWrite::off},
                                         {"transaction", DisableOnWrite::transaction},
@@ -167,7 +167,7 @@ constexpr Parameter kTable[] = {
     {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, kRestart,
      "Maximum number of server connections per worker, for all nodes together.",
      "Keep num_init_children x max_pool below the servers' max_connections, and leave room for pgbalancer's health and login checks."},
-    {"io_uring", pooling, choice<&Config::io_uring>(kUseOfRing), kReload,
+    {"io_uring", pooling, choice<&Config::io_uring>(kIoUringModes), kReload,
      "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
      "With auto, workers use io_uring if the kernel allows it; many containers do not. The startup log shows whether io_uring is "
      "used."},
@@ -590,7 +590,7 @@ constexpr Parameter kTable[] = {
     {"use_watchdog", watchdog, BoolType{&Config::use_watchdog}, kRestart,
      "Joins several pgbalancers into a cluster that elects a leader and agrees on the state of each node.",
      "See WATCHDOG.md."},
-    {"pgbalancer_node_id", watchdog, IntType{&Config::pgbalancer_node_id, -1, kMostPeers - 1}, kRestart,
+    {"pgbalancer_node_id", watchdog, IntType{&Config::pgbalancer_node_id, -1, kMaxPeers - 1}, kRestart,
      "Number of this pgbalancer: the N of its hostnameN.",
      "With -1, pgbalancer reads the number from a file named pgbalancer_node_id beside the configuration file. Without that file, "
      "pgbalancer picks the hostnameN that matches this machine."},

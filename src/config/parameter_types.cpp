@@ -36,14 +36,15 @@ Error out_of_range(const TypeInfo &type) { return make_error("is outside the ran
 
 Result<bool> BoolType::parse(RawValue raw) {
     const auto is_any_of = [raw](std::initializer_list<std::string_view> words) {
-        return std::ranges::any_of(words, [raw](std::string_view word) { return same_word(raw.text, word); });
+        return std::ranges::any_of(words,
+                                   [raw](std::string_view word) { return equals_ignoring_case(raw.text, word); });
     };
     const bool on = is_any_of({"on", "true", "yes", "1", "t", "y"});
     return on || is_any_of({"off", "false", "no", "0", "f", "n"}) ? Result(on) : Error{"is neither on nor off"};
 }
 
 Result<int> IntType::parse(RawValue raw) const {
-    if (automatic != nullptr && same_word(raw.text, "auto")) {
+    if (automatic != nullptr && equals_ignoring_case(raw.text, "auto")) {
         return std::clamp(automatic(), min, max);
     }
     const auto value = parse_integer(raw.text);
@@ -223,7 +224,8 @@ Result<std::vector<std::string>> ListType::parse(RawValue raw) const {
 namespace {
 
 const EnumWord *find_word(std::span<const EnumWord> words, std::string_view text) {
-    const auto found = std::ranges::find_if(words, [&](const EnumWord &word) { return same_word(word.text, text); });
+    const auto found =
+        std::ranges::find_if(words, [&](const EnumWord &word) { return equals_ignoring_case(word.text, text); });
     return found == words.end() ? nullptr : &*found;
 }
 
@@ -287,11 +289,11 @@ std::string PoolModesType::print(const Modes &modes) const {
 Result<BackendFlagsType::Flags> BackendFlagsType::parse(RawValue raw) {
     bool allows = false, disallows = false, always_primary = false;
     for (const std::string_view word : split_unquoted(raw.text, '|')) {
-        if (same_word(word, "ALLOW_TO_FAILOVER")) {
+        if (equals_ignoring_case(word, "ALLOW_TO_FAILOVER")) {
             allows = true;
-        } else if (same_word(word, "DISALLOW_TO_FAILOVER")) {
+        } else if (equals_ignoring_case(word, "DISALLOW_TO_FAILOVER")) {
             disallows = true;
-        } else if (same_word(word, "ALWAYS_PRIMARY")) {
+        } else if (equals_ignoring_case(word, "ALWAYS_PRIMARY")) {
             always_primary = true;
         } else if (!trimmed(raw.text).empty()) {
             return make_error("must consist of the flags {}, joined by '|'", info().range);
@@ -378,11 +380,11 @@ bool take_ratio(std::string_view &target, double &ratio) {
 }
 
 bool take_target(std::string_view target, RedirectEntry &entry) {
-    if (same_word(target, "primary")) {
+    if (equals_ignoring_case(target, "primary")) {
         entry.kind = RedirectEntry::Kind::primary;
         return true;
     }
-    if (same_word(target, "standby")) {
+    if (equals_ignoring_case(target, "standby")) {
         entry.kind = RedirectEntry::Kind::standby;
         return true;
     }

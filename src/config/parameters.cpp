@@ -47,7 +47,7 @@ NumberedName split_number(std::string_view name) {
 
 const Parameter *find_row(std::string_view name, bool numbered) {
     for (const Parameter &row : parameter_table()) {
-        if ((row.numbered() != Numbered::no) == numbered && same_word(row.name, name)) {
+        if ((row.numbered() != Numbered::no) == numbered && equals_ignoring_case(row.name, name)) {
             return &row;
         }
     }
@@ -62,9 +62,10 @@ ParameterRef with_number(const Parameter &row, std::string_view digits) {
 
 // Returns pgbalancer's name for another program's parameter, or an empty string if no parameter takes its values.
 std::string translated_name(const ForeignParameter &foreign, std::string_view name) {
-    const bool has_row = foreign.here.empty() || find_row(foreign.here, false) != nullptr;
-    const Parameter *numbered = has_row ? nullptr : find_row(foreign.here, true);
-    return numbered == nullptr ? std::string(foreign.here) : with_number(*numbered, split_number(name).digits).name();
+    const bool has_row = foreign.local_name.empty() || find_row(foreign.local_name, false) != nullptr;
+    const Parameter *numbered = has_row ? nullptr : find_row(foreign.local_name, true);
+    return numbered == nullptr ? std::string(foreign.local_name)
+                               : with_number(*numbered, split_number(name).digits).name();
 }
 
 std::set<int> numbers_in(const Config &config, Numbered kind) {
@@ -132,7 +133,7 @@ std::string nearest_name(std::string_view unknown) {
     return best;
 }
 
-int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodes - 1 : kMostPeers - 1; }
+int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodes - 1 : kMaxPeers - 1; }
 
 std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
     const auto number = parse_number<int>(digits);

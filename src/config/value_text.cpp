@@ -75,7 +75,7 @@ std::optional<uint64_t> parse_bytes(std::string_view text) {
         end_of_number = std::from_chars(end, end_of_text, part, std::chars_format::fixed).ptr;
     }
     const std::string_view unit = trimmed({end_of_number, static_cast<size_t>(end_of_text - end_of_number)});
-    const auto *const found = std::ranges::find_if(kSizeUnits, [&](auto u) { return same_word(u, unit); });
+    const auto *const found = std::ranges::find_if(kSizeUnits, [&](auto u) { return equals_ignoring_case(u, unit); });
     if (error == std::errc::invalid_argument || (found == std::end(kSizeUnits) && !unit.empty())) {
         return std::nullopt;
     }

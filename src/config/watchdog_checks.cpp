@@ -66,7 +66,7 @@ void check_peers(const ConfigCheck &check) {
     const Config &config = check.config;
     for (const PeerConfig &peer : config.peers) {
         const auto same = std::ranges::find_if(config.peers, [&peer](const PeerConfig &other) {
-            return same_word(other.hostname, peer.hostname) && other.wd_port == peer.wd_port;
+            return equals_ignoring_case(other.hostname, peer.hostname) && other.wd_port == peer.wd_port;
         });
         if (!peer.hostname.empty() && same->id != peer.id) {
             check.problems.error(std::max(check.line_of(numbered_name(kPeerHostname, peer.id)),
@@ -84,12 +84,12 @@ void check_peers(const ConfigCheck &check) {
 
 // Warns about a node with a local address, which means a different server on each machine.
 void check_servers(const ConfigCheck &check) {
-    if (std::ranges::all_of(check.config.peers, names_own_machine, &PeerConfig::hostname)) {
+    if (std::ranges::all_of(check.config.peers, is_local_host, &PeerConfig::hostname)) {
         return;
     }
     for (const BackendConfig &backend : check.config.backends) {
         const std::string name = numbered_name(kBackendHostname, backend.id);
-        if (!backend.hostname.empty() && names_own_machine(backend.hostname)) {
+        if (!backend.hostname.empty() && is_local_host(backend.hostname)) {
             check.warning(name,
                           "{} is a local address, so it means a different server on each machine: use an address that "
                           "all pgbalancers can reach",

@@ -20,7 +20,7 @@ constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
 
 } // namespace
 
-ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action) {
+ShellCommand expand_command(std::string_view command, const CommandNodes &nodes, std::string_view action) {
     const std::pair<char, std::string> values[] = {
         {'d', number_of(nodes.node)},
         {'h', host_of(nodes.node)},
@@ -76,7 +76,7 @@ ServerAddress replication_address(const BackendConfig &server) {
             .port = static_cast<uint16_t>(server.replication_port != 0 ? server.replication_port : server.port)};
 }
 
-Environment command_environment(const Config &config, const CommandSubject &subject) {
+EnvironmentVariables command_environment(const Config &config, const CommandSubject &subject) {
     const ServerLogin admin = admin_login(config);
     const BackendConfig *node = subject.node;
     const BackendConfig *primary = subject.primary;
@@ -111,8 +111,8 @@ std::string option_value(const std::vector<ConninfoOption> &options, std::string
     return found == options.end() ? "" : found->value;
 }
 
-bool may_lend_login(const Config &config, const std::string &conninfo) {
-    const auto options = options_in(conninfo);
+bool may_copy_conninfo(const Config &config, const std::string &conninfo) {
+    const auto options = parse_conninfo(conninfo);
     return options && !options->empty() &&
            (option_value(*options, "password").empty() || option_value(*options, "user") != admin_login(config).user);
 }

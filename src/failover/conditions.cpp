@@ -16,9 +16,9 @@ namespace {
 // The node whose conditions are checked, with access to its answers and to the other nodes.
 class CheckedNode {
   public:
-    CheckedNode(const AskedCluster &asked, int index) : cluster(asked), node(index) {}
+    CheckedNode(const ClusterAnswers &asked, int index) : cluster(asked), node(index) {}
 
-    const AskedCluster &cluster;
+    const ClusterAnswers &cluster;
     const int node;
 
     const BackendConfig &backend() const { return cluster.config.backends[static_cast<size_t>(node)]; }
@@ -51,8 +51,8 @@ class CheckedNode {
     }
 
   private:
-    const AskedNode &asked() const {
-        static const AskedNode unknown;
+    const ServerAnswers &asked() const {
+        static const ServerAnswers unknown;
         return node < 0 ? unknown : cluster.nodes[static_cast<size_t>(node)];
     }
 };
@@ -208,7 +208,7 @@ std::string too_few_can_store(const CheckedNode &subject) {
 std::string health_stays_silent(const CheckedNode &subject) {
     const SharedState *shared = subject.cluster.shared;
     return shared != nullptr && subject.cluster.config.child_response_timeout.count() == 0 &&
-                   shared->supervision().health_is_away.load(std::memory_order_relaxed)
+                   shared->supervision().health_unavailable.load(std::memory_order_relaxed)
                ? "a failure of the primary would not be detected: the health process does not respond and is not "
                  "restarted"
                : "";
@@ -596,7 +596,7 @@ unsigned possible_hindrances(const CheckedNode &subject) {
 
 } // namespace
 
-std::string conditions_question(const BackendConfig &server, QuestionScope scope) {
+std::string conditions_query(const BackendConfig &server, QueryScope scope) {
     std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
     for (const Condition &condition : kConditions) {
         if (!condition.query.empty() && (scope.superuser || !condition.needs_superuser) &&
@@ -660,8 +660,8 @@ Answers last_answers(const SharedState &shared, int node) {
     return answers;
 }
 
-AskedCluster last_answers(const SharedState &shared, const Config &config) {
-    AskedCluster cluster{.config = config, .shared = &shared};
+ClusterAnswers last_answers(const SharedState &shared, const Config &config) {
+    ClusterAnswers cluster{.config = config, .shared = &shared};
     // A node that a reload has just added may not be in this process's configuration yet.
     const int count = std::min(shared.node_count(), static_cast<int>(config.backends.size()));
     const int primary = shared.primary_node() >= 0 ? shared.primary_node() : shared.former_primary();
@@ -679,7 +679,7 @@ AskedCluster last_answers(const SharedState &shared, const Config &config) {
     return cluster;
 }
 
-std::vector<Problem> find_problems(const AskedCluster &cluster) {
+std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
     std::vector<Problem> problems;
     for (int node = 0; node < static_cast<int>(cluster.nodes.size()); node++) {
         const CheckedNode subject(cluster, node);

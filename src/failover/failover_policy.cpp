@@ -14,7 +14,7 @@ namespace {
 constexpr std::chrono::milliseconds kFirstRetry = 1s;
 constexpr std::chrono::milliseconds kLongestRetry = 1min;
 
-PrimaryCondition condition_of(const NodeSnapshot &former, bool left_half_way) {
+PrimaryCondition condition_of(const NodeSnapshot &former, bool switchover_interrupted) {
     switch (former.status) {
     case NodeStatus::down: return PrimaryCondition::down;
     case NodeStatus::connecting:
@@ -23,7 +23,7 @@ PrimaryCondition condition_of(const NodeSnapshot &former, bool left_half_way) {
         if (former.role != NodeRole::standby) {
             return PrimaryCondition::no_failover;
         }
-        return left_half_way ? PrimaryCondition::down : PrimaryCondition::waited_for;
+        return switchover_interrupted ? PrimaryCondition::down : PrimaryCondition::waited_for;
     case NodeStatus::draining:
     case NodeStatus::removed:
     case NodeStatus::detached: return PrimaryCondition::no_failover;
@@ -71,7 +71,7 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const Ba
     } else if (former < 0) {
         view.condition = condition_of_unknown(nodes);
     } else if (backends[static_cast<size_t>(former)].allow_to_failover) {
-        view.condition = condition_of(nodes[static_cast<size_t>(former)], past.left_half_way);
+        view.condition = condition_of(nodes[static_cast<size_t>(former)], past.switchover_interrupted);
     }
     return view;
 }
@@ -107,8 +107,8 @@ void PrimaryWatch::failed(std::chrono::nanoseconds now) {
     retry_at_ = now + retry_delay_;
 }
 
-bool is_lost_to_all(std::span<const PeerVote> others, bool consensus) {
-    const auto agreeing = std::ranges::count_if(others, [](const PeerVote &vote) { return vote.said && vote.lost; });
+bool is_lost_by_majority(std::span<const PeerVote> others, bool consensus) {
+    const auto agreeing = std::ranges::count_if(others, [](const PeerVote &vote) { return vote.voted && vote.lost; });
     return !consensus || 2 * (agreeing + 1) > std::ssize(others) + 1;
 }
 

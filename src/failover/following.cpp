@@ -15,7 +15,7 @@ Result<ConninfoOptions> conninfo_at(RunningOperation &op, int node) {
     if (!row) {
         return row.error();
     }
-    auto options = options_in(row->front());
+    auto options = parse_conninfo(row->front());
     if (!options) {
         return make_error("{}: {}", op.name(node), options.error().message);
     }
@@ -45,20 +45,20 @@ Result<std::string> replication_login(RunningOperation &op, int node, int source
         if (option_value(*own, "dbname").empty()) { // sync_replication_slots needs one
             set_option(*own, "dbname", option_value(*model, "dbname"));
         }
-        return conninfo_of(*own);
+        return format_conninfo(*own);
     }
     if (!op.config.replication_user.empty()) {
         set_option(*model, "user", op.config.replication_user);
         set_option(*model, "password", op.config.replication_password);
     } else if (model->empty()) {
         return make_error("{} has no primary_conninfo: set replication_user and replication_password", op.name(node));
-    } else if (!may_lend_login(op.config, conninfo_of(*model))) {
+    } else if (!may_copy_conninfo(op.config, format_conninfo(*model))) {
         log_at(LogLevel::warning,
                "{} gets the replication login of {}, which contains the password of cluster_admin_user; set "
                "replication_user and replication_password to avoid that",
                op.name(node), op.name(source));
     }
-    return conninfo_of(*model);
+    return format_conninfo(*model);
 }
 
 namespace {
@@ -170,7 +170,7 @@ Result<bool> follow_over_sql(RunningOperation &op, int node, int new_primary, Ca
         log_at(LogLevel::notice, "{}", fact);
         return false;
     }
-    const auto source = address_in(conninfo);
+    const auto source = conninfo_address(conninfo);
     if (cascading == Cascading::kept && source && *source != op.address(new_primary) &&
         follows_a_standby(op, *source)) {
         return false;

@@ -107,7 +107,7 @@ class Forecaster {
         }
         const LoginResult &login = logins.of(LoginPurpose::operations);
         facts.answered =
-            logins.standing_monotonic_us != 0 && login.state != LoginVerdict::refused &&
+            logins.status_monotonic_us != 0 && login.state != LoginVerdict::refused &&
             (facts.status == NodeStatus::up || facts.status == NodeStatus::quarantined || is_taken_out(facts.status));
         if (!facts.answered) {
             facts.query_error = login.is_bad() ? std::string(login.error.view()) : "the node has not been checked yet";
@@ -119,7 +119,7 @@ class Forecaster {
         }
         NodePosition position;
         if (shared_.read_position(node, position) && position.lsn != 0 &&
-            position.sampled_monotonic_us > logins.standing_monotonic_us) {
+            position.sampled_monotonic_us > logins.status_monotonic_us) {
             facts.reported.replayed_lsn = position.lsn;
             facts.reported.received_lsn = std::max(position.received_lsn, position.lsn);
             facts.reported.may_have_more = facts.reported.may_have_more && position.received_lsn == 0;
@@ -138,7 +138,7 @@ class Forecaster {
     // Returns why a failover would not even be started, or an empty text if it would be.
     std::string why_not_started() const {
         if (!config_.backend_discovery.empty()) {
-            return std::string(kOthersDecide);
+            return std::string(kManagedByPatroni);
         }
         std::vector<NodeSnapshot> snapshots(nodes_.size());
         for (size_t i = 0; i < nodes_.size(); i++) {

@@ -16,11 +16,11 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
     constexpr auto kConditionsTimeInFailover = 2000ms;
     const auto timeout = failover ? kConditionsTimeInFailover : kStatementTime;
     const auto statement = [&](int node, bool superuser) {
-        return conditions_question(op.backend(node), {.superuser = superuser, .costly = !failover});
+        return conditions_query(op.backend(node), {.superuser = superuser, .costly = !failover});
     };
     auto queries = op.query_nodes(
         nodes, [&](int node) { return statement(node, true); }, timeout);
-    AskedCluster cluster = last_answers(op.shared, op.config);
+    ClusterAnswers cluster = last_answers(op.shared, op.config);
     cluster.primary = op.operation.old_primary;
     for (size_t i = 0; i < nodes.size(); i++) {
         Result<Rows> &rows = queries[i].answer;
@@ -28,7 +28,7 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
             rows = op.server(nodes[i]).query(statement(nodes[i], false), timeout);
         }
         if (rows) {
-            AskedNode &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
+            ServerAnswers &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
             asked.answers = read_answers(*rows);
             asked.role = role_in(asked.answers);
             asked.present = asked.present || asked.role == NodeRole::standby;
@@ -46,7 +46,7 @@ constexpr int kMaxRounds = 50;
 
 // Stores a standby's answer in `facts`. Returns true if its position may still advance, so it must be asked again.
 bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
-    const auto reported = answer && answer->size() == 1 ? read_standing(answer->front()) : std::nullopt;
+    const auto reported = answer && answer->size() == 1 ? parse_server_status(answer->front()) : std::nullopt;
     const uint64_t before = facts.reported.received_lsn;
     facts.answered = reported.has_value();
     if (!reported) {
@@ -63,7 +63,7 @@ void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::ve
     bool settled = false;
     for (int round = 0; round < kMaxRounds && !settled && !asked.empty(); round++) {
         const auto queries = op.query_nodes(
-            asked, [](int) { return kStandingQuestion; }, kSurveyTime);
+            asked, [](int) { return kServerStatusQuery; }, kSurveyTime);
         settled = round > 0;
         auto pause = kPause;
         for (size_t i = 0; i < asked.size(); i++) {
@@ -80,8 +80,9 @@ void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::ve
 
 // Logs the problems that affect this operation, which continues despite them. Returns their messages, each preceded by
 // "; ", for the operation's outcome.
-std::string warn_of(RunningOperation &op, std::span<const Problem> problems, int successor, bool orderly) {
-    const unsigned of_successor = orderly ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
+std::string warn_of(RunningOperation &op, std::span<const Problem> problems, int successor, bool is_switchover) {
+    const unsigned of_successor =
+        is_switchover ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
     std::string messages;
     for (const Problem &problem : problems) {
         if ((problem.hinders & (problem.node == successor ? of_successor : kHindersSwitchoverFrom)) != 0) {
@@ -94,7 +95,7 @@ std::string warn_of(RunningOperation &op, std::span<const Problem> problems, int
 
 } // namespace
 
-Succession survey_standbys(RunningOperation &op, bool orderly) {
+Succession survey_standbys(RunningOperation &op, bool is_switchover) {
     std::vector<NodeFacts> nodes;
     std::vector<int> asked;
     for (int node = 0; node < op.node_count(); node++) {
@@ -106,18 +107,18 @@ Succession survey_standbys(RunningOperation &op, bool orderly) {
     poll_positions(op, nodes, asked);
     std::vector<int> answering;
     for (const NodeFacts &node : nodes) {
-        if (node.answered || (orderly && node.node == op.operation.old_primary)) {
+        if (node.answered || (is_switchover && node.node == op.operation.old_primary)) {
             answering.push_back(node.node);
         }
     }
     const std::vector<Problem> problems = survey_conditions(op, answering);
     for (NodeFacts &node : nodes) {
-        note_problems(node, problems, orderly);
+        note_problems(node, problems, is_switchover);
     }
     SuccessionRules rules = rules_of(op.shared, op.config, op.operation.old_primary);
     rules.system_identifier = op.system_identifier;
     rules.timeline = op.timeline;
-    rules.orderly = orderly;
+    rules.is_switchover = is_switchover;
     rules.wanted = op.operation.node;
     rules.force = op.force;
     Succession succession = decide_succession(nodes, rules);
@@ -128,14 +129,14 @@ Succession survey_standbys(RunningOperation &op, bool orderly) {
                    ? "; the standby may have more WAL than it reports, because it has not started streaming yet"
                    : "");
     }
-    if (orderly && !op.force) {
+    if (is_switchover && !op.force) {
         const int primary = op.operation.old_primary;
         if (const std::string obstacle = obstacle_of(problems, primary, kHindersSwitchoverFrom); !obstacle.empty()) {
             return {.obstacle = fmt::format("{} cannot become a standby: {}", op.name(primary), obstacle)};
         }
     }
     if (succession.successor >= 0) {
-        succession.warnings = warn_of(op, problems, succession.successor, orderly);
+        succession.warnings = warn_of(op, problems, succession.successor, is_switchover);
     }
     return succession;
 }
@@ -182,7 +183,7 @@ Status promote_within_lease(RunningOperation &op, int node) {
 
 Status request_promotion(RunningOperation &op, int node) {
     const Status asked =
-        op.asks_leave ? promote_within_lease(op, node) : op.execute(node, "SELECT pg_catalog.pg_promote(false)");
+        op.needs_permission ? promote_within_lease(op, node) : op.execute(node, "SELECT pg_catalog.pg_promote(false)");
     return asked ? asked : Error{asked.error().message + " (see cluster_admin_user)", asked.error().sqlstate};
 }
 
@@ -321,7 +322,7 @@ class PromotionWait {
 };
 
 Status promote_by_command(RunningOperation &op, int node) {
-    if (op.asks_leave && (!op.reporter.await_permission(node) || !op.leads())) {
+    if (op.needs_permission && (!op.reporter.await_permission(node) || !op.leads())) {
         return leadership_lost(op, node);
     }
     const int old_primary = op.operation.old_primary;
@@ -343,7 +344,7 @@ Status promote_by_command(RunningOperation &op, int node) {
 } // namespace
 
 Status promote_over_sql(RunningOperation &op, int node, std::chrono::milliseconds timeout) {
-    if (op.asks_leave && !op.reporter.await_permission(node)) {
+    if (op.needs_permission && !op.reporter.await_permission(node)) {
         return leadership_lost(op, node);
     }
     if (Status asked = request_promotion(op, node); !asked) {

@@ -89,7 +89,7 @@ class Recovery {
                 continue;
             }
             const auto row = op_.query_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')");
-            if (row && may_lend_login(op_.config, row->front())) {
+            if (row && may_copy_conninfo(op_.config, row->front())) {
                 conninfo = row->front();
                 if (node != primary_) { // prefer a standby's login, which is known to be in use
                     break;

@@ -95,7 +95,7 @@ void ServerSession::begin(Query &query) {
         log_in(target_.password);
         return;
     }
-    // PasswordQuestion::refused stays 0. If the server refused the cached password, LoginChecker has already had
+    // PasswordRequest::refused stays 0. If the server refused the cached password, LoginChecker has already had
     // password_command run again.
     password_.ask(target_.password_socket, target_.password_request());
     stage_ = Stage::awaiting_password;
@@ -168,7 +168,7 @@ void ServerSession::read_answer() {
     // The end of the response may arrive later than its result, so the result is stored until then.
     Result<Rows> &result = query_->answer;
     while (PQisBusy(connection) == 0) {
-        const LibpqAnswer answer(PQgetResult(connection));
+        const LibpqResult answer(PQgetResult(connection));
         if (!answer) {
             finish();
             return;
@@ -310,8 +310,8 @@ Answers answers_of(const RunningOperation &op, const BackendConfig *server) {
 RunningOperation::RunningOperation(OperationContext &context)
     : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
       operation(context.operation), force(context.force), system_identifier(context.system_identifier),
-      timeline(context.timeline), restart(context.restart), asks_leave(context.asks_leave), resumes(context.resumes),
-      environment_(forget_libpq_environment()), commands_(context.commands) {
+      timeline(context.timeline), restart(context.restart), needs_permission(context.needs_permission),
+      resumes(context.resumes), environment_(forget_libpq_environment()), commands_(context.commands) {
     for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
         NodeObservation seen;
         const int version = shared.read_observation(node, seen) ? seen.server_version : 0;
@@ -320,15 +320,15 @@ RunningOperation::RunningOperation(OperationContext &context)
 }
 
 std::chrono::microseconds RunningOperation::lease_left() const {
-    return std::chrono::microseconds(asks_leave ? shared.watchdog().promotes_until_us() - monotonic_now_us()
-                                                : kForEver);
+    return std::chrono::microseconds(needs_permission ? shared.watchdog().promotes_until_us() - monotonic_now_us()
+                                                      : kForEver);
 }
 
 Result<ServerAddress> RunningOperation::address_for(int node, int source) const {
     const std::string &host = backend(node).hostname;
-    const bool here = names_own_machine(host) || is_own_address(std::string(snapshot(node).where()));
+    const bool here = is_local_host(host) || is_own_address(std::string(snapshot(node).where()));
     const BackendConfig &server = backend(source);
-    if (!here && server.replication_hostname.empty() && names_own_machine(server.hostname)) {
+    if (!here && server.replication_hostname.empty() && is_local_host(server.hostname)) {
         return make_error("{} cannot reach node {} at \"{}\", because that address is local to each machine: set "
                           "backend_replication_hostname{}",
                           name(node), server.id, server.hostname, server.id);
@@ -388,7 +388,7 @@ std::vector<ServerSession::Query> RunningOperation::query_nodes(std::span<const 
 }
 
 Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
-    const ShellCommand filled = fill_in(command.text, command.nodes, command.action);
+    const ShellCommand filled = expand_command(command.text, command.nodes, command.action);
     const std::string name(command.parameter);
     Answers answers = answers_of(*this, command.nodes.node);
     // The directory is checked here too, because a forced switchover and a failover continue despite a node's problems.
@@ -399,19 +399,20 @@ Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
     }
     // The command's text is not logged, because it may hold a password.
     log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
-    Environment environment = environment_;
+    EnvironmentVariables environment = environment_;
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
     const bool stops_anyway =
         operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
     const bool diverged =
         operation.kind == OperationKind::recovery && snapshot(operation.node).fault == NodeFault::diverged;
-    const Environment variables = command_environment(config, {.node = command.nodes.node,
-                                                               .primary = command.nodes.new_primary,
-                                                               .system_identifier = system_identifier,
-                                                               .standby_conninfo = command.standby_conninfo,
-                                                               .listen_port = number_or_zero<int>(answers["port"]),
-                                                               .diverged = diverged,
-                                                               .force = stops_anyway});
+    const EnvironmentVariables variables =
+        command_environment(config, {.node = command.nodes.node,
+                                     .primary = command.nodes.new_primary,
+                                     .system_identifier = system_identifier,
+                                     .standby_conninfo = command.standby_conninfo,
+                                     .listen_port = number_or_zero<int>(answers["port"]),
+                                     .diverged = diverged,
+                                     .force = stops_anyway});
     environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
     std::vector<std::string> lines;

@@ -70,7 +70,7 @@ class ServerSession {
     void fail();
 
     NodeTarget target_;
-    AskedPassword password_;
+    PendingPassword password_;
     SessionOptions options_;
     PgConnection connection_;
     Stage stage_ = Stage::idle;
@@ -120,8 +120,8 @@ class RunningOperation {
     const bool force;
     const uint64_t system_identifier; // the cluster's system identifier; 0 if unknown
     const uint32_t timeline;          // the latest timeline seen on a primary of the cluster
-    const RestartTerms restart;
-    const bool asks_leave; // for this and `resumes`, see OperationContext
+    const RestartOptions restart;
+    const bool needs_permission; // for this and `resumes`, see OperationContext
     const bool resumes;
 
     // Returns the time left in this pgbalancer's lease as leader. At 0 or less, another pgbalancer may change servers.
@@ -172,7 +172,7 @@ class RunningOperation {
                                                         std::function<void()> on_tick = {});
 
   private:
-    const Environment environment_; // libpq's PG… variables, removed from this process but passed to commands
+    const EnvironmentVariables environment_; // libpq's PG… variables, removed from this process but passed to commands
     CommandRunner &commands_;
     std::vector<ServerSession> servers_;
 };

@@ -30,9 +30,9 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
 
 // Queries the standbys that may be promoted, and all synchronous standbys. Repeats until their positions stop changing,
 // because WAL from a primary that has just died may still be in transit. A restarted standby gets 3 s to replay its
-// WAL, since it cannot report the end position before that. Then chooses the standby to promote. `orderly` is true for
-// a switchover.
-Succession survey_standbys(RunningOperation &op, bool orderly = false);
+// WAL, since it cannot report the end position before that. Then chooses the standby to promote. `is_switchover` is
+// true for a switchover.
+Succession survey_standbys(RunningOperation &op, bool is_switchover = false);
 
 // The SQLSTATE of an error that means the promotion request was withdrawn: the standby is known to stay in recovery.
 inline constexpr std::string_view kPromotionWithdrawn = "57014";

@@ -45,7 +45,7 @@ std::string why_still_quarantined(const NodeFacts &node, const SuccessionRules &
     if (node.status != NodeStatus::quarantined) {
         return {};
     }
-    const ServerStanding &reported = node.reported;
+    const ServerStatus &reported = node.reported;
     if (!reported.in_recovery) {
         return "the node runs as a primary, but is not this cluster's primary";
     }
@@ -68,7 +68,7 @@ std::string why_still_quarantined(const NodeFacts &node, const SuccessionRules &
 
 // Returns true if the node has diverged. An unconfirmed standby is judged by where the cluster left its timeline.
 bool has_diverged(const NodeFacts &node, const SuccessionRules &rules) {
-    const ServerStanding &reported = node.reported;
+    const ServerStatus &reported = node.reported;
     if (node.diverged || !node.unconfirmed || !node.answered || !reported.in_recovery) {
         return node.diverged;
     }
@@ -99,13 +99,13 @@ class SuccessorChoice {
             }
         }
         const auto left = std::ranges::find_if(result_.nodes, &Assessment::already_promoted);
-        if (left != result_.nodes.end() && !rules_.orderly) {
+        if (left != result_.nodes.end() && !rules_.is_switchover) {
             result_.successor = left->node;
             narrow([](const Candidate &) { return false; },
                    [](const Candidate &) { return "another standby has already been promoted"; });
         } else if (candidates_.empty()) {
             result_.obstacle =
-                std::string(rules_.orderly && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
+                std::string(rules_.is_switchover && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
                 (rejections_.empty() ? "" : ": " + rejections_);
         } else {
             choose();
@@ -120,7 +120,7 @@ class SuccessorChoice {
 
     bool is_caught_up(const NodeFacts &node) const {
         return node.answered && node.reported.in_recovery &&
-               (node.caught_up || (rules_.orderly && node.reported.receives));
+               (node.caught_up || (rules_.is_switchover && node.reported.receives));
     }
     uint64_t received_by(const NodeFacts &node) const {
         return is_caught_up(node) ? std::max(caught_up_lsn_, node.reported.received_lsn) : node.reported.received_lsn;
@@ -138,14 +138,14 @@ class SuccessorChoice {
 
     void assess(const NodeFacts &node) {
         Assessment &assessment = result_.nodes.emplace_back(Assessment{.node = node.node});
-        const ServerStanding &reported = node.reported;
+        const ServerStatus &reported = node.reported;
         assessment.answers_as_standby =
             node.answered && reported.in_recovery &&
             (rules_.system_identifier == 0 || reported.system_identifier == rules_.system_identifier);
         const std::string bar = why_not_promotable(node, rules_);
         if (!bar.empty()) {
             assessment.reason = bar;
-            if (rules_.wanted < 0 || node.node == rules_.wanted || !rules_.orderly) {
+            if (rules_.wanted < 0 || node.node == rules_.wanted || !rules_.is_switchover) {
                 note_problem(node, bar);
             }
             return;
@@ -163,7 +163,7 @@ class SuccessorChoice {
         const uint64_t replayed = node.reported.replayed_lsn;
         assessment.eligible = true;
         assessment.uncertain = node.reported.may_have_more;
-        assessment.lost_bytes = rules_.orderly ? 0 : missing_bytes(received, rules_.primary_lsn);
+        assessment.lost_bytes = rules_.is_switchover ? 0 : missing_bytes(received, rules_.primary_lsn);
         assessment.replay_bytes =
             node.reported.received_lsn > replayed && replayed != 0 ? node.reported.received_lsn - replayed : 0;
         if (assessment.uncertain) {
@@ -270,7 +270,8 @@ class SuccessorChoice {
     // standby is never preferred in this way. It still counts as a holder, because it may be the only one with a
     // commit.
     void avoid_long_replay() {
-        if (rules_.num_sync == 0 || rules_.doubt != SynchronousDoubt::none || holders_.empty() || rules_.orderly) {
+        if (rules_.num_sync == 0 || rules_.doubt != SynchronousDoubt::none || holders_.empty() ||
+            rules_.is_switchover) {
             return;
         }
         const uint64_t received = most_received();
@@ -291,7 +292,7 @@ class SuccessorChoice {
 
     void accept(const Candidate &chosen) {
         const std::string &name = chosen.facts->name;
-        const bool careful = !rules_.force && !rules_.orderly;
+        const bool careful = !rules_.force && !rules_.is_switchover;
         if (careful && !is_close_enough(chosen)) {
             result_.obstacle =
                 fmt::format("{} is the most advanced standby, but lacks {} bytes of the primary's WAL; "
@@ -350,7 +351,7 @@ bool is_candidate(const NodeFacts &node) {
 
 std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rules) {
     const bool wanted = node.node == rules.wanted;
-    if (!is_candidate(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
+    if (!is_candidate(node) || (node.status == NodeStatus::quarantined && rules.is_switchover)) {
         return "the node is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
     }
     if (has_diverged(node, rules) && !(wanted && rules.force)) {
@@ -403,9 +404,9 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     return facts;
 }
 
-void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly) {
-    facts.obstacle = obstacle_of(problems, facts.node, orderly ? kHindersSwitchoverTo : kHindersFailoverTo);
-    facts.no_writes = orderly ? std::string() : obstacle_of(problems, facts.node, kHindersWritesAfterFailover);
+void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool is_switchover) {
+    facts.obstacle = obstacle_of(problems, facts.node, is_switchover ? kHindersSwitchoverTo : kHindersFailoverTo);
+    facts.no_writes = is_switchover ? std::string() : obstacle_of(problems, facts.node, kHindersWritesAfterFailover);
 }
 
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary) {

@@ -142,7 +142,7 @@ NodeTarget AddressBook::target(int node, const BackendConfig &backend, const Ser
     NodeTarget target = node_target(backend, login);
     target.lookup = lookup(node);
     target.addresses = addresses(node);
-    target.password_patience = {backend.health_check_timeout / 2};
+    target.password_timeout = {backend.health_check_timeout / 2};
     return target;
 }
 

@@ -346,7 +346,7 @@ void DefaultsWatch::take(DefaultsByName now) {
             log_at(LogLevel::info, "{}{}: the default session settings were changed on the server",
                    one.name.empty() ? "all roles" : "role or database ", one.name);
             shared_.renew(one.other_role ? Renewal::role : Renewal::defaults,
-                          one.name.empty() ? SharedState::kEverybody : SharedState::name_key(one.name));
+                          one.name.empty() ? SharedState::kAllNames : SharedState::name_key(one.name));
         }
         if (have_memberships_changed(*known_, now)) {
             // No role has the empty name, so this renews only connections on which a client has set a role.

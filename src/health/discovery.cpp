@@ -101,8 +101,8 @@ Result<PatroniCluster> parse_patroni_cluster(std::string_view body) {
     }
     PatroniCluster answer;
     int leaders = 0;
-    bool all_valid = members.size() <= kMostMembers;
-    for (size_t i = 0; i < std::min(members.size(), kMostMembers); i++) {
+    bool all_valid = members.size() <= kMaxMembers;
+    for (size_t i = 0; i < std::min(members.size(), kMaxMembers); i++) {
         const Json object = members.element(i);
         auto member = read_member(object);
         if (!member || std::ranges::find(answer.members, member->name, &DiscoveredNode::name) != answer.members.end()) {

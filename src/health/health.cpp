@@ -141,7 +141,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     }
 
     void on_reload(ConfigLoad load) override {
-        const std::vector<int> places = places_of(config_);
+        const std::vector<int> places = slots_of(config_);
         config_ = reloadable_part(config_, *load.config);
         reconfigure_log(config_);
         discovery_.configure(config_);
@@ -149,7 +149,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         for (const auto &[index, monitors] : nodes_) {
             monitors->checker.try_new_settings();
         }
-        if (places == places_of(config_)) {
+        if (places == slots_of(config_)) {
             positions_->configure(config_);
         } else {
             sample_positions();

@@ -314,18 +314,18 @@ void HistoryChecker::end_comparison() {
 }
 
 void HistoryChecker::note_hindrance(const StandbyWal &standby, const WalComparison &comparison) {
-    const auto address = address_in(standby.conninfo);
+    const auto address = conninfo_address(standby.conninfo);
     const auto leads_to = [&address](const BackendConfig &backend) {
         return address && is_reached_at(backend, *address);
     };
     const bool from_primary = leads_to(config_.backends[static_cast<size_t>(history_.primary)]);
     const bool from_other = !from_primary && std::ranges::any_of(config_.backends, leads_to);
-    history_.hindrance = from_other                                                     ? StandbyHindrance::other_source
-                         : comparison.wal_gone && !standby.has_archive                  ? StandbyHindrance::wal_gone
-                         : standby.conninfo.empty()                                     ? StandbyHindrance::no_source
-                         : from_primary && comparison.slot_missing                      ? StandbyHindrance::slot_missing
-                         : standby.replay_waits && standby.timeline < history_.timeline ? StandbyHindrance::replay_waits
-                                                                                        : StandbyHindrance::unknown;
+    history_.hindrance = from_other                                                     ? StreamingProblem::other_source
+                         : comparison.wal_gone && !standby.has_archive                  ? StreamingProblem::wal_gone
+                         : standby.conninfo.empty()                                     ? StreamingProblem::no_source
+                         : from_primary && comparison.slot_missing                      ? StreamingProblem::slot_missing
+                         : standby.replay_waits && standby.timeline < history_.timeline ? StreamingProblem::replay_waits
+                                                                                        : StreamingProblem::unknown;
 }
 
 } // namespace pgbalancer

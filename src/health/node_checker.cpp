@@ -393,7 +393,7 @@ void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
     const bool before = observation_.refuses_logins;
     observation_.refuses_logins = refuses_logins({.failures = failed_logins_}, settings_.max_retries);
     if (!refusal.empty()) {
-        observation_.last_error.set(shortened(no_new_connections_text(refusal), observation_.last_error.kMost));
+        observation_.last_error.set(shortened(no_new_connections_text(refusal), observation_.last_error.kMaxBytes));
     }
     if (before != observation_.refuses_logins || was_full != is_full) {
         publish();
@@ -501,7 +501,7 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
         observation_.receiving = result.receiver_pid != 0 && result.streaming.value_or(same);
         receiver_pid_ = result.receiver_pid;
     } else {
-        observation_.last_error.set(shortened(result.error, observation_.last_error.kMost));
+        observation_.last_error.set(shortened(result.error, observation_.last_error.kMaxBytes));
     }
     publish();
     checked_ = true;

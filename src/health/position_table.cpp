@@ -221,7 +221,7 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
         }
         unknown += known ? 0 : 1;
     }
-    doubt_ = unknown >= sample.num_sync ? SynchronousDoubt::strangers : SynchronousDoubt::none;
+    doubt_ = unknown >= sample.num_sync ? SynchronousDoubt::unknown_standbys : SynchronousDoubt::none;
     now.members.num_sync = unknown < sample.num_sync ? sample.num_sync - unknown : 1;
 
     if (now != present_) {

@@ -22,7 +22,7 @@ struct WalSenderRow {
 
     // Compares names without case, as synchronous_standby_names does. A removed node's empty name never matches.
     bool is_from(const std::string &node_name) const {
-        return !node_name.empty() && same_word(application_name, node_name);
+        return !node_name.empty() && equals_ignoring_case(application_name, node_name);
     }
 };
 

@@ -41,7 +41,7 @@ LoginChecker::LoginChecker(EventLoop &loop, SharedState &shared, const AddressBo
 void LoginChecker::configure(const Config &config) {
     config_ = config;
     connection_.close();
-    attempts_ = needed_logins(config_, backend());
+    attempts_ = required_logins(config_, backend());
     for (const LoginPurpose purpose : kLoginPurposes) {
         if (!needs_login(purpose, config_, backend())) {
             result_.of(purpose) = {};
@@ -77,9 +77,9 @@ void LoginChecker::try_next() {
 }
 
 void LoginChecker::on_open() {
-    const NeededLogin &needed = attempts_[current_];
+    const RequiredLogin &needed = attempts_[current_];
     if (needed.is_for_operations()) {
-        connection_.query(kStandingQuestion, deadline_, [this](const PGresult &result) { on_status(result); });
+        connection_.query(kServerStatusQuery, deadline_, [this](const PGresult &result) { on_status(result); });
     } else if (needed.uses_auth_query()) {
         const auto on_result = [this](const PGresult &result) {
             if (check_result(result)) {
@@ -103,14 +103,14 @@ bool LoginChecker::check_result(const PGresult &result) {
 
 void LoginChecker::on_status(const PGresult &result) {
     if (classify_query_error(attempts_[current_], result_primary_error(&result)).verdict == LoginVerdict::powerless) {
-        result_.standing_monotonic_us = 0; // a failover could not read the server's position either
+        result_.status_monotonic_us = 0; // a failover could not read the server's position either
     }
     if (!check_result(result)) {
         return;
     }
-    if (const auto status = read_standing(result_single_row(result))) {
+    if (const auto status = parse_server_status(result_single_row(result))) {
         result_.standing = *status;
-        result_.standing_monotonic_us = monotonic_now_us();
+        result_.status_monotonic_us = monotonic_now_us();
     }
     if (knows_timelines()) {
         query_privileges();
@@ -156,16 +156,16 @@ void LoginChecker::note_timelines(const PGresult &answer) {
 
 void LoginChecker::on_failure(const NodeConnection::Failure &failure) {
     const bool login_failed = failure.during == NodeConnection::Stage::connecting && !failure.timed_out;
-    conclude(login_failed ? judge_refusal(failure.message, failure.needs_password) : LoginOpinion{});
+    conclude(login_failed ? classify_login_failure(failure.message, failure.needs_password) : LoginTestResult{});
 }
 
 // Ends the test of the current login. With the verdict `unknown`, the previous result is kept.
-void LoginChecker::conclude(const LoginOpinion &opinion) {
+void LoginChecker::conclude(const LoginTestResult &opinion) {
     const auto &[state, error, is_silent] = opinion;
     connection_.close();
-    const NeededLogin &attempt = attempts_[current_];
+    const RequiredLogin &attempt = attempts_[current_];
     if (attempt.is_for_operations() && state == LoginVerdict::refused) {
-        result_.standing_monotonic_us = 0;
+        result_.status_monotonic_us = 0;
     }
     if (state != LoginVerdict::unknown) {
         for (const LoginPurpose purpose : attempt.purposes) {
@@ -182,7 +182,7 @@ void LoginChecker::conclude(const LoginOpinion &opinion) {
 void LoginChecker::note(LoginPurpose purpose, LoginVerdict state, const std::string &error) {
     LoginResult &known = result_.of(purpose);
     LoginResult now{.state = state, .error = {}};
-    now.error.set(shortened(error, now.error.kMost));
+    now.error.set(shortened(error, now.error.kMaxBytes));
     const std::string login = fmt::format("node {} ({}:{}): the login of {}", backend().id, backend().hostname,
                                           backend().port, name_of(purpose));
     if (now.is_bad() && (known.state != now.state || !(known.error == now.error))) {
@@ -249,8 +249,8 @@ void ConditionWatch::send_query() {
     const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod ||
                         (asked_as_superuser_ && !was_superuser);
     costly_asked_at_ = costly ? asked_at_ : costly_asked_at_;
-    const QuestionScope scope{.superuser = connection_.is_superuser(), .costly = costly};
-    connection_.query(conditions_question(backend(), scope), NodeConnection::kNoDeadline,
+    const QueryScope scope{.superuser = connection_.is_superuser(), .costly = costly};
+    connection_.query(conditions_query(backend(), scope), NodeConnection::kNoDeadline,
                       [this](const PGresult &result) { on_result(result); });
 }
 

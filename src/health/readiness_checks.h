@@ -44,7 +44,7 @@ class LoginChecker {
     bool knows_timelines() const;
     void note_timelines(const PGresult &answer);
     void on_failure(const NodeConnection::Failure &failure);
-    void conclude(const LoginOpinion &opinion);
+    void conclude(const LoginTestResult &opinion);
     void note(LoginPurpose purpose, LoginVerdict state, const std::string &error);
 
     EventLoop &loop_;
@@ -52,7 +52,7 @@ class LoginChecker {
     const AddressBook &addresses_;
     Config config_;
     int index_;
-    std::vector<NeededLogin> attempts_;
+    std::vector<RequiredLogin> attempts_;
     size_t current_ = 0;                   // index of the login being tested; attempts_.size() if there is none
     NodeConnection::Deadline deadline_{0}; // for the current login and its queries
     NodeLogins result_;

@@ -25,7 +25,7 @@ bool is_known(uint16_t type) {
     case ControlType::reopen_logs:
     case ControlType::cancel:
     case ControlType::cancel_done:
-    case ControlType::look:
+    case ControlType::wake_up:
     case ControlType::ready:
     case ControlType::node_suspect:
     case ControlType::facts_changed:

@@ -251,11 +251,12 @@ NextCheck ClusterOperations::failover_due() {
         watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh
         withheld_ = false;
     }
-    const bool left_half_way =
+    const bool switchover_interrupted =
         operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
-    const PrimaryView view =
-        view_primary(snapshots(), parts_.config.backends,
-                     {.primary = shared_.primary_node(), .former = former_primary_, .left_half_way = left_half_way});
+    const PrimaryView view = view_primary(snapshots(), parts_.config.backends,
+                                          {.primary = shared_.primary_node(),
+                                           .former = former_primary_,
+                                           .switchover_interrupted = switchover_interrupted});
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
     if (!std::exchange(no_candidate_, alone) && alone && decides()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
@@ -268,7 +269,7 @@ NextCheck ClusterOperations::failover_due() {
 std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {
     const Config &config = parts_.config;
     if (!config.backend_discovery.empty() && kind != OperationKind::restart) {
-        return std::string(kOthersDecide);
+        return std::string(kManagedByPatroni);
     }
     switch (kind) {
     case OperationKind::failover: return {};
@@ -297,7 +298,8 @@ Operations::StartResult ClusterOperations::promote(int node, bool force) {
         }
         const NodeSnapshot wanted = snapshots()[node];
         const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[node]);
-        const std::string bar = why_not_promotable(facts, {.orderly = primary >= 0, .wanted = node, .force = force});
+        const std::string bar =
+            why_not_promotable(facts, {.is_switchover = primary >= 0, .wanted = node, .force = force});
         if (!bar.empty()) {
             const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
             return refuse(fmt::format("the node cannot be promoted: {}{}", bar, cause.empty() ? "" : ": " + cause));
@@ -412,7 +414,7 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                            .system_identifier = parts_.nodes.lineage().system_identifier,
                            .timeline = parts_.nodes.lineage().timeline,
                            .restart = options.restart,
-                           .asks_leave = watchdog_ != nullptr,
+                           .needs_permission = watchdog_ != nullptr,
                            .resumes = options.resumes});
     };
     Result<pid_t> pid = fork_child(parts_.title, spec);
@@ -441,7 +443,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
     case OperationStep::progress:
         operation_.percent = std::min<uint8_t>(report.percent, 100);
         if (const std::string_view text = text_of_report(report); !text.empty()) {
-            operation_.phase.set(shortened(text, operation_.phase.kMost));
+            operation_.phase.set(shortened(text, operation_.phase.kMaxBytes));
         }
         shared_.publish_operation(operation_);
         update_record(report.step == OperationStep::hold);
@@ -508,7 +510,7 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
     hold(false);
     operation_.state = state;
     operation_.ended_us = wall_now_us();
-    operation_.message.set(shortened(message, operation_.message.kMost));
+    operation_.message.set(shortened(message, operation_.message.kMaxBytes));
     if (state == OperationState::succeeded) {
         operation_.percent = 100;
     }
@@ -530,7 +532,7 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
     event.epoch = operation_.node < 0 ? 0 : snapshots()[operation_.node].epoch;
     event.time_us = operation_.ended_us;
     event.duration_us = duration_us;
-    event.text.set(shortened(fmt::format("{}: {}", result, message), event.text.kMost));
+    event.text.set(shortened(fmt::format("{}: {}", result, message), event.text.kMaxBytes));
     shared_.append_event(event);
     update_record(true);
 }
@@ -648,7 +650,7 @@ void ClusterOperations::finish_takeover() {
     log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, takeover.why);
     operation_.old_primary = shared_.primary_node();
     operation_.percent = 0;
-    operation_.phase.set(shortened(takeover.why, operation_.phase.kMost));
+    operation_.phase.set(shortened(takeover.why, operation_.phase.kMaxBytes));
     shared_.publish_operation(operation_);
     record_.published = operation_;
     record_.peer = watchdog_->self();

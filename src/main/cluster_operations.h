@@ -144,7 +144,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // The options of an operation.
     struct Options {
         bool force = false;
-        RestartTerms restart = {};
+        RestartOptions restart = {};
         bool resumes = false; // see OperationContext
     };
     StartResult begin(OperationKind kind, int node, int old_primary, const Options &options);

@@ -63,8 +63,8 @@ Result<Reloaded> seal_configuration(const Config &running, const ConfigLoad &loa
     Config next = reloadable_part(running, *load.config);
     ConfigText text = ConfigText::split(load.text);
     text.members = members_text(next.members);
-    text.places = places_of(next);
-    text.keys = guarded_keys_text();
+    text.slots = slots_of(next);
+    text.keys = root_keys_text();
     std::string joined = text.joined();
     auto sealed = seal_text(joined);
     if (!sealed) {
@@ -105,15 +105,15 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
         return first_error(load);
     }
     load.config->ssl_passphrase = running.ssl_passphrase;
-    learn_private_keys(*load.config);
+    load_private_keys(*load.config);
     const CredentialProblems files = check_named_files(*load.config);
     for (const std::string &problem : files.errors) {
         log_at(LogLevel::error, "reload: {}", problem);
     }
-    for (const std::string &open : open_secrets(*load.config)) {
+    for (const std::string &open : exposed_secret_files(*load.config)) {
         log_at(LogLevel::warning, "reload: {}", open);
     }
-    if (const std::string obstacle = kernel_tls_obstacle(*load.config); !obstacle.empty()) {
+    if (const std::string obstacle = why_no_kernel_tls(*load.config); !obstacle.empty()) {
         log_at(LogLevel::warning, "reload: {}", obstacle);
     }
     // A newly enabled feature has no old file contents to fall back on. With an unusable file, no client could log in.
@@ -150,7 +150,7 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
                                 const std::vector<DiscoveredNode> &members) {
     ConfigText parts = ConfigText::split(text);
     parts.members = members_text(members);
-    parts.places.clear();
+    parts.slots.clear();
     const ConfigLoad load = load_config_text(parts.joined(), running.source_path);
     if (!load.config) {
         return first_error(load);
@@ -250,7 +250,8 @@ void Supervisor::report_reload() {
         }
         for (const Reload &reload : reloads) {
             Event event = new_event(*reload.event);
-            event.text.set(reload.changes.empty() ? config_.source_path : shortened(reload.changes, event.text.kMost));
+            event.text.set(reload.changes.empty() ? config_.source_path
+                                                  : shortened(reload.changes, event.text.kMaxBytes));
             shared_.append_event(event);
         }
     } else {
@@ -304,7 +305,7 @@ std::vector<DiscoveredNode> listed_in(const MembersBody &body) {
 // Applies a member list from the health process. Returns false if the message is invalid.
 bool Supervisor::take_members(const ControlMessage &message) {
     const auto body = message.body_as<MembersBody>();
-    if (!body || body->count > kMostMembers || body->leader >= static_cast<int32_t>(body->count)) {
+    if (!body || body->count > kMaxMembers || body->leader >= static_cast<int32_t>(body->count)) {
         return false;
     }
     if (config_.backend_discovery.empty() || stopping_) {

@@ -354,7 +354,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::reconnect(const RequestBo
     }
     const int64_t now_us = wall_now_us();
     const int before = old_connections(shared_, request.node, now_us).total();
-    shared_.renew(Renewal::node, request.node < 0 ? SharedState::kEverybody : SharedState::node_key(request.node));
+    shared_.renew(Renewal::node, request.node < 0 ? SharedState::kAllNames : SharedState::node_key(request.node));
     wait({.requester = &from,
           .tag = request.tag,
           .kind = request.kind,

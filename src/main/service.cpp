@@ -91,11 +91,11 @@ Status check_files_readable(const Config &config) {
 CredentialProblems check_named_files(const Config &config) {
     CredentialProblems problems = check_credentials(config);
     std::ranges::move(check_rest_api_files(config), std::back_inserter(problems.errors));
-    std::ranges::move(open_secrets(config), std::back_inserter(problems.warnings));
+    std::ranges::move(exposed_secret_files(config), std::back_inserter(problems.warnings));
     return problems;
 }
 
-void learn_private_keys(const Config &config) {
+void load_private_keys(const Config &config) {
     std::vector<std::string> keys{config.ssl_key, config.rest_api_ssl_key, config.wd_ssl_key};
     for (const BackendConfig &backend : config.backends) {
         keys.push_back(backend.ssl_key);
@@ -109,7 +109,7 @@ void learn_private_keys(const Config &config) {
 
 // Not checked here: TLS keys for clients and servers, which are refused if too open, and pool_passwd, which is checked
 // when it is read.
-std::vector<std::string> open_secrets(const Config &config) {
+std::vector<std::string> exposed_secret_files(const Config &config) {
     std::vector<std::string> open;
     for (const auto &[name, path] : {std::pair{"rest_api_ssl_key", &config.rest_api_ssl_key},
                                      {"wd_ssl_key", &config.wd_ssl_key},
@@ -127,7 +127,7 @@ std::vector<std::string> open_secrets(const Config &config) {
     return open;
 }
 
-Status learn_passphrase(Config &config) {
+Status read_ssl_passphrase(Config &config) {
     if (config.ssl == ClientEncryption::off || config.ssl_passphrase_command.empty() || !is_encrypted(config.ssl_key)) {
         return Ok{};
     }
@@ -195,7 +195,7 @@ Status become_owner_of(const std::string &owned, const Config &config) {
         return became;
     }
     // A service manager starts pgbalancer as that account, without the right to read root's private keys.
-    give_up_file_rights();
+    drop_file_capabilities();
     std::vector<std::string> paths{config.source_path}; // the other files are read by the check itself
     if (config.use_watchdog && config.wd_ssl) {
         paths.insert(paths.end(), {config.wd_ssl_cert, config.wd_ssl_key, config.wd_ssl_ca_cert});
@@ -238,7 +238,7 @@ Status become_service_account(const Config &config, AccountFor purpose) {
     if (const Status became = become_account(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
         return account_error(config, became.error().message);
     }
-    learn_private_keys(config);
+    load_private_keys(config);
     const Status readable = check_files_readable(config);
     return readable && serves ? check_work_dir(config) : readable;
 }
@@ -253,7 +253,7 @@ using namespace std::chrono_literals;
 // remove its files, so a busy port may be the only sign of that supervisor.
 constexpr auto kPredecessorWait = 3000ms;
 
-ServiceEnd refuse(const std::string &why) {
+ServiceExit refuse_to_start(const std::string &why) {
     log_at(LogLevel::fatal, "{}", why);
     return {.exit_code = kExitDoNotRestart, .failure = why};
 }
@@ -272,7 +272,7 @@ SharedStateSizes sizes_for(const Config &config) {
             .max_pool = static_cast<uint32_t>(config.max_pool),
             .sessions_per_worker = static_cast<uint32_t>(config.max_client_conn) + kSessionMargin,
             .nodes = static_cast<uint32_t>(config.backends.size()),
-            .spare_nodes = static_cast<uint32_t>(config.backend_places - config.backends.size())};
+            .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size())};
 }
 
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
@@ -287,7 +287,7 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
     for (const ConfigProblem &warning : warnings) {
         log_at(LogLevel::warning, "{}", to_string(warning));
     }
-    for (const std::string &open : open_secrets(config)) {
+    for (const std::string &open : exposed_secret_files(config)) {
         log_at(LogLevel::warning, "{}", open);
     }
     if (config.enable_rest_api && !config.rest_api_auth && config.rest_api_local_changes == LocalChanges::anyone) {
@@ -295,7 +295,7 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
                                   "API; to prevent this, set rest_api_local_changes = owner or rest_api_auth = on");
     }
     // Probe kernel TLS before giving up the network rights: with them, the probe makes the kernel load its TLS module.
-    if (const std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {
+    if (const std::string obstacle = why_no_kernel_tls(config); !obstacle.empty()) {
         log_at(LogLevel::warning, "{}", obstacle);
     }
     if (Status possible = check_virtual_address(config); !possible) {
@@ -309,47 +309,47 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
 
 } // namespace
 
-ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice) {
+ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice) {
     Config config = std::move(*load.config);
     if (const Status prepared = prepare_process(config, load.problems); !prepared) {
-        return refuse(prepared.error().message);
+        return refuse_to_start(prepared.error().message);
     }
     auto pid_file = LockFile::acquire(config.pid_file_name, 0644);
     if (!pid_file) {
-        return refuse(pid_file.error().message);
+        return refuse_to_start(pid_file.error().message);
     }
     if (Status written = pid_file->write(fmt::format("{}\n", getpid())); !written) {
-        return refuse(written.error().message);
+        return refuse_to_start(written.error().message);
     }
     auto listeners = Listeners::open(config, kPredecessorWait);
     if (!listeners) {
-        return refuse(listeners.error().message);
+        return refuse_to_start(listeners.error().message);
     }
     auto control_socket = ControlSocket::open(config.work_dir);
     if (!control_socket) {
-        return refuse(control_socket.error().message);
+        return refuse_to_start(control_socket.error().message);
     }
     auto rest_listeners = Listeners::open_rest_api(config, kPredecessorWait);
     if (!rest_listeners) {
-        return refuse(rest_listeners.error().message);
+        return refuse_to_start(rest_listeners.error().message);
     }
     auto peer_listeners = Listeners::open_watchdog(config, kPredecessorWait);
     if (!peer_listeners) {
-        return refuse(peer_listeners.error().message);
+        return refuse_to_start(peer_listeners.error().message);
     }
     auto shared = SharedState::create(sizes_for(config));
     if (!shared) {
-        return refuse(shared.error().message);
+        return refuse_to_start(shared.error().message);
     }
     if (config.use_watchdog) {
         shared->watchdog().writes_until_us.store(0, std::memory_order_relaxed); // no writes until the peers are known
     }
     StatusFile status_file(StatusFile::path_in(config.work_dir));
-    std::vector<LeftFile> left_files = listeners->left_files();
-    for (LeftFile &left : rest_listeners->left_files()) {
-        left_files.push_back(std::move(left));
+    std::vector<LeftoverFile> leftover_files = listeners->leftover_files();
+    for (LeftoverFile &left : rest_listeners->leftover_files()) {
+        leftover_files.push_back(std::move(left));
     }
-    left_files.push_back({.lock = pid_file->path(), .companions = {status_file.path(), control_socket->path()}});
+    leftover_files.push_back({.lock = pid_file->path(), .companions = {status_file.path(), control_socket->path()}});
 
     Supervisor supervisor(std::move(config), {.shared = *shared,
                                               .listeners = *listeners,
@@ -360,7 +360,7 @@ ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice
                                               .status_file = status_file,
                                               .title = title,
                                               .notice = notice,
-                                              .left_files = std::move(left_files)});
+                                              .leftover_files = std::move(leftover_files)});
     const int exit_code = supervisor.run();
     return {.exit_code = exit_code, .failure = supervisor.failure()};
 }

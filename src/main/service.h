@@ -22,14 +22,14 @@ namespace pgbalancer {
 CredentialProblems check_named_files(const Config &config);
 
 // Reads the private keys that only root may read, if this process can, for use by the others; see privileges.h.
-void learn_private_keys(const Config &config);
+void load_private_keys(const Config &config);
 
 // Returns a warning for each secret file that accounts other than its owner can access.
-std::vector<std::string> open_secrets(const Config &config);
+std::vector<std::string> exposed_secret_files(const Config &config);
 
 // At startup: if ssl_key is encrypted, runs ssl_passphrase_command and stores the passphrase. Fails if the command
 // fails.
-Status learn_passphrase(Config &config);
+Status read_ssl_passphrase(Config &config);
 
 // ---- File descriptors ----
 // A worker must have enough of them, even if it gets all clients.
@@ -54,7 +54,7 @@ Status become_owner_of(const std::string &owned, const Config &config);
 
 // ---- Running the service ----
 
-struct ServiceEnd {
+struct ServiceExit {
     int exit_code = 0;
     std::string failure; // why the service could not start or continue; already logged
 };
@@ -62,6 +62,6 @@ struct ServiceEnd {
 // Runs the supervisor in this process, and returns when the service has ended and cleaned up. `load` must have a
 // config; its warnings are logged. `notice` reports when the service is ready. Exit code 2 means that the start failed
 // (port in use, no directory, descriptor limit) and a retry would not help.
-ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice);
+ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice);
 
 } // namespace pgbalancer

@@ -53,7 +53,7 @@ int Supervisor::run() {
     arm_signals();
     make_inboxes();
     make_auth_channel();
-    make_bells();
+    make_wakeups();
     passwords_.serve(config_);
     address_.begin(); // first, so that the watchdog cannot wrongly report that this machine has no address
     for (const auto &child : children_.all()) {
@@ -204,7 +204,7 @@ void Supervisor::on_ready(ChildRecord &child) {
         const std::string where = "serving on " + parts_.listeners.description();
         log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is {} with {} workers", where.c_str(),
                children_.worker_count());
-        parts_.notice.tell(0);
+        parts_.notice.report(0);
         notify_ready(where);
     }
     update_status();
@@ -264,7 +264,7 @@ void Supervisor::wake_workers() {
     }
     for (const auto &child : children_.all()) {
         if (child->kind == ChildKind::worker && child->running()) {
-            (void)child->link()->send(ControlType::look); // if this fails, the worker has unread messages to wake it
+            (void)child->link()->send(ControlType::wake_up); // if this fails, the worker has unread messages to wake it
         }
     }
 }

@@ -47,7 +47,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
         StatusFile &status_file;
         ProcessTitle &title;
         StartNotice &notice;
-        std::vector<LeftFile> left_files;
+        std::vector<LeftoverFile> leftover_files;
     };
 
     Supervisor(Config config, Parts parts);
@@ -67,7 +67,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
 
     // Children
     void make_inboxes();
-    void make_bells();
+    void make_wakeups();
     void make_auth_channel();
     void want_authenticator();
     Inbox *inbox_of(const ChildRecord &child);
@@ -141,7 +141,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     Parts parts_;
     SharedState &shared_;
     std::array<unsigned char, 32> login_key_{}; // see WorkerContext
-    std::vector<UniqueFd> bells_;       // eventfds, with use_watchdog: the watchdog's first, then one per worker
+    std::vector<UniqueFd> wakeups_;     // eventfds, with use_watchdog: the watchdog's first, then one per worker
     std::deque<Inbox> inboxes_;         // one per worker; empty if there is only one worker
     ControlChannel::Pair auth_channel_; // login requests: workers use supervisor_end, the authenticator child_end
     ChildWatch watch_;
@@ -152,7 +152,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     RequestHandler requests_;
     std::unique_ptr<WatchdogClient> watchdog_; // null without use_watchdog
     VirtualAddress address_;
-    PasswordDesk passwords_;
+    PasswordService passwords_;
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;

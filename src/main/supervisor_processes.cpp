@@ -63,9 +63,9 @@ void Supervisor::make_inboxes() {
 
 // Creates the eventfds by which workers and the watchdog wake each other. A failure is not fatal: it affects only
 // sessions that wait for information from the other pgbalancers.
-void Supervisor::make_bells() {
+void Supervisor::make_wakeups() {
     for (int i = 0; config_.use_watchdog && i <= config_.num_init_children; i++) {
-        bells_.push_back(make_bell());
+        wakeups_.push_back(make_wakeup());
     }
 }
 
@@ -81,7 +81,7 @@ void Supervisor::make_auth_channel() {
 // Starts the authenticator once a pool_hba rule needs it (ldap or pam).
 void Supervisor::want_authenticator() {
     ChildRecord &child = children_.authenticator();
-    if (!child.wanted && auth_channel_.child_end && has_rules_for_others(config_)) {
+    if (!child.wanted && auth_channel_.child_end && has_external_auth(config_)) {
         child.wanted = true;
         spawn(child);
     }
@@ -221,16 +221,16 @@ void Supervisor::on_tick() {
     watch_.tick(kills ? config_.child_response_timeout : 0ms);
     publish_unresponsive();
     check_storage();
-    shared_.supervision().looked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
+    shared_.supervision().checked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
     tick_.arm<&Supervisor::on_tick>(loop_, kSupervisorTick, this);
 }
 
 void Supervisor::publish_unresponsive() {
     const ChildRecord &health = children_.health();
     const bool away = watch_.is_silent(health.pid()) || (service_ready_ && !health.ready);
-    shared_.supervision().health_is_away.store(away, std::memory_order_relaxed);
+    shared_.supervision().health_unavailable.store(away, std::memory_order_relaxed);
     FixedText<128> names;
-    names.set(shortened(watch_.silent_names(), names.kMost));
+    names.set(shortened(watch_.silent_names(), names.kMaxBytes));
     shared_.supervision().silent_children.write(names);
 }
 
@@ -277,7 +277,7 @@ ChildSpec Supervisor::role_of(const ChildRecord &child, UniqueFd &control) {
         };
         break;
     }
-    spec.left_files = parts_.left_files;
+    spec.leftover_files = parts_.leftover_files;
     spec.watch = &watch_;
     spec.keep.push_back(control.get());
     return spec;
@@ -297,12 +297,12 @@ ChildSpec Supervisor::worker_role(const ChildRecord &child, UniqueFd &control) {
         own->give_to_worker();
         inbox = own->receiver();
     }
-    const int bell = bells_.empty() ? -1 : bells_[static_cast<size_t>(child.index) + 1].get();
-    const int watchdog_bell = bells_.empty() ? -1 : bells_.front().get();
+    const int wakeup = wakeups_.empty() ? -1 : wakeups_[static_cast<size_t>(child.index) + 1].get();
+    const int watchdog_wakeup = wakeups_.empty() ? -1 : wakeups_.front().get();
     const int questions = auth_channel_.supervisor_end.get();
-    keep(spec, {inbox, bell, watchdog_bell, questions});
+    keep(spec, {inbox, wakeup, watchdog_wakeup, questions});
     const uint32_t generation = shared_.begin_worker(child.index);
-    spec.body = [this, &control, index = child.index, generation, listeners, inbox, outboxes, bell, watchdog_bell,
+    spec.body = [this, &control, index = child.index, generation, listeners, inbox, outboxes, wakeup, watchdog_wakeup,
                  questions] {
         return run_worker({.config = config_,
                            .shared = &shared_,
@@ -313,9 +313,9 @@ ChildSpec Supervisor::worker_role(const ChildRecord &child, UniqueFd &control) {
                            .login_key = login_key_,
                            .inbox = inbox,
                            .outboxes = outboxes,
-                           .bell = bell,
-                           .watchdog_bell = watchdog_bell,
-                           .questions = questions});
+                           .wakeup = wakeup,
+                           .watchdog_wakeup = watchdog_wakeup,
+                           .authenticator = questions});
     };
     return spec;
 }
@@ -345,7 +345,7 @@ ChildSpec Supervisor::authenticator_role(UniqueFd &control) {
             ChildSpec check;
             check.role = "authentication";
             check.keep.push_back(socket);
-            check.body = [socket] { return answer_login(socket); };
+            check.body = [socket] { return run_password_check(socket); };
             return fork_child(parts_.title, check);
         };
         return run_authenticator({.config = config_,
@@ -363,10 +363,10 @@ ChildSpec Supervisor::watchdog_role(UniqueFd &control) {
     spec.role = "watchdog";
     const std::vector<int> listeners = parts_.peer_listeners.descriptors();
     keep(spec, listeners);
-    std::vector<int> bells;
-    std::ranges::transform(bells_, std::back_inserter(bells), &UniqueFd::get);
-    keep(spec, bells);
-    spec.body = [this, &control, listeners, bells] {
+    std::vector<int> wakeups;
+    std::ranges::transform(wakeups_, std::back_inserter(wakeups), &UniqueFd::get);
+    keep(spec, wakeups);
+    spec.body = [this, &control, listeners, wakeups] {
         if constexpr (PGBALANCER_HAS_WATCHDOG == 0) {
             return 0; // unreachable: a build without the watchdog refuses use_watchdog
         } else {
@@ -374,8 +374,8 @@ ChildSpec Supervisor::watchdog_role(UniqueFd &control) {
                                  .shared = &shared_,
                                  .listeners = listeners,
                                  .control = std::move(control),
-                                 .bell = bells.front(),
-                                 .worker_bells = {bells.begin() + 1, bells.end()}});
+                                 .wakeup = wakeups.front(),
+                                 .worker_wakeups = {wakeups.begin() + 1, wakeups.end()}});
         }
     };
     return spec;
@@ -417,7 +417,7 @@ void Supervisor::begin_shutdown(ShutDownMode mode) {
 
 void Supervisor::continue_shutdown() {
     if (children_.running(ChildKind::worker) == 0) {
-        address_.give_up();
+        address_.drop_now();
     }
     const ShutdownView view{.mode = *stopping_,
                             .workers = children_.running(ChildKind::worker),

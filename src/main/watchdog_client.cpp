@@ -135,14 +135,14 @@ bool WatchdogClient::majority_finds_lost(int node) const {
         return (bits >> (number % 64) & 1) != 0;
     };
     std::vector<PeerVote> votes;
-    for (size_t peer = 0; peer < kPeerPlaces; peer++) {
+    for (size_t peer = 0; peer < kPeerSlots; peer++) {
         if (view.peers[peer].voter && static_cast<int>(peer) != self()) {
             const PeerVotesShm &vote = shared_.watchdog().votes[peer];
-            votes.push_back({.said = vote.heard_us.load(std::memory_order_relaxed) != 0 && has(vote.known),
+            votes.push_back({.voted = vote.heard_us.load(std::memory_order_relaxed) != 0 && has(vote.known),
                              .lost = has(vote.lost)});
         }
     }
-    return is_lost_to_all(votes, parts_.config.failover_require_consensus);
+    return is_lost_by_majority(votes, parts_.config.failover_require_consensus);
 }
 
 std::string WatchdogClient::gaps() const {
@@ -516,7 +516,7 @@ void WatchdogClient::publish_gap() {
     }
     if (gap != published_gap_) {
         FixedText<200> text;
-        text.set(shortened(gap, text.kMost));
+        text.set(shortened(gap, text.kMaxBytes));
         shared_.watchdog().gap.write(text);
         published_gap_ = std::move(gap);
     }

@@ -14,8 +14,8 @@
 namespace pgbalancer {
 
 // Variables are matched by prefix, because PQconndefaults() omits some that libpq reads, such as PGTZ and PGREQUIRESSL.
-Environment forget_libpq_environment() {
-    Environment found;
+EnvironmentVariables forget_libpq_environment() {
+    EnvironmentVariables found;
     for (char **variable = environ; variable != nullptr && *variable != nullptr; variable++) {
         const std::string_view text = *variable;
         const size_t end = text.find('=');
@@ -72,7 +72,7 @@ const char *sslmode_name(SslMode mode) {
 
 } // namespace
 
-ServerTls tls_to(const BackendConfig &server) {
+ServerTls server_tls_of(const BackendConfig &server) {
     return {.mode = server.sslmode,
             .ca_cert = server.ssl_ca_cert == kSystemAuthorities ? system_ca_file() : server.ssl_ca_cert,
             .crl_file = server.ssl_crl_file,
@@ -121,11 +121,11 @@ NodeTarget node_target(const BackendConfig &server, const ServerLogin &login) {
             .user = login.user,
             .password = login.password,
             .database = login.database,
-            .tls = tls_to(server),
+            .tls = server_tls_of(server),
             .password_socket = login.password_socket};
 }
 
-PasswordQuestion NodeTarget::password_request(uint64_t refused) const {
+PasswordRequest NodeTarget::password_request(uint64_t refused) const {
     return {.user = login_name(user), .host = host, .port = port, .database = database, .refused = refused};
 }
 
@@ -265,9 +265,9 @@ LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::
     return log_in("", connect_options(target, issued->password.view()), timeout);
 }
 
-Result<Rows> ServerLink::query(const std::string &statement, const std::vector<std::string> &values) const {
+Result<Rows> BlockingConnection::query(const std::string &statement, const std::vector<std::string> &values) const {
     const std::vector<const char *> texts = c_strings(values);
-    const LibpqAnswer result(PQexecParams(connection_.get(), statement.c_str(), static_cast<int>(texts.size()), nullptr,
+    const LibpqResult result(PQexecParams(connection_.get(), statement.c_str(), static_cast<int>(texts.size()), nullptr,
                                           texts.data(), nullptr, nullptr, 0));
     if (PQresultStatus(result.get()) != PGRES_TUPLES_OK) {
         return result_primary_error(result.get(), connection_.error());
@@ -275,8 +275,8 @@ Result<Rows> ServerLink::query(const std::string &statement, const std::vector<s
     return result_rows(*result);
 }
 
-Status ServerLink::run_script(const std::string &script) const {
-    const LibpqAnswer result(PQexec(connection_.get(), script.c_str()));
+Status BlockingConnection::run_script(const std::string &script) const {
+    const LibpqResult result(PQexec(connection_.get(), script.c_str()));
     const ExecStatusType status = PQresultStatus(result.get());
     return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK
                ? Status(Ok{})

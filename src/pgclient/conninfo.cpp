@@ -179,7 +179,7 @@ class UriForm {
 
 } // namespace
 
-Result<std::vector<ConninfoOption>> options_in(const std::string &conninfo) {
+Result<std::vector<ConninfoOption>> parse_conninfo(const std::string &conninfo) {
     for (const std::string_view scheme : {"postgresql://", "postgres://"}) {
         if (conninfo.starts_with(scheme)) {
             return UriForm(std::string_view(conninfo).substr(scheme.size())).read();
@@ -188,7 +188,7 @@ Result<std::vector<ConninfoOption>> options_in(const std::string &conninfo) {
     return parse_keyword_form(conninfo);
 }
 
-std::string conninfo_of(const std::vector<ConninfoOption> &options) {
+std::string format_conninfo(const std::vector<ConninfoOption> &options) {
     std::string text;
     for (const auto &[keyword, value] : options) {
         text += fmt::format("{}{}='", text.empty() ? "" : " ", keyword);
@@ -202,7 +202,7 @@ std::string conninfo_of(const std::vector<ConninfoOption> &options) {
 
 Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerAddress &primary,
                                       const std::string &application_name) {
-    const auto options = options_in(conninfo);
+    const auto options = parse_conninfo(conninfo);
     if (!options) {
         return options.error();
     }
@@ -217,11 +217,11 @@ Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerA
     if (!application_name.empty()) {
         changed.push_back({"application_name", application_name});
     }
-    return conninfo_of(changed);
+    return format_conninfo(changed);
 }
 
-Result<ServerAddress> address_in(const std::string &conninfo) {
-    const auto options = options_in(conninfo);
+Result<ServerAddress> conninfo_address(const std::string &conninfo) {
+    const auto options = parse_conninfo(conninfo);
     if (!options) {
         return options.error();
     }

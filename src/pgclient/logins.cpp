@@ -27,7 +27,7 @@ constexpr char kIssued = 'p';
 constexpr char kRefused = 'e';
 
 ServerLogin with_password_source(const Config &config, ServerLogin login) {
-    if (asks_password_command(config, login_name(login.user), login.password)) {
+    if (uses_password_command(config, login_name(login.user), login.password)) {
         login.password_socket = password_socket(config.work_dir);
     }
     return login;
@@ -84,14 +84,14 @@ bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig
 
 // ---- Testing a login ----
 
-std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend) {
-    std::vector<NeededLogin> needed;
+std::vector<RequiredLogin> required_logins(const Config &config, const BackendConfig &backend) {
+    std::vector<RequiredLogin> needed;
     for (const LoginPurpose purpose : kLoginPurposes) {
         if (!needs_login(purpose, config, backend)) {
             continue;
         }
         ServerLogin login = login_for(purpose, config, backend);
-        const auto same = std::ranges::find(needed, login, &NeededLogin::login);
+        const auto same = std::ranges::find(needed, login, &RequiredLogin::login);
         if (same != needed.end() && purpose != LoginPurpose::passwords) { // never merged: auth_query needs its own test
             same->purposes.push_back(purpose);
         } else {
@@ -102,7 +102,7 @@ std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig
 }
 
 // Errors of class 53, such as too many connections, do not show whether the login is valid.
-LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
+LoginTestResult classify_login_failure(std::string_view message, bool needs_password) {
     const std::string_view sqlstate = find_sqlstate(message);
     const bool answers = needs_password || classify_refusal(sqlstate) == ProbeOutcome::alive;
     return {.verdict = answers && !sqlstate.starts_with("53") ? LoginVerdict::refused : LoginVerdict::unknown,
@@ -110,13 +110,13 @@ LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
             .is_silent = !answers};
 }
 
-LoginOpinion classify_query_error(const NeededLogin &needed, const Error &error) {
+LoginTestResult classify_query_error(const RequiredLogin &needed, const Error &error) {
     // The operator writes auth_query, so any class 42 error counts there. Otherwise only a missing privilege counts.
     const bool forbidden = error.sqlstate.starts_with(needed.uses_auth_query() ? "42" : "42501");
     return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown, .reason = error.message};
 }
 
-LoginOpinion check_failover_privileges(const Config &config, bool may_configure, bool may_promote) {
+LoginTestResult check_failover_privileges(const Config &config, bool may_configure, bool may_promote) {
     if (!may_promote && config.failover_command.empty()) {
         return {.verdict = LoginVerdict::powerless, .reason = "the user lacks the privilege to promote a standby"};
     }
@@ -127,38 +127,38 @@ LoginOpinion check_failover_privileges(const Config &config, bool may_configure,
     return {.verdict = LoginVerdict::accepted};
 }
 
-LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
-                       std::chrono::milliseconds timeout) {
+LoginTestResult try_login(const Config &config, const BackendConfig &backend, const RequiredLogin &needed,
+                          std::chrono::milliseconds timeout) {
     LoginAttempt attempt = log_in(backend, needed.login, timeout);
     if (!attempt.problem.empty()) {
-        return judge_refusal(attempt.problem, attempt.needs_password);
+        return classify_login_failure(attempt.problem, attempt.needs_password);
     }
     const int server_version = PQserverVersion(attempt.connection.get());
-    const ServerLink server(std::move(attempt.connection), {});
+    const BlockingConnection server(std::move(attempt.connection), {});
     if (needed.uses_auth_query()) {
         const auto rows = server.query(config.auth_query, {needed.login.user});
-        return rows ? LoginOpinion{.verdict = LoginVerdict::accepted} : classify_query_error(needed, rows.error());
+        return rows ? LoginTestResult{.verdict = LoginVerdict::accepted} : classify_query_error(needed, rows.error());
     }
     if (!needed.is_for_operations()) {
         return {.verdict = LoginVerdict::accepted};
     }
-    const auto status_rows = server.query(kStandingQuestion);
+    const auto status_rows = server.query(kServerStatusQuery);
     const auto right = status_rows ? server.query(configure_privilege_query(server_version)) : status_rows;
     if (!right) {
         return classify_query_error(needed, right.error());
     }
-    const auto status = status_rows->empty() ? std::nullopt : read_standing(status_rows->front());
+    const auto status = status_rows->empty() ? std::nullopt : parse_server_status(status_rows->front());
     return check_failover_privileges(config, *right == Rows{{"t"}}, status && status->may_promote);
 }
 
 // ---- password_command ----
 
-std::string PasswordQuestion::text() const {
+std::string PasswordRequest::text() const {
     // Each field ends with a zero byte.
     return fmt::format("{1}{0}{2}{0}{3}{0}{4}{0}{5}{0}", '\0', refused, port, user, host, database);
 }
 
-std::optional<PasswordQuestion> PasswordQuestion::parse(std::string_view text) {
+std::optional<PasswordRequest> PasswordRequest::parse(std::string_view text) {
     if (std::ranges::count(text, '\0') != 5 || !text.ends_with('\0')) {
         return std::nullopt;
     }
@@ -168,7 +168,7 @@ std::optional<PasswordQuestion> PasswordQuestion::parse(std::string_view text) {
     if (!refused || !port) {
         return std::nullopt;
     }
-    return PasswordQuestion{.user = field(), .host = field(), .port = *port, .database = field(), .refused = *refused};
+    return PasswordRequest{.user = field(), .host = field(), .port = *port, .database = field(), .refused = *refused};
 }
 
 SecretText IssuedPassword::text() const {
@@ -178,7 +178,7 @@ SecretText IssuedPassword::text() const {
     return out;
 }
 
-SecretText refusal_text(std::string_view why) {
+SecretText password_error_packet(std::string_view why) {
     SecretText out(std::string_view(&kRefused, 1));
     out.append(why);
     return out;
@@ -197,13 +197,13 @@ std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view tex
 
 std::string password_socket(const std::string &work_dir) { return work_dir + "/pgbalancer.passwords"; }
 
-bool asks_password_command(const Config &config, std::string_view user, std::string_view configured) {
+bool uses_password_command(const Config &config, std::string_view user, std::string_view configured) {
     const std::vector<std::string> &users = config.password_command_users;
     return !config.password_command.empty() && configured.empty() &&
            (users.empty() || std::ranges::find(users, user) != users.end());
 }
 
-void AskedPassword::ask(const std::string &socket, const PasswordQuestion &request) {
+void PendingPassword::ask(const std::string &socket, const PasswordRequest &request) {
     socket_ = socket;
     request_ = request.text();
     attempts_ = 0;
@@ -211,7 +211,7 @@ void AskedPassword::ask(const std::string &socket, const PasswordQuestion &reque
     send();
 }
 
-void AskedPassword::send() {
+void PendingPassword::send() {
     attempts_++;
     auto connected = connect_privately(socket_);
     if (!connected) {
@@ -226,7 +226,7 @@ void AskedPassword::send() {
     }
 }
 
-std::optional<Result<IssuedPassword>> AskedPassword::read() {
+std::optional<Result<IssuedPassword>> PendingPassword::read() {
     if (fd_) {
         std::vector<char, WipingAllocator<char>> packet(kMaxPacketBytes);
         ssize_t n = -1;
@@ -252,9 +252,9 @@ std::optional<Result<IssuedPassword>> AskedPassword::read() {
     return command_error(problem_);
 }
 
-Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &request,
+Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordRequest &request,
                                          std::chrono::milliseconds timeout) {
-    AskedPassword asked;
+    PendingPassword asked;
     asked.ask(socket, request);
     const auto deadline = monotonic_now() + timeout;
     for (;;) {

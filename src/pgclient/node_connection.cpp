@@ -36,7 +36,7 @@ void NodeConnection::open(const NodeTarget &target, Deadline deadline, OnOpen on
 void NodeConnection::request_password(uint64_t refused) {
     const NodeTarget &target = command_login_->target;
     command_login_->request.ask(target.password_socket, target.password_request(refused));
-    password_timer_.arm<&NodeConnection::on_password_timeout>(loop_, target.password_patience.limit, this);
+    password_timer_.arm<&NodeConnection::on_password_timeout>(loop_, target.password_timeout.limit, this);
     on_password(0);
 }
 
@@ -172,13 +172,13 @@ void NodeConnection::read_result() {
         watch(static_cast<short>(unsent > 0 ? EV_READ | EV_WRITE : EV_READ));
         return;
     }
-    const LibpqAnswer result(PQgetResult(connection));
+    const LibpqResult result(PQgetResult(connection));
     if (!result || PQstatus(connection) == CONNECTION_BAD) {
         fail();
         return;
     }
     // A single statement has a single result, so any further results are discarded.
-    while (const LibpqAnswer rest{PQisBusy(connection) == 0 ? PQgetResult(connection) : nullptr}) {
+    while (const LibpqResult rest{PQisBusy(connection) == 0 ? PQgetResult(connection) : nullptr}) {
     }
     if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
         enter(Stage::idle);

@@ -29,7 +29,7 @@ enum ServerStatusColumn : size_t {
 
 // The timeline is also read from the WAL file names, because a newly received timeline may show only there. A restarted
 // standby first replays its pg_wal, and has no receive position until that replay ends.
-const char *const kStandingQuestion =
+const char *const kServerStatusQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), "
     "pg_catalog.pg_wal_lsn_diff(greatest(pg_catalog.pg_last_wal_receive_lsn(), pg_catalog.pg_last_wal_replay_lsn()), "
     "'0/0'), "
@@ -57,18 +57,18 @@ const char *const kTimelinesQuery =
     "true)).modification))::int8, "
     "reason FROM files ORDER BY n DESC LIMIT 64";
 
-std::optional<ServerStanding> read_standing(std::span<const std::string> row) {
+std::optional<ServerStatus> parse_server_status(std::span<const std::string> row) {
     if (row.size() != kStatusColumns || (row[kStatusInRecovery] != "t" && row[kStatusInRecovery] != "f")) {
         return std::nullopt;
     }
-    return ServerStanding{.in_recovery = row[kStatusInRecovery] == "t",
-                          .receives = row[kStatusReceives] == "t",
-                          .may_have_more = row[kStatusMayHaveMore] == "t",
-                          .may_promote = row[kStatusMayPromote] == "t",
-                          .timeline = number_or_zero<uint32_t>(row[kStatusTimeline]),
-                          .system_identifier = number_or_zero<uint64_t>(row[kStatusSystemIdentifier]),
-                          .received_lsn = number_or_zero<uint64_t>(row[kStatusReceived]),
-                          .replayed_lsn = number_or_zero<uint64_t>(row[kStatusReplayed])};
+    return ServerStatus{.in_recovery = row[kStatusInRecovery] == "t",
+                        .receives = row[kStatusReceives] == "t",
+                        .may_have_more = row[kStatusMayHaveMore] == "t",
+                        .may_promote = row[kStatusMayPromote] == "t",
+                        .timeline = number_or_zero<uint32_t>(row[kStatusTimeline]),
+                        .system_identifier = number_or_zero<uint64_t>(row[kStatusSystemIdentifier]),
+                        .received_lsn = number_or_zero<uint64_t>(row[kStatusReceived]),
+                        .replayed_lsn = number_or_zero<uint64_t>(row[kStatusReplayed])};
 }
 
 TimelineEnd parse_timeline_end(std::span<const std::string> row) {
@@ -107,7 +107,7 @@ std::optional<RoleMembers> parse_role_members(const PGresult &answer) {
     return members;
 }
 
-Result<RoleMembers> ask_role_members(const Config &config) {
+Result<RoleMembers> fetch_role_members(const Config &config) {
     std::string why = "no node is configured";
     for (const BackendConfig &backend : config.backends) {
         if (backend.removed) {
@@ -119,7 +119,7 @@ Result<RoleMembers> ask_role_members(const Config &config) {
             why = tidy_message(attempt.problem);
             continue;
         }
-        const LibpqAnswer result(PQexec(attempt.connection.get(), kRoleMembersQuery));
+        const LibpqResult result(PQexec(attempt.connection.get(), kRoleMembersQuery));
         if (auto members =
                 PQresultStatus(result.get()) == PGRES_TUPLES_OK ? parse_role_members(*result) : std::nullopt) {
             return std::move(*members);

@@ -100,7 +100,7 @@ std::string sql_literal(std::string_view text) {
     return quoted + "'";
 }
 
-std::string sql_name(std::string_view name) {
+std::string sql_identifier(std::string_view name) {
     std::string quoted = "\"";
     for (const char c : name) {
         quoted += c == '"' ? std::string{c, c} : std::string{c};
@@ -110,7 +110,7 @@ std::string sql_name(std::string_view name) {
 
 bool SynchronousNames::lists(std::string_view application_name) const {
     return std::ranges::any_of(
-        names, [&](const std::string &name) { return name == "*" || same_word(name, application_name); });
+        names, [&](const std::string &name) { return name == "*" || equals_ignoring_case(name, application_name); });
 }
 
 bool SynchronousNames::is_met_by(std::span<const std::string> standbys) const {

@@ -35,7 +35,7 @@ bool is_same_host(std::string_view one, std::string_view other) {
         return one == other;
     }
     const auto address = PeerAddress::from_text(one);
-    return address ? address == PeerAddress::from_text(other) : same_word(one, other);
+    return address ? address == PeerAddress::from_text(other) : equals_ignoring_case(one, other);
 }
 
 // Returns the index in the node table of the node with this address, as address_of() (shm/names.h) writes it. Host

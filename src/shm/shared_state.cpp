@@ -69,14 +69,14 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         char *base = static_cast<char *>(state.region_.get_address());
         const uint64_t workers = sizes.workers;
         construct<SegmentShm>(base, 0, 1);
-        construct<NodeShm>(base, layout.nodes, sizes.node_places());
+        construct<NodeShm>(base, layout.nodes, sizes.node_capacity());
         construct<WorkerShm>(base, layout.workers, workers);
-        construct<NodeCountersShm>(base, layout.node_counters, workers * sizes.node_places());
+        construct<NodeCountersShm>(base, layout.node_counters, workers * sizes.node_capacity());
         construct<ConnectionSlotShm>(base, layout.connections, workers * sizes.max_pool);
         construct<std::atomic<uint64_t>>(base, layout.cancel_keys, workers * SegmentLayout::cancel_row(sizes));
         construct<LimitKeyShm>(base, layout.limit_keys, sizes.limit_slots());
         construct<ClientCountShm>(base, layout.client_counts, workers * sizes.limit_slots());
-        construct<ClientsLoggingInShm>(base, layout.clients_at_door, workers);
+        construct<ClientsLoggingInShm>(base, layout.clients_logging_in, workers);
         construct<FailedLoginsShm>(base, layout.failed_logins, 1);
         construct<OperationRingShm>(base, layout.operations, 1);
         construct<EventRingShm>(base, layout.events, 1);
@@ -247,12 +247,12 @@ void SharedState::clear_worker(int index) {
     slot.workload.lacks_descriptors.store(0, std::memory_order_relaxed);
     // The dead worker's client and server connections are gone, so count them as closed.
     bump(slot.counters.disconnections, slot.counters.sockets.load(std::memory_order_relaxed));
-    for (int node = 0; node < node_places(); node++) {
+    for (int node = 0; node < node_capacity(); node++) {
         NodeCountersShm &counters = node_counters(index, node);
         counters.closings.store(counters.openings.load(std::memory_order_relaxed), std::memory_order_relaxed);
         counters.waiting.store(0, std::memory_order_relaxed);
     }
-    for (std::atomic<uint32_t> &clients : clients_at_door(index)) {
+    for (std::atomic<uint32_t> &clients : clients_logging_in(index)) {
         clients.store(0, std::memory_order_relaxed);
     }
     for (CounterShm WorkerCountersShm::*gauge : kWorkerGauges) {
@@ -313,7 +313,7 @@ int SharedState::slot_for(uint64_t key) const {
         if (found == key) {
             return slot;
         }
-        if (vacant == kTooManyNames && places_taken(slot) == 0) {
+        if (vacant == kTooManyNames && clients_in_slot(slot) == 0) {
             vacant = slot;
         }
         if (found == 0) {
@@ -340,7 +340,7 @@ std::atomic<uint32_t> &SharedState::own_count(int worker_index, int slot) const 
     return places[static_cast<size_t>(slot)];
 }
 
-uint32_t SharedState::places_taken(int slot) const {
+uint32_t SharedState::clients_in_slot(int slot) const {
     uint32_t total = 0;
     for (int i = 0; i < worker_count(); i++) {
         const WorkerShm &owner = worker(i);
@@ -356,32 +356,32 @@ uint32_t SharedState::places_taken(int slot) const {
 // The caller must hold the lock.
 bool SharedState::count_client(int worker_index, int slot, uint32_t limit) const {
     std::atomic<uint32_t> &own = own_count(worker_index, slot);
-    if (places_taken(slot) >= limit) {
+    if (clients_in_slot(slot) >= limit) {
         return false;
     }
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
     return true;
 }
 
-bool SharedState::take_place(int worker_index, int slot, uint32_t limit) const {
+bool SharedState::admit_to_slot(int worker_index, int slot, uint32_t limit) const {
     const Lock lock(segment().mutex);
     return count_client(worker_index, slot, limit);
 }
 
-int SharedState::take_named_place(int worker_index, LimitKind kind, std::string_view name, uint32_t limit) const {
+int SharedState::admit_by_name(int worker_index, LimitKind kind, std::string_view name, uint32_t limit) const {
     const uint64_t key = limit_key(segment(), kind, name);
     const Lock lock(segment().mutex);
     const int slot = slot_for(key);
     return slot == kTooManyNames || count_client(worker_index, slot, limit) ? slot : kLimitReached;
 }
 
-void SharedState::give_place_back(int worker_index, int slot) const {
+void SharedState::release_from_slot(int worker_index, int slot) const {
     const Lock lock(segment().mutex);
     std::atomic<uint32_t> &own = own_count(worker_index, slot);
     own.store(own.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
 }
 
-void SharedState::move_place(int slot, int from, uint32_t from_generation, int to) const {
+void SharedState::move_slot_count(int slot, int from, uint32_t from_generation, int to) const {
     const Lock lock(segment().mutex);
     // If the generation differs, the old worker has died and its counts have already been cleared.
     if (worker(from).counts_generation.load(std::memory_order_relaxed) == from_generation) {
@@ -507,7 +507,7 @@ std::vector<SharedState::Renewed> SharedState::renewed(uint64_t since, uint64_t 
     // If the oldest wanted entry has been overwritten, or is being overwritten, renew everything.
     std::atomic_thread_fence(std::memory_order_acquire);
     if (renewals() - since >= kRenewals) {
-        return {{.why = Renewal::role, .whose = kEverybody, .time_us = monotonic_now_us()}};
+        return {{.why = Renewal::role, .whose = kAllNames, .time_us = monotonic_now_us()}};
     }
     return all;
 }
@@ -515,7 +515,7 @@ std::vector<SharedState::Renewed> SharedState::renewed(uint64_t since, uint64_t 
 int64_t SharedState::defaults_changed_us(std::string_view role, std::string_view database) const {
     const uint64_t until = renewals();
     const uint64_t since = until < kRenewals / 2 ? 0 : until - kRenewals / 2; // half the ring: safe from overwriting
-    const uint64_t keys[] = {kEverybody, name_key(role), name_key(database)};
+    const uint64_t keys[] = {kAllNames, name_key(role), name_key(database)};
     int64_t latest_us = 0;
     for (const Renewed &renewed : renewed(since, until)) {
         // An older renewal may have affected these names, so the oldest one that was read always counts.

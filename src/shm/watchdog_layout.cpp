@@ -65,7 +65,7 @@ void forget(WatchdogView &view, std::string_view why) {
     view.leader = -1;
     view.since_us = 0;
     view.reason.set(why);
-    view.kept_out.set("");
+    view.refused_peer.set("");
     view.hindrance.set("");
     for (PeerView &peer : view.peers) {
         peer.state = peer.state == PeerState::none ? PeerState::none : PeerState::unknown;
@@ -101,7 +101,7 @@ WatchdogReport read_watchdog(const SharedState &shared, bool enabled) {
     WatchdogReport report{.state = view.state,
                           .state_name = name_of(view.state),
                           .reason = view.leader < 0 ? std::string(view.reason.view()) : std::string(),
-                          .kept_out = std::string(view.kept_out.view()),
+                          .refused_peer = std::string(view.refused_peer.view()),
                           .hindrance = std::string(view.hindrance.view()),
                           .quorum = view.quorum,
                           .self = view.self,

@@ -213,7 +213,7 @@ void CatalogGraph::classify_last_function() {
     }
     CatalogUse &use = names_.uses[function_->vertex];
     use.effects |= verdict.effects;
-    names_.asks_sequences |= (verdict.effects & kReadsSequenceState) != 0;
+    names_.reads_sequence_values |= (verdict.effects & kReadsSequenceState) != 0;
     if (verdict.reads_unknown_tables) {
         use.read.add_unknown();
     }
@@ -255,7 +255,7 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
         add_effects(vertex, kOpaque, std::string(row.name));
     } else if ((effects & (kReadsSequenceState | kPinSequence)) != 0) {
         use.effects |= of_relation ? kSerialInsert : kPinSequence;
-        names_.asks_sequences |= (effects & kReadsSequenceState) != 0;
+        names_.reads_sequence_values |= (effects & kReadsSequenceState) != 0;
     } else if (is_shown) {
         use.effects |= row.detail == "v" || (effects & kVolatile) != 0 ? kNodeBound : effects & (kNodeBound | kNow);
     }

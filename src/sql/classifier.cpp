@@ -133,7 +133,7 @@ void StatementClassifier::creates(const PgQuery__Node &node, const PgQuery__Rang
 void StatementClassifier::fills(const PgQuery__RangeVar *relation) {
     const uint32_t effects = effects_of_creating(relation);
     set_kind(StatementKind::ddl);
-    what_.only_place_hidden = (what_.effects & kOpaque) == 0 && (effects & kOpaque) != 0;
+    what_.opaque_only_by_schema = (what_.effects & kOpaque) == 0 && (effects & kOpaque) != 0;
     add(effects);
 }
 
@@ -538,7 +538,7 @@ void normalize(Classification &what) {
         }
         what.uses_unnamed_tables = true;
         what.attributes = {};
-        what.only_place_hidden = false;
+        what.opaque_only_by_schema = false;
     }
     if (what.kind == StatementKind::read && (what.effects & kNotARead) != 0) {
         what.kind = StatementKind::write;
@@ -577,7 +577,7 @@ Classification classify_statements(ParsedStatements statements) {
     if (statements.size() != 1) {
         what.kind = statements.empty() ? StatementKind::empty : StatementKind::multiple;
         what.name.clear();
-        what.runs_query = what.only_place_hidden = false; // these two apply only to a single statement
+        what.runs_query = what.opaque_only_by_schema = false; // these two apply only to a single statement
         what.access = TransactionAccess::unspecified;
         what.isolation = TransactionIsolation::unspecified;
         what.verb = StatementVerb::other;

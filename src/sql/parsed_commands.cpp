@@ -25,7 +25,7 @@ std::string constant_text(const PgQuery__Node &argument) {
 
 SettingCommand command_of(const PgQuery__VariableSetStmt &stmt) {
     const bool sets = stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_VALUE;
-    SettingCommand command{.does = sets ? SettingCommand::Does::set : SettingCommand::Does::reset,
+    SettingCommand command{.action = sets ? SettingCommand::Action::set : SettingCommand::Action::reset,
                            .tag = stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET ? "RESET" : "SET",
                            .local = stmt.is_local != 0,
                            .name = lower_case(text_of(stmt.name)),
@@ -113,24 +113,24 @@ std::optional<BackendSignal> backend_signal_in(const PgQuery__Node *node) {
 }
 
 std::optional<DatabaseCommand> database_command_in(const PgQuery__Node *node) {
-    using Does = DatabaseCommand::Does;
+    using Action = DatabaseCommand::Action;
     if (is_kind(node, PG_QUERY__NODE__NODE_DROPDB_STMT)) {
         const PgQuery__DropdbStmt &stmt = *node->dropdb_stmt;
         const bool force = option_named({stmt.options, stmt.n_options}, "force") != nullptr;
-        return DatabaseCommand{force ? Does::drop_by_force : Does::drop, stmt.dbname};
+        return DatabaseCommand{force ? Action::drop_by_force : Action::drop, stmt.dbname};
     }
     if (is_kind(node, PG_QUERY__NODE__NODE_RENAME_STMT) &&
         node->rename_stmt->rename_type == PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE) {
-        return DatabaseCommand{Does::rename, node->rename_stmt->subname};
+        return DatabaseCommand{Action::rename, node->rename_stmt->subname};
     }
     if (is_kind(node, PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT)) {
         const PgQuery__AlterDatabaseStmt &stmt = *node->alter_database_stmt;
         if (option_named({stmt.options, stmt.n_options}, "tablespace") != nullptr) {
-            return DatabaseCommand{Does::move, stmt.dbname};
+            return DatabaseCommand{Action::move, stmt.dbname};
         }
     }
     if (is_kind(node, PG_QUERY__NODE__NODE_CREATEDB_STMT)) {
-        return DatabaseCommand{Does::copy, std::string(template_of(*node->createdb_stmt))};
+        return DatabaseCommand{Action::copy, std::string(template_of(*node->createdb_stmt))};
     }
     return std::nullopt;
 }

@@ -90,8 +90,8 @@ constexpr std::string_view kSequencesUsedInTransaction =
     "'RowExclusiveLock' AND c.relkind OPERATOR(pg_catalog.=) 'S')";
 
 // Returns the SQL that replaces the call, or "" to keep the call. The server supplies any value that is not known.
-std::string replacement_for(const Call &call, const SequenceNumbers &numbers, AskedWhen when) {
-    const bool later = when == AskedWhen::later;
+std::string replacement_for(const Call &call, const SequenceNumbers &numbers, CallTime when) {
+    const bool later = when == CallTime::later;
     if (call.name == "lastval") {
         if (!numbers.last) {
             return {};
@@ -155,7 +155,7 @@ void SequenceNumbers::drop(const std::vector<uint32_t> &sequences) {
     });
 }
 
-std::string with_answers(std::string_view sql, LexRules rules, const SequenceNumbers &numbers, AskedWhen when) {
+std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceNumbers &numbers, CallTime when) {
     std::string out;
     const char *rest = sql.data();
     for (const Call &call : calls_in(sql, rules)) {
@@ -168,12 +168,12 @@ std::string with_answers(std::string_view sql, LexRules rules, const SequenceNum
     return out.empty() ? out : out.append(rest, sql.data() + sql.size());
 }
 
-Asked asked_in(std::string_view text) {
+SequenceReads sequence_reads_in(std::string_view text) {
     const auto names = [text](std::string_view function) {
         const auto same = [](char a, char b) { return (a | 0x20) == b; };
         return std::search(text.begin(), text.end(), function.begin(), function.end(), same) != text.end();
     };
-    return names("currval") ? Asked::any : names("lastval") ? Asked::last : Asked::nothing;
+    return names("currval") ? SequenceReads::any : names("lastval") ? SequenceReads::last : SequenceReads::nothing;
 }
 
 std::vector<std::string> sequences_named(std::string_view sql, LexRules rules) {

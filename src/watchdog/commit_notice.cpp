@@ -82,7 +82,7 @@ void CommitNotice::turn(const Input &need, int64_t now_us) {
         silent_ = false;
         since_us_ = now_us;
     }
-    speaks_until_us_ = std::max(speaks_until_us_, need.speaks_until_us);
+    speaks_until_us_ = std::max(speaks_until_us_, need.may_acknowledge_until_us);
     if (need.others == 0) { // there is no peer to inform
         silent_ = false;
         since_us_ = now_us;

@@ -48,9 +48,9 @@ class CommitNotice {
         bool global = false;   // read_your_writes is global; otherwise no silence is promised
         int64_t wanted_us = 0; // when a worker last had something to acknowledge
         int64_t writes_until_us = 0;
-        int64_t promise_us = 0;         // the duration of a promise
-        int64_t speaks_until_us = 0;    // as published to the workers, perhaps by the previous process
-        PerPeer<int64_t> answered_us{}; // our latest time stamp that each peer has echoed
+        int64_t promise_us = 0;               // the duration of a promise
+        int64_t may_acknowledge_until_us = 0; // as published to the workers, perhaps by the previous process
+        PerPeer<int64_t> answered_us{};       // our latest time stamp that each peer has echoed
     };
     // Call before heartbeats are sent.
     void turn(const Input &need, int64_t now_us);
@@ -59,7 +59,7 @@ class CommitNotice {
 
     bool speaks() const { return !silent_; }
     // Workers may acknowledge writes until this time.
-    int64_t speaks_until_us() const { return speaks_until_us_; }
+    int64_t may_acknowledge_until_us() const { return speaks_until_us_; }
     // The period in which no other peer has acknowledged a write.
     struct Quiet {
         int64_t since_us = 0;

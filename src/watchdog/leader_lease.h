@@ -59,8 +59,8 @@ using Voters = uint32_t;
 constexpr Voters voter(int number) { return number < 0 ? 0 : Voters{1} << number; }
 constexpr int majority_of(Voters voters) { return std::popcount(voters) / 2 + 1; }
 
-inline constexpr int kPeerNumbers = kPeerPlaces; // as an int, the type of peer numbers
-template <class T> using PerPeer = std::array<T, kPeerPlaces>;
+inline constexpr int kPeerNumbers = kPeerSlots; // as an int, the type of peer numbers
+template <class T> using PerPeer = std::array<T, kPeerSlots>;
 
 inline constexpr int64_t kWriteLeaseUs = 2'000'000;
 inline constexpr int64_t kWriteEndUs = 2'300'000;

@@ -173,7 +173,7 @@ void PeerJoin::turn(int64_t now_us) {
     if (failed_us_ != 0) {
         // Restart from time to time, because the disk problem may have been fixed.
         if (now_us - failed_us_ >= kDiskRetryUs) {
-            parts_.environment.end(Surroundings::Exit::restart);
+            parts_.environment.end(Environment::Exit::restart);
         }
     } else if (engine_) {
         check_other_clusters(now_us);
@@ -320,7 +320,7 @@ void PeerJoin::check_other_clusters(int64_t now_us) {
              .number = i});
         if (mine_ends && voters == voter(peers.self())) {
             log_at(LogLevel::notice, "pgbalancer {} has also created a watchdog cluster; joining that cluster", i);
-            parts_.environment.end(Surroundings::Exit::reset);
+            parts_.environment.end(Environment::Exit::reset);
             return;
         }
         if (founded && peer.reported.founded && other_cluster_log_.allow()) {
@@ -334,7 +334,7 @@ void PeerJoin::check_other_clusters(int64_t now_us) {
     if (voters == 0 && !led && now_us - engine_since_us_ > kJoinTimeoutUs) {
         log_at(LogLevel::notice,
                "the watchdog cluster lost its leader while this pgbalancer was joining; starting over");
-        parts_.environment.end(Surroundings::Exit::reset);
+        parts_.environment.end(Environment::Exit::reset);
     }
 }
 
@@ -352,7 +352,7 @@ void PeerJoin::set_left(bool left) {
 void PeerJoin::continue_alone() {
     record_.continues_alone = true;
     save_member();
-    parts_.environment.end(Surroundings::Exit::restart);
+    parts_.environment.end(Environment::Exit::restart);
 }
 
 // ---- Managing the members ----

@@ -42,7 +42,7 @@ struct MemberRecord {
 // Environment is the watchdog's interface to the clock, the disk, the engine and the supervisor. The process implements
 // it in watchdog.cpp; tests use their own implementation with simulated time.
 
-class Surroundings {
+class Environment {
   public:
     virtual int64_t now_us() const = 0; // CLOCK_MONOTONIC
     virtual int64_t wall_us() const = 0;
@@ -71,7 +71,7 @@ class Surroundings {
     virtual void wake_workers() {}
 
   protected:
-    ~Surroundings() = default;
+    ~Environment() = default;
 };
 
 // ---- Founding a cluster ----
@@ -152,7 +152,7 @@ bool can_rejoin(int self, Voters voters, Voters current);
 class PeerJoin {
   public:
     struct Parts {
-        Surroundings &environment;
+        Environment &environment;
         Consensus::Observer &observer;
         const PeerTable &peers;
         const ProposalQueue &proposal_queue;

@@ -24,7 +24,7 @@ class PeerRequests {
 
     using Send = std::function<bool(int peer, std::string_view message)>;
 
-    PeerRequests(Surroundings &environment, Send send) : environment_(environment), send_(std::move(send)) {}
+    PeerRequests(Environment &environment, Send send) : environment_(environment), send_(std::move(send)) {}
 
     // Messages from the local supervisor.
     void ask(const PeerRequestBody &request, std::string_view text);
@@ -52,7 +52,7 @@ class PeerRequests {
     void forward(Waiting &waiting, int leader, int self);
     void refuse(uint64_t ticket, std::string_view why);
 
-    Surroundings &environment_;
+    Environment &environment_;
     Send send_;
     std::deque<Waiting> waiting_;
     std::deque<std::pair<PeerAnswerBody, std::string>> answers_; // not yet accepted by the supervisor

@@ -22,13 +22,13 @@ namespace {
 
 constexpr std::chrono::milliseconds kStopTimeout{1000};
 
-class WatchdogProcess final : private ControlLoop, private Surroundings {
+class WatchdogProcess final : private ControlLoop, private Environment {
   public:
     explicit WatchdogProcess(WatchdogContext context)
         : ControlLoop(context.config.source_path), config_(std::move(context.config)),
           directory_(config_.work_dir + "/watchdog"), control_(std::move(context.control)),
-          listeners_(std::move(context.listeners)), shared_(*context.shared), bell_(context.bell),
-          worker_bells_(std::move(context.worker_bells)) {
+          listeners_(std::move(context.listeners)), shared_(*context.shared), wakeup_(context.wakeup),
+          worker_wakeups_(std::move(context.worker_wakeups)) {
         if (uv_loop_init(&loop_) != 0) {
             abort();
         }
@@ -43,7 +43,7 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
             return kExitDoNotRestart;
         }
         core_.emplace(WatchdogCore::Start{.config = config_, .record = load_member(), .agreed = read("agreed")},
-                      shared_, static_cast<Surroundings &>(*this));
+                      shared_, static_cast<Environment &>(*this));
         auto network = PeerNetwork::create(&loop_, config_, listeners_, *core_);
         if (!network) {
             log_at(LogLevel::error, "{}", network.error().message);
@@ -67,10 +67,10 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         uv_poll_start(control_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_control();
         });
-        if (bell_ >= 0) {
-            bell_event_ = open_handle(uv_poll_init, &loop_, this, bell_);
-            uv_poll_start(bell_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
-                static_cast<WatchdogProcess *>(event->data)->on_bell();
+        if (wakeup_ >= 0) {
+            wakeup_event_ = open_handle(uv_poll_init, &loop_, this, wakeup_);
+            uv_poll_start(wakeup_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
+                static_cast<WatchdogProcess *>(event->data)->on_wakeup();
             });
         }
         // The engine's own prepare handle, which reports the engine's changes, is started later and therefore runs
@@ -93,9 +93,9 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
         }
     }
 
-    void on_bell() {
-        answer_bell(bell_);
-        core_->on_bell();
+    void on_wakeup() {
+        clear_wakeup(wakeup_);
+        core_->on_wakeup();
     }
 
     void turn() {
@@ -186,8 +186,8 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     }
 
     void wake_workers() override {
-        for (const int bell : worker_bells_) {
-            ring(bell);
+        for (const int wakeup : worker_wakeups_) {
+            send_wakeup(wakeup);
         }
     }
 
@@ -261,13 +261,13 @@ class WatchdogProcess final : private ControlLoop, private Surroundings {
     ControlChannel control_;
     std::vector<int> listeners_;
     SharedState &shared_;
-    const int bell_;
-    const std::vector<int> worker_bells_;
+    const int wakeup_;
+    const std::vector<int> worker_wakeups_;
     uv_loop_t loop_;
     std::unique_ptr<PeerNetwork> network_;
     std::optional<WatchdogCore> core_;
     UvHandle<uv_poll_t> control_event_;
-    UvHandle<uv_poll_t> bell_event_;
+    UvHandle<uv_poll_t> wakeup_event_;
     UvHandle<uv_prepare_t> before_waiting_;
     UvTimer tick_;
     bool forgets_ = false;

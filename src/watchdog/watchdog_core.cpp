@@ -10,7 +10,7 @@
 
 namespace pgbalancer {
 
-WatchdogCore::WatchdogCore(Start start, SharedState &shared, Surroundings &environment)
+WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &environment)
     : config_(std::move(start.config)), shared_(shared), shm_(shared.watchdog()), environment_(environment),
       process_(random_u64() | 1), started_us_(environment.now_us()), now_us_(started_us_),
       peers_(config_, process_, now_us_),
@@ -136,7 +136,7 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
         const bool votes = (reported.voters & voter(peers_.self())) != 0;
         if (leaving_ && !votes) {
             join_.set_left(true);
-            environment_.end(Surroundings::Exit::normal);
+            environment_.end(Environment::Exit::normal);
         } else if (join_.has_left() && votes && (voters() & voter(peers_.self())) != 0 && !leaving_) {
             join_.set_left(false);
         }
@@ -154,7 +154,7 @@ void WatchdogCore::on_command(uint64_t index, std::string_view command) {
 
 void WatchdogCore::on_failure(const Error &why) {
     log_at(LogLevel::error, "{}; restarting the watchdog process", why.message);
-    environment_.end(Surroundings::Exit::restart);
+    environment_.end(Environment::Exit::restart);
 }
 
 // ---- The supervisor ----
@@ -316,7 +316,7 @@ void WatchdogCore::replace_old_log() {
     rejoins_ = can_rejoin(peers_.self(), leading.voters, current);
     if (rejoins_ && now_us_ >= promises_.bound_until_us()) {
         log_at(LogLevel::notice, "emptying the directory \"watchdog\" in work_dir, and joining as a new member");
-        environment_.end(Surroundings::Exit::reset);
+        environment_.end(Environment::Exit::reset);
     }
 }
 
@@ -411,10 +411,10 @@ void WatchdogCore::update_commit_notice() {
     }
     CommitNotice::Input need{.others = 0,
                              .global = config_.read_your_writes == ReadYourWrites::global,
-                             .wanted_us = shm_.speech.wanted_us,
+                             .wanted_us = shm_.commit_notice.wanted_us,
                              .writes_until_us = shm_.writes_until_us,
                              .promise_us = promise_us(),
-                             .speaks_until_us = shm_.speech.speaks_until_us,
+                             .may_acknowledge_until_us = shm_.commit_notice.may_acknowledge_until_us,
                              .answered_us = {}};
     for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
@@ -425,10 +425,11 @@ void WatchdogCore::update_commit_notice() {
     }
     commit_notice_.turn(need, now_us_);
     const CommitNotice::Quiet quiet = commit_notice_.quiet();
-    shm_.speech.quiet_since_us = quiet.since_us;
-    shm_.speech.quiet_until_us = quiet.until_us;
-    const bool begins = shm_.speech.speaks_until_us <= now_us_ && commit_notice_.speaks_until_us() > now_us_;
-    shm_.speech.speaks_until_us = commit_notice_.speaks_until_us();
+    shm_.commit_notice.quiet_since_us = quiet.since_us;
+    shm_.commit_notice.quiet_until_us = quiet.until_us;
+    const bool begins =
+        shm_.commit_notice.may_acknowledge_until_us <= now_us_ && commit_notice_.may_acknowledge_until_us() > now_us_;
+    shm_.commit_notice.may_acknowledge_until_us = commit_notice_.may_acknowledge_until_us();
     if (begins) {
         environment_.wake_workers();
     }
@@ -502,7 +503,7 @@ void WatchdogCore::leave() {
                               reported.cluster == join_.cluster());
     }
     if (engine == nullptr || (alone && !awaited) || join_.has_left()) {
-        environment_.end(Surroundings::Exit::normal);
+        environment_.end(Environment::Exit::normal);
     }
 }
 

@@ -40,9 +40,9 @@ class ClusterLog {
     void log_peer(const WatchdogView &view, size_t number, int64_t now_us);
     void log_clock(const PeerView &peer, size_t number);
 
-    std::array<PeerState, kPeerPlaces> peers_{}; // the states last logged
-    std::array<RateLimit, kPeerPlaces> peer_limits_;
-    std::array<bool, kPeerPlaces> clock_logged_{}; // a warning about the peer's clock has been logged
+    std::array<PeerState, kPeerSlots> peers_{}; // the states last logged
+    std::array<RateLimit, kPeerSlots> peer_limits_;
+    std::array<bool, kPeerSlots> clock_logged_{}; // a warning about the peer's clock has been logged
     int32_t leader_ = -1;
     uint64_t term_ = 0;
     std::string obstacle_;
@@ -60,7 +60,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
         std::optional<MemberRecord> record; // nullopt if the disk holds no record
         std::string agreed;                 // the agreed state as last saved; may be empty
     };
-    WatchdogCore(Start start, SharedState &shared, Surroundings &environment);
+    WatchdogCore(Start start, SharedState &shared, Environment &environment);
     WatchdogCore(const WatchdogCore &) = delete;
     WatchdogCore &operator=(const WatchdogCore &) = delete;
     // Destroy a WatchdogCore only after its engine, if any, has stopped, or when the process is exiting.
@@ -88,7 +88,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     void on_cancel(const DistantCancelBody &request);
     void on_leave();
     // Called when a worker wants to acknowledge a write to its client.
-    void on_bell() { has_events_ = true; }
+    void on_wakeup() { has_events_ = true; }
 
   private:
     // Consensus
@@ -137,7 +137,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     Config config_;
     SharedState &shared_;
     WatchdogShm &shm_;
-    Surroundings &environment_;
+    Environment &environment_;
     PeerNetwork *network_ = nullptr;
     const uint64_t process_;
     const int64_t started_us_;

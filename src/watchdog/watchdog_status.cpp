@@ -29,8 +29,8 @@ constexpr int64_t kElectionUs = 3'000'000;
 
 // Explains why there is no leader. Refused connections are included, because they are often the cause.
 std::string WatchdogCore::obstacle() const {
-    const std::string kept_out = refusals_.text(now_us_);
-    return why_no_leader() + (kept_out.empty() ? "" : "; ") + kept_out;
+    const std::string refused_peer = refusals_.text(now_us_);
+    return why_no_leader() + (refused_peer.empty() ? "" : "; ") + refused_peer;
 }
 
 std::string WatchdogCore::why_no_leader() const {
@@ -120,7 +120,7 @@ void WatchdogCore::publish_status() {
     view.since_us = leader_since_us_;
     view.reason.set(reason);
     view.hindrance.set(why_cannot_follow());
-    view.kept_out.set(view.hindrance.view().empty() ? refusals_.text(now_us_) : why_cannot_follow());
+    view.refused_peer.set(view.hindrance.view().empty() ? refusals_.text(now_us_) : why_cannot_follow());
     shm_.view.write(view);
     log_.update(view, reason, now_us_);
 }

@@ -46,7 +46,7 @@ class Application {
     Application(WorkerHarness &harness, bool encrypted)
         : harness_(harness), client_(harness.connect(0, *PeerAddress::from_text("127.0.0.1"))) {
         if (encrypted) {
-            shake_hands();
+            do_handshake();
         }
         std::string packet;
         MessageWriter(packet)
@@ -91,7 +91,7 @@ class Application {
     }
 
   private:
-    void shake_hands() {
+    void do_handshake() {
         client_.hear_bytes(heard_);
         std::string request;
         MessageWriter(request).begin_untyped().u32(80877103).end(); // SSLRequest
@@ -99,7 +99,7 @@ class Application {
         harness_.settle();
         heard_.erase(0, 1); // S
         auto tls = std::make_unique<TlsClient>();
-        for (int flights = 0; !tls->shake_hands(); flights++) {
+        for (int flights = 0; !tls->do_handshake(); flights++) {
             require(flights < 4, "that a handshake comes to an end");
             client_.send(tls->to_send());
             harness_.settle();

@@ -110,7 +110,7 @@ class Scene {
         }
         listen();
         tls_ = std::make_unique<TlsClient>();
-        for (int flights = 0; flights < 4 && !tls_->shake_hands(); flights++) {
+        for (int flights = 0; flights < 4 && !tls_->do_handshake(); flights++) {
             send(tls_->to_send());
             listen();
         }

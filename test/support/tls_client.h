@@ -55,7 +55,7 @@ class TlsClient {
         BIO_read(SSL_get_wbio(ssl_.get()), out.data(), static_cast<int>(out.size()));
         return out;
     }
-    bool shake_hands() { return SSL_do_handshake(ssl_.get()) == 1; }
+    bool do_handshake() { return SSL_do_handshake(ssl_.get()) == 1; }
     void say(std::string_view bytes) {
         if (!bytes.empty()) {
             (void)SSL_write(ssl_.get(), bytes.data(), static_cast<int>(bytes.size()));

@@ -127,11 +127,11 @@ inline RowSession session_of(const RoutingTable &table, const RoutingRow &row) {
         } else if (name == "default-rr" || name == "default-ser") {
             route.isolation = name == "default-rr" ? DefaultIsolation::repeatable_read : DefaultIsolation::serializable;
         } else if (name == "open") {
-            route.tie = Tie::transaction;
+            route.stay_reason = StayReason::transaction;
         } else if (name == "pinned") {
-            route.tie = Tie::pinned;
+            route.stay_reason = StayReason::pinned;
         } else if (name == "session-mode") {
-            route.tie = Tie::session_mode;
+            route.stay_reason = StayReason::session_mode;
         } else if (name == "wrote" || name == "wrote-in-transaction") {
             note_write(route, 1, name != "wrote");
         } else if (name == "wrote-now") {
@@ -158,7 +158,7 @@ inline RowSession session_of(const RoutingTable &table, const RoutingRow &row) {
     }
     if (!begin.empty()) {
         StatementCache cache(8);
-        route.announced = announced_by(cache.classify(begin, {})->what(), route.isolation);
+        route.announced = deferred_kind_of(cache.classify(begin, {})->what(), route.isolation);
     }
     return session;
 }

@@ -37,7 +37,7 @@ constexpr size_t kMaxPacketBytes = 8192;
 constexpr std::chrono::milliseconds kPause = 20ms;
 
 // The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
-std::chrono::milliseconds patience(const Config &config) {
+std::chrono::milliseconds check_timeout(const Config &config) {
     constexpr std::chrono::milliseconds kMax{60'000};
     const auto own = config.authentication_timeout;
     return own.count() == 0 ? kMax : std::min(kMax, own * 8 / 10);
@@ -66,7 +66,7 @@ AuthQuery::Parameters AuthQuery::parameters_of(const Config &config) {
     return {config.auth_user, config.auth_password, config.auth_database, config.auth_query};
 }
 
-void AuthQuery::take_configuration() {
+void AuthQuery::apply_configuration() {
     Parameters now = parameters_of(worker_.config());
     if (now == parameters_) {
         return;
@@ -79,7 +79,7 @@ void AuthQuery::take_configuration() {
     connection_.close();
     not_sent_.clear();
     if (same_scope) {
-        secrets_.ask_again();
+        secrets_.reset_rate_limits();
     } else {
         secrets_.clear();
         answer_matching([](const Request &) { return true; },
@@ -91,7 +91,7 @@ void AuthQuery::take_configuration() {
 const FetchedSecret *AuthQuery::ask(const std::string &database, const std::string &user, uint32_t session,
                                     uint64_t identity) {
     const int64_t now_ms = worker_.now_ms();
-    if (const FetchedSecret *known = secrets_.under_storm(scope(database), user, now_ms)) {
+    if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, now_ms)) {
         return known;
     }
     if (now_ms < refused_until_ms_ &&
@@ -111,7 +111,7 @@ const FetchedSecret *AuthQuery::ask(const std::string &database, const std::stri
 
 // -- Choosing a node.
 
-void AuthQuery::go_on() {
+void AuthQuery::resume() {
     if (connection_.is_busy()) {
         return;
     }
@@ -146,14 +146,14 @@ void AuthQuery::open(int node, bool others) {
                       .user = parameters_.user,
                       .password = parameters_.password,
                       .database = query_database(requests_.front()),
-                      .tls = tls_to(backend),
+                      .tls = server_tls_of(backend),
                       .password_socket = login_for(LoginPurpose::passwords, worker_.config(), backend).password_socket,
-                      .password_patience = {kNodeTimeout / 2}};
+                      .password_timeout = {kNodeTimeout / 2}};
     if (!snapshot.address.view().empty()) { // otherwise the host is already an address
         target.lookup = NodeTarget::Lookup::done;
         target.addresses = snapshot.address.view();
     }
-    const int64_t left_ms = requests_.front().since_ms + lookup_patience_ms(worker_.config(), true) - worker_.now_ms();
+    const int64_t left_ms = requests_.front().since_ms + lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
     const bool kept = connection_.is_idle() && target == target_;
     limit_.arm<&AuthQuery::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
@@ -185,7 +185,7 @@ void AuthQuery::send() {
 
 void AuthQuery::on_connection_answer(const PGresult &answer) {
     const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    if (sqlstate != nullptr && may_pass(sqlstate)) {
+    if (sqlstate != nullptr && is_transient_error(sqlstate)) {
         attempt_failed(tidy_message(PQresultErrorMessage(&answer)), sqlstate);
         return;
     }
@@ -198,7 +198,7 @@ void AuthQuery::on_connection_answer(const PGresult &answer) {
     const FetchedSecret fetched = secrets_.take(scope(request.database), request.user,
                                                 read_auth_query_answer(answer, request.user), worker_.now_ms());
     notify(answered, fetched);
-    go_on();
+    resume();
 }
 
 void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
@@ -224,7 +224,7 @@ void AuthQuery::on_timeout() {
 void AuthQuery::attempt_failed(const std::string &why, std::string_view sqlstate) {
     limit_.disarm();
     why_ = fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
-    may_be_transient_ = may_be_transient_ || may_pass(sqlstate);
+    may_be_transient_ = may_be_transient_ || is_transient_error(sqlstate);
     tried_.push_back(node_);
     if (sqlstate.empty()) {
         avoided_until_ms_[node_] = worker_.now_ms() + kAvoidMs;
@@ -243,9 +243,9 @@ void AuthQuery::end_round(bool any_node) {
                                 .may_log_in = true,
                                 .no_server = !any_node};
     if (again) {
-        const int64_t before_ms = now_ms - lookup_patience_ms(worker_.config(), any_node);
+        const int64_t before_ms = now_ms - lookup_timeout_ms(worker_.config(), any_node);
         answer_matching([before_ms](const Request &request) { return request.since_ms <= before_ms; }, refusal);
-        next_.arm<&AuthQuery::go_on>(loop_, kPauseBetweenRounds, this);
+        next_.arm<&AuthQuery::resume>(loop_, kPauseBetweenRounds, this);
         return;
     }
     refusal_ = refusal;
@@ -302,7 +302,7 @@ void ClientLookups::on_host_name(const PeerAddress &address, const std::string &
 
 void ClientLookups::on_period() {
     const bool known = worker_.members() != nullptr;
-    const int64_t before_ms = worker_.now_ms() - lookup_patience_ms(worker_.config(), true);
+    const int64_t before_ms = worker_.now_ms() - lookup_timeout_ms(worker_.config(), true);
     notify([&](const WaitingLogin &login) { return !login.address && (known || login.since_ms <= before_ms); },
            nullptr);
     if (!period_.pending() &&
@@ -325,11 +325,12 @@ template <class Matches> void ClientLookups::notify(Matches matches, const std::
 
 // -- LDAP and PAM.
 
-ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &request, uint32_t session, uint64_t identity)
+ExternalChecks::Check::Check(ExternalChecks &owner, const PasswordCheckRequest &request, uint32_t session,
+                             uint64_t identity)
     : owner_(owner), kind_(kind_of(request.rule)), session_(session), identity_(identity),
-      request_(write_question(request)) {
+      request_(encode_check_request(request)) {
     // The worker waits a little longer than the checking process, because that process's error names the server.
-    limit_.arm<&Check::on_timeout>(owner.worker_.loop(), request.patience * 9 / 8, this);
+    limit_.arm<&Check::on_timeout>(owner.worker_.loop(), request.timeout * 9 / 8, this);
 }
 
 // Writes the request into a new socket pair, whose other end only the authenticator gets.
@@ -358,19 +359,19 @@ void ExternalChecks::Check::on_answer(short) {
         return;
     }
     constexpr const char *kExited = "the process that checks LDAP and PAM passwords exited without an answer";
-    owner_.end(*this, size > 0 ? read_answer({packet.data(), static_cast<size_t>(size)})
-                               : LoginAnswer{.right = false, .why_not = kExited});
+    owner_.end(*this, size > 0 ? decode_check_result({packet.data(), static_cast<size_t>(size)})
+                               : PasswordCheckResult{.accepted = false, .why_not = kExited});
 }
 
 void ExternalChecks::Check::on_timeout() {
     owner_.end(*this,
-               {.right = false,
+               {.accepted = false,
                 .why_not = is_running() ? fmt::format("timed out waiting for {}", kind_)
                                         : fmt::format("too many logins were waiting for an answer from {}", kind_)});
 }
 
-bool ExternalChecks::ask(LoginQuestion request, uint32_t session, uint64_t identity) {
-    request.patience = patience(worker_.config());
+bool ExternalChecks::ask(PasswordCheckRequest request, uint32_t session, uint64_t identity) {
+    request.timeout = check_timeout(worker_.config());
     Check &check = checks_.emplace_back(*this, std::move(request), session, identity);
     const auto count = std::ranges::count(checks_, check.kind(), &Check::kind);
     if (static_cast<size_t>(count) > kMaxRunning + kMaxWaiting) {
@@ -387,7 +388,7 @@ void ExternalChecks::forget(uint32_t session, uint64_t identity) {
     }
 }
 
-void ExternalChecks::end(const Check &check, const LoginAnswer &answer) {
+void ExternalChecks::end(const Check &check, const PasswordCheckResult &answer) {
     const auto found = std::ranges::find(checks_, &check, [](const Check &one) { return &one; });
     ended_.clear();
     ended_.splice(ended_.end(), checks_, found);

@@ -39,7 +39,7 @@ class AuthQuery {
     // Returns the answer, valid until the next call, or null. After null, a later callback calls Worker::on_fetched().
     const FetchedSecret *ask(const std::string &database, const std::string &user, uint32_t session, uint64_t identity);
     // Called after a reload, which may have changed the auth_* parameters.
-    void take_configuration();
+    void apply_configuration();
 
     // Returns the remembered secret of a user that has logged in before, or null.
     const Secret *find(std::string_view database, std::string_view user) const {
@@ -72,8 +72,8 @@ class AuthQuery {
     const std::string &query_database(const Request &request) const {
         return parameters_.database.empty() ? request.database : parameters_.database;
     }
-    void schedule() { next_.arm<&AuthQuery::go_on>(loop_, std::chrono::microseconds{0}, this); }
-    void go_on();
+    void schedule() { next_.arm<&AuthQuery::resume>(loop_, std::chrono::microseconds{0}, this); }
+    void resume();
     void open(int node, bool others);
     std::string key(std::string_view database, const std::string &user) const {
         return user + '\0' + std::string(scope(database));
@@ -112,7 +112,7 @@ class AuthQuery {
 
 // Logins that wait for information which a pool_hba rule needs: the client's host name, or the members of roles. The
 // health process reads the role members from the primary, usually before clients connect.
-class ClientLookups final : HostNames::Asker {
+class ClientLookups final : HostNames::Listener {
   public:
     explicit ClientLookups(Worker &worker);
 
@@ -151,14 +151,14 @@ class ExternalChecks {
 
     // Queues a check. A later callback calls Worker::on_checked() for the session, before authentication_timeout.
     // Returns false if too many checks already wait for the same servers.
-    [[nodiscard]] bool ask(LoginQuestion request, uint32_t session, uint64_t identity);
+    [[nodiscard]] bool ask(PasswordCheckRequest request, uint32_t session, uint64_t identity);
     // Cancels the session's check. A process that is running the check stops.
     void forget(uint32_t session, uint64_t identity);
 
   private:
     class Check {
       public:
-        Check(ExternalChecks &owner, const LoginQuestion &request, uint32_t session, uint64_t identity);
+        Check(ExternalChecks &owner, const PasswordCheckRequest &request, uint32_t session, uint64_t identity);
         // Passes the check to the authenticator. Returns false if that is not possible now.
         bool begin();
         bool is_running() const { return static_cast<bool>(socket_); }
@@ -180,7 +180,7 @@ class ExternalChecks {
         TimerEvent limit_;
         friend class ExternalChecks;
     };
-    void end(const Check &check, const LoginAnswer &answer);
+    void end(const Check &check, const PasswordCheckResult &answer);
     void begin_next();
 
     Worker &worker_;

@@ -28,8 +28,9 @@ Worker::Worker(WorkerContext context)
       to_clients_(&counters_.client_bytes_out),
       statements_(static_cast<size_t>(std::max(context_.config.statement_cache_size, 8))),
       no_settings_(parameters_.empty()), keys_(key_of(context_.login_key)), auth_query_(*this), lookups_(*this),
-      checks_(*this, context_.questions), write_lease_(*this), announcement_(*context_.shared, context_.watchdog_bell),
-      routing_(context_.config, rules_made_), preferences_(context_.config), dice_(random_u64()) {
+      checks_(*this, context_.authenticator), write_lease_(*this),
+      announcement_(*context_.shared, context_.watchdog_wakeup), routing_(context_.config, rules_made_),
+      preferences_(context_.config), rng_(random_u64()) {
     read_clocks();
     proxied_.trust(context_.config.proxy_protocol_networks);
 }
@@ -87,15 +88,15 @@ const RoleMembers *Worker::members() {
     return members_version_ == 0 ? nullptr : &members_;
 }
 
-void Worker::take_configuration(const Config &config) {
+void Worker::apply_configuration(const Config &config) {
     context_.config = reloadable_part(context_.config, config);
     routing_ = RoutingRules(context_.config, ++rules_made_);
     preferences_ = RedirectPreferences(context_.config);
-    auth_query_.take_configuration();
+    auth_query_.apply_configuration();
     proxied_.trust(context_.config.proxy_protocol_networks);
 }
 
-uint64_t Worker::lsn_to_show(const LogTicket &ticket) const {
+uint64_t Worker::required_lsn(const WalTicket &ticket) const {
     if (!ticket || ticket.timeline == topology_.timeline()) {
         return ticket.lsn;
     }
@@ -103,13 +104,13 @@ uint64_t Worker::lsn_to_show(const LogTicket &ticket) const {
     if (!context_.shared->read_timelines(history)) {
         history = {};
     }
-    return pgbalancer::lsn_to_show(ticket, topology_.timeline(), history);
+    return pgbalancer::required_lsn(ticket, topology_.timeline(), history);
 }
 
 // Returns the WAL position of the hint's ticket. An invalid or foreign ticket gives kNoLsn, which no standby reaches.
 uint64_t Worker::hinted_lsn(std::string_view text) const {
     const auto ticket = read_ticket(hinted_ticket(text), context_.shared->system_identifier());
-    return ticket ? lsn_to_show(*ticket) : kNoLsn;
+    return ticket ? required_lsn(*ticket) : kNoLsn;
 }
 
 void Worker::report_suspect(int node) {

@@ -75,8 +75,8 @@ class Worker {
 
     Outgoing &to_clients() { return to_clients_; }
     Outgoing &to_servers() { return to_servers_; }
-    TurnSends &turn_sends() { return turn_sends_; }
-    TurnReceives &turn_receives() { return turn_receives_; }
+    BatchedSends &turn_sends() { return turn_sends_; }
+    BatchedReceives &turn_receives() { return turn_receives_; }
     // Scratch buffers for recv(). Their contents are valid only within one callback.
     static constexpr size_t kScratchBytes = 65536;
     char *client_scratch() { return client_scratch_.get(); }
@@ -102,11 +102,11 @@ class Worker {
     // Delivers the answer of auth_query to a session that is logging in, if the session still exists.
     virtual void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) = 0;
     ClientLookups &lookups() { return lookups_; }
-    // Tells a session that the lookup for its login has finished or failed; see Login::go_on().
+    // Tells a session that the lookup for its login has finished or failed; see Login::resume().
     virtual void on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) = 0;
     ExternalChecks &checks() { return checks_; }
     // Tells a session the result of the LDAP or PAM check of its password.
-    virtual void on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) = 0;
+    virtual void on_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) = 0;
     // A cancel request has had its effect, or will have none. The sender may be a session of any worker.
     virtual void on_cancel_done(const CancelSender &sender) = 0;
     // Returns the members of roles, or null if they are not known. The pointer is valid within one callback.
@@ -147,9 +147,9 @@ class Worker {
     bool notes_changes() const { return topology_.size() > max_untracked_nodes_; }
     // Turns notes_changes() on even for a single node, because a client wants the tickets of its commits.
     void note_changes_from_now() { max_untracked_nodes_ = 0; }
-    RouteDice &dice() { return dice_; }
+    RouteRandom &rng() { return rng_; }
     // Returns the WAL position that a standby must have replayed to satisfy the ticket; see RouteSession.
-    uint64_t lsn_to_show(const LogTicket &ticket) const;
+    uint64_t required_lsn(const WalTicket &ticket) const;
     // RoutingRules::need_of(), plus what a standby must have replayed: changes of the tables read, and a hinted ticket.
     RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
                         const ParameterSet &settings) const {
@@ -175,7 +175,7 @@ class Worker {
     void read_clocks();
     // Loads passwords, rules and certificates. Returns false if a file has an error; its old contents stay in force.
     [[nodiscard]] bool load_credentials();
-    void take_configuration(const Config &config);
+    void apply_configuration(const Config &config);
     void watch_certificate(); // warns if the certificate expires soon; one worker calls this periodically
 
   private:
@@ -192,8 +192,8 @@ class Worker {
     int64_t now_us_ = 0;
     std::unique_ptr<char[]> client_scratch_;
     std::unique_ptr<char[]> server_scratch_;
-    TurnSends turn_sends_;
-    TurnReceives turn_receives_;
+    BatchedSends turn_sends_;
+    BatchedReceives turn_receives_;
     Outgoing to_clients_;
     Outgoing to_servers_;
     StatementCache statements_;
@@ -219,7 +219,7 @@ class Worker {
     uint32_t rules_made_ = 1;     // counts the RoutingRules objects created so far
     RoutingRules routing_;
     RedirectPreferences preferences_;
-    RouteDice dice_;
+    RouteRandom rng_;
     ProxiedClients proxied_;
 };
 

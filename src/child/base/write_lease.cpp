@@ -24,7 +24,7 @@ constexpr int64_t kUpdateIntervalUs = 10'000;
 WriteLease::WriteLease(Worker &worker)
     : worker_(worker), watched_(worker.config().use_watchdog), began_us_(monotonic_now_us()) {}
 
-void WriteLease::look() {
+void WriteLease::refresh() {
     const WatchdogShm &watchdog = worker_.shared().watchdog();
     const WriteRightFacts facts{.until_us = watchdog.writes_until_us.load(std::memory_order_acquire),
                                 .began_us = began_us_,
@@ -38,7 +38,7 @@ void WriteLease::look() {
             end_us_ = until_us;
             const auto left =
                 std::chrono::ceil<std::chrono::milliseconds>(std::chrono::microseconds(until_us - now_us));
-            end_.arm<&WriteLease::look>(worker_.loop(), left, this);
+            end_.arm<&WriteLease::refresh>(worker_.loop(), left, this);
         }
     }
     const bool changes = right != right_;
@@ -76,18 +76,18 @@ ClientError WriteLease::lease_over_error() const {
 }
 
 void Announcement::make() {
-    SpeechShm &speech = shared_.watchdog().speech;
+    CommitNoticeShm &commit_notice = shared_.watchdog().commit_notice;
     const int64_t now_us = monotonic_now_us();
-    if (now_us - speech.wanted_us.load(std::memory_order_relaxed) > kUpdateIntervalUs) {
-        speech.wanted_us.store(now_us, std::memory_order_release);
+    if (now_us - commit_notice.wanted_us.load(std::memory_order_relaxed) > kUpdateIntervalUs) {
+        commit_notice.wanted_us.store(now_us, std::memory_order_release);
     }
-    if (now_us >= speech.speaks_until_us.load(std::memory_order_acquire)) {
-        ring(watchdog_);
+    if (now_us >= commit_notice.may_acknowledge_until_us.load(std::memory_order_acquire)) {
+        send_wakeup(watchdog_);
     }
 }
 
 bool Announcement::is_valid() {
-    const int64_t until_us = shared_.watchdog().speech.speaks_until_us.load(std::memory_order_acquire);
+    const int64_t until_us = shared_.watchdog().commit_notice.may_acknowledge_until_us.load(std::memory_order_acquire);
     if (monotonic_now_us() < until_us) {
         return true;
     }
@@ -96,18 +96,18 @@ bool Announcement::is_valid() {
 }
 
 int64_t Announcement::newest_change_us() const {
-    const SpeechShm &speech = shared_.watchdog().speech;
+    const CommitNoticeShm &commit_notice = shared_.watchdog().commit_notice;
     const WatchdogShm &watchdog = shared_.watchdog();
     const int64_t now_us = monotonic_now_us();
     if (now_us >= watchdog.writes_until_us.load(std::memory_order_acquire) &&
         !watchdog.majority.load(std::memory_order_relaxed)) {
         return 0; // without a quorum, Config::no_quorum_reads decides whether reads are allowed
     }
-    const int64_t quiet_until_us = speech.quiet_until_us.load(std::memory_order_acquire);
+    const int64_t quiet_until_us = commit_notice.quiet_until_us.load(std::memory_order_acquire);
     if (now_us >= quiet_until_us) {
         return kForEver;
     }
-    return std::max(shared_.last_write_us(), speech.quiet_since_us.load(std::memory_order_acquire));
+    return std::max(shared_.last_write_us(), commit_notice.quiet_since_us.load(std::memory_order_acquire));
 }
 
 } // namespace pgbalancer

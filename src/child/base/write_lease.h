@@ -29,7 +29,7 @@ class WriteLease {
     bool watched() const { return watched_; }
     WriteRight right() const { return right_; }
     // Reads the clock and updates right(). If right() changes, the worker has reacted by the time this returns.
-    void look();
+    void refresh();
     // The error for a session that needs the primary while the lease is over.
     ClientError lease_over_error() const;
 
@@ -41,7 +41,7 @@ class WriteLease {
     const int64_t began_us_;
     WriteRight right_ = WriteRight::held;
     bool loss_logged_ = false; // the loss of the right has been logged
-    TimerEvent end_;           // calls look() at the deadline, in case the worker is idle then
+    TimerEvent end_;           // calls refresh() at the deadline, in case the worker is idle then
     int64_t end_us_ = 0;
 };
 

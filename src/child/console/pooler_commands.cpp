@@ -91,7 +91,7 @@ constexpr std::string_view kNodeColumns =
     "replication_state replication_sync_state last_status_change "
     "replication_delay_seconds staleness_seconds tags"; // these three are pgbalancer's own
 
-PoolerRows node_rows(const Asker &context, std::string_view) {
+PoolerRows node_rows(const CommandContext &context, std::string_view) {
     const std::vector<NodeReport> nodes = read_node_reports(context.worker.shared());
     const std::vector<BackendConfig> &backends = context.worker.config().backends;
     // Show the weights that routing uses: the tag noloadbalance sets a node's weight to 0.
@@ -127,7 +127,7 @@ constexpr std::string_view kHealthCheckColumns =
     "last_successful_health_check last_skip_health_check last_failed_health_check";
 
 // Durations are in milliseconds, and cover successful checks only. No check is ever skipped.
-PoolerRows health_check_rows(const Asker &context, std::string_view) {
+PoolerRows health_check_rows(const CommandContext &context, std::string_view) {
     PoolerRows rows;
     for (const NodeReport &report : read_node_reports(context.worker.shared())) {
         const NodeObservation &seen = report.seen;
@@ -163,7 +163,7 @@ constexpr std::string_view kProcessColumns =
     "backend_id pool_backendpid pinned_reason client_address application_name client_encryption client_user";
 
 // A row for every server connection, and one for a worker that has none.
-PoolerRows process_rows(const Asker &context, std::string_view) {
+PoolerRows process_rows(const CommandContext &context, std::string_view) {
     SharedState &shared = context.worker.shared();
     PoolerRows rows;
     for (int w = 0; w < shared.worker_count(); w++) {
@@ -198,7 +198,7 @@ constexpr std::string_view kPoolColumns =
 constexpr uint64_t kMaxUnusedSlots = 10000;
 
 // Returns a row for every connection slot, even an unused one, so that slots can be counted as in pgpool.
-PoolerRows pool_rows(const Asker &context, std::string_view) {
+PoolerRows pool_rows(const CommandContext &context, std::string_view) {
     SharedState &shared = context.worker.shared();
     const uint32_t slots = shared.sizes().max_pool;
     const bool show_unused = uint64_t{shared.sizes().workers} * slots <= kMaxUnusedSlots;
@@ -243,7 +243,7 @@ template <class Read> uint64_t sum(const SharedState &shared, int node, Read rea
 constexpr std::string_view kRouteColumns = "node_id hostname port role reason count";
 
 // Returns a row for each node, even a removed one, and each reason for which the node has been chosen so far.
-PoolerRows route_rows(const Asker &context, std::string_view) {
+PoolerRows route_rows(const CommandContext &context, std::string_view) {
     const SharedState &shared = context.worker.shared();
     PoolerRows rows;
     for (int i = 0; i < shared.node_count(); i++) {
@@ -261,7 +261,7 @@ PoolerRows route_rows(const Asker &context, std::string_view) {
 }
 
 // Only the session's own database is shown, because its user must not see function names from other databases.
-PoolerRows probe_rows(const Asker &context, std::string_view) {
+PoolerRows probe_rows(const CommandContext &context, std::string_view) {
     PoolerRows rows;
     for (NamedCount &probes : context.worker.shared().counts(Counted::probes)) {
         if (probes.database == context.database) {
@@ -274,7 +274,7 @@ PoolerRows probe_rows(const Asker &context, std::string_view) {
 constexpr std::string_view kBackendStatsColumns = "node_id hostname port status role select_cnt insert_cnt update_cnt "
                                                   "delete_cnt ddl_cnt other_cnt panic_cnt fatal_cnt error_cnt";
 
-PoolerRows backend_stats_rows(const Asker &context, std::string_view) {
+PoolerRows backend_stats_rows(const CommandContext &context, std::string_view) {
     const SharedState &shared = context.worker.shared();
     PoolerRows rows;
     for (const NodeReport &report : read_node_reports(shared)) {
@@ -291,25 +291,25 @@ PoolerRows backend_stats_rows(const Asker &context, std::string_view) {
     return rows;
 }
 
-PoolerCell explained_probe(const Asker &context, CachedStatement &statement, std::string_view text) {
+PoolerCell explained_probe(const CommandContext &context, CachedStatement &statement, std::string_view text) {
     const uint32_t effects = statement.effects(context.facts);
     const bool has_role = context.settings.find("role") != nullptr;
     std::string cause = probe_cause(statement.what(), effects, context.facts);
-    if (cause.empty() || tells_what_it_sets(statement.what(), effects, without_comments(text), has_role)) {
+    if (cause.empty() || is_simple_set(statement.what(), effects, without_comments(text), has_role)) {
         return std::nullopt;
     }
     return cause;
 }
 
 // Shows where the statement would go now. The choice is not kept, so a random choice may differ next time.
-PoolerRows explain_rows(const Asker &context, std::string_view text) {
+PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     Worker &worker = context.worker;
     const LoadBalancing &how = worker.routing().how();
     const StatementRef statement = worker.statements().classify(text, context.lex_rules);
     const RoutingNeed need = worker.need_of(*statement, context.facts, text, context.settings);
     RouteSession state = context.route;
     state.changed_us = worker.last_change_us();
-    Route route = decide_route(need, state, worker.topology(), how, worker.global_mark_us(), worker.dice().roll());
+    Route route = decide_route(need, state, worker.topology(), how, worker.global_mark_us(), worker.rng().next());
     if (context.node >= 0) {
         route.node = context.node;
     }
@@ -324,7 +324,7 @@ PoolerRows explain_rows(const Asker &context, std::string_view text) {
 
 // -- The configuration and the watchdog.
 
-PoolerRows status_rows(const Asker &context, std::string_view) {
+PoolerRows status_rows(const CommandContext &context, std::string_view) {
     const std::string *superuser = context.reported.find("is_superuser");
     const Viewer viewer = superuser != nullptr && *superuser == "on" ? Viewer::administrator : Viewer::anybody;
     PoolerRows rows;
@@ -334,20 +334,22 @@ PoolerRows status_rows(const Asker &context, std::string_view) {
     return rows;
 }
 
-PoolerRows maintenance_rows(const Asker &context, std::string_view) {
+PoolerRows maintenance_rows(const CommandContext &context, std::string_view) {
     const SharedState &shared = context.worker.shared();
     return {PoolerRow{shared.in_maintenance() ? "on" : "off", time_text(shared.maintenance_since_us()),
                       fmt::format("in maintenance mode, {}", kMaintenanceMeaning)}};
 }
 
 // The version number comes first, because pgpool's metrics exporter expects it there.
-PoolerRows version_rows(const Asker &, std::string_view) { return {PoolerRow{PGBALANCER_VERSION " (pgbalancer)"}}; }
+PoolerRows version_rows(const CommandContext &, std::string_view) {
+    return {PoolerRow{PGBALANCER_VERSION " (pgbalancer)"}};
+}
 
 constexpr std::string_view kWatchdogColumns =
     "node_id hostname port status is_self has_virtual_ip votes witness version reason cut_off refuses_writes_since";
 
 // `reason` says why there is no leader, and is equal in all rows. The last two columns are set for this member only.
-PoolerRows watchdog_rows(const Asker &context, std::string_view) {
+PoolerRows watchdog_rows(const CommandContext &context, std::string_view) {
     Worker &worker = context.worker;
     const WatchdogReport report = read_watchdog(worker.shared(), worker.config().use_watchdog);
     const PoolerCell since =
@@ -375,7 +377,7 @@ struct PoolerCommand {
     std::string_view words;   // as normalized() returns them
     std::string_view columns; // names, separated by spaces
     // `text` is the command; for EXPLAIN ROUTE it is the statement to explain.
-    PoolerRows (*rows)(const Asker &context, std::string_view text);
+    PoolerRows (*rows)(const CommandContext &context, std::string_view text);
 };
 
 namespace {
@@ -427,7 +429,9 @@ std::string_view take_word(std::string_view &text) {
 const PoolerCommand *find_command(std::string_view &text) {
     if (!may_be_show(text)) {
         // EXPLAIN ROUTE is not valid in PostgreSQL, so answering it here hides no command of the server.
-        return same_word(take_word(text), "explain") && same_word(take_word(text), "route") ? &kExplainRoute : nullptr;
+        return equals_ignoring_case(take_word(text), "explain") && equals_ignoring_case(take_word(text), "route")
+                   ? &kExplainRoute
+                   : nullptr;
     }
     const auto *found = std::ranges::find(kCommands, normalized(text), &PoolerCommand::words);
     return found == std::end(kCommands) ? nullptr : found;
@@ -464,7 +468,7 @@ void PoolerAnswer::append_rows(std::string &out) const {
 
 bool is_pooler_command(std::string_view text) { return may_be_pooler_command(text) && find_command(text) != nullptr; }
 
-PoolerAnswer answer_pooler_command(std::string_view text, const Asker &context) {
+PoolerAnswer answer_pooler_command(std::string_view text, const CommandContext &context) {
     const PoolerCommand &command = *find_command(text);
     return {command, context, text};
 }

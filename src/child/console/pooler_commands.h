@@ -19,7 +19,7 @@ class Worker;
 struct PoolerCommand;
 
 // The state of the session that sends a command, as far as the answer depends on it.
-struct Asker {
+struct CommandContext {
     Worker &worker;
     std::string_view database;
     const CatalogFacts &facts; // the catalog facts of the session's database
@@ -34,7 +34,7 @@ struct Asker {
 // The answer to one command, with text columns. The rows are read from shared memory when append_rows() is called.
 class PoolerAnswer {
   public:
-    PoolerAnswer(const PoolerCommand &command, const Asker &context, std::string_view text)
+    PoolerAnswer(const PoolerCommand &command, const CommandContext &context, std::string_view text)
         : command_(command), context_(context), text_(text) {}
 
     void append_description(std::string &out) const; // RowDescription
@@ -42,7 +42,7 @@ class PoolerAnswer {
 
   private:
     const PoolerCommand &command_;
-    Asker context_;
+    CommandContext context_;
     std::string_view text_;
 };
 
@@ -54,6 +54,6 @@ inline bool may_be_pooler_command(std::string_view text) {
                                ((text[0] | 0x20) == 'e' && (text[1] | 0x20) == 'x'));
 }
 // Returns the answer to a text for which is_pooler_command() is true. `text` must outlive the answer.
-PoolerAnswer answer_pooler_command(std::string_view text, const Asker &context);
+PoolerAnswer answer_pooler_command(std::string_view text, const CommandContext &context);
 
 } // namespace pgbalancer

@@ -42,14 +42,14 @@ CredentialProblems check_credentials(const Config &config) {
     if (tls && tls->expires_s() <= time(nullptr)) {
         expired = config.ssl_cert + ": the certificate has expired";
     }
-    if (std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {
+    if (std::string obstacle = why_no_kernel_tls(config); !obstacle.empty()) {
         problems.warnings.push_back(std::move(obstacle));
     }
     std::ranges::move(TlsConnectors().load(config), std::back_inserter(problems.errors));
     return {std::move(problems.errors), std::move(problems.warnings), std::move(expired)};
 }
 
-bool has_rules_for_others(const Config &config) {
+bool has_external_auth(const Config &config) {
     FileProblems problems;
     const auto rules = config.enable_pool_hba ? HbaRules::load(config, problems) : std::nullopt;
     return rules && rules->has_external_rule();
@@ -59,7 +59,7 @@ bool has_rules_for_others(const Config &config) {
 
 namespace {
 
-class HostNameLookup final : HostNames::Asker {
+class HostNameLookup final : HostNames::Listener {
   public:
     std::string of(const PeerAddress &address) {
         const std::string *known = names_.find(address);
@@ -81,7 +81,7 @@ class HostNameLookup final : HostNames::Asker {
 
 } // namespace
 
-Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &client) {
+Result<HbaVerdict> find_hba_line(const Config &config, const HbaTestClient &client) {
     FileProblems problems;
     const auto rules = HbaRules::load(config, problems);
     if (!rules) {
@@ -104,7 +104,7 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
             host_name = HostNameLookup().of(client.address);
             request.host_name = &host_name;
         } else if (match == HbaMatch::needs_members) {
-            auto answer = ask_role_members(config);
+            auto answer = fetch_role_members(config);
             if (!answer) {
                 return make_error("{}: could not read role memberships: {}", rule->place(), answer.error().message);
             }

@@ -17,27 +17,27 @@ constexpr int64_t kStepMs = 100; // added delay for each failure beyond kFreeFai
 
 } // namespace
 
-DoorPlace::DoorPlace(SharedState &shared, int worker, const PeerAddress &address, int64_t now_ms)
+LoginSlot::LoginSlot(SharedState &shared, int worker, const PeerAddress &address, int64_t now_ms)
     : shared_(shared), since_ms_(now_ms), cells_(shared.cells_of(address)), worker_(worker) {
     bump(shared_.worker(worker_).counters.logging_in);
     for (const uint32_t cell : cells_) {
-        shared_.clients_at_door(worker_)[cell].fetch_add(1, std::memory_order_relaxed);
+        shared_.clients_logging_in(worker_)[cell].fetch_add(1, std::memory_order_relaxed);
     }
 }
 
-DoorPlace::~DoorPlace() {
+LoginSlot::~LoginSlot() {
     drop(shared_.worker(worker_).counters.logging_in);
     for (const uint32_t cell : cells_) {
-        shared_.clients_at_door(worker_)[cell].fetch_sub(1, std::memory_order_relaxed);
+        shared_.clients_logging_in(worker_)[cell].fetch_sub(1, std::memory_order_relaxed);
     }
 }
 
-uint64_t clients_at_door(const SharedState &shared, const PeerAddress &address) {
+uint64_t clients_logging_in(const SharedState &shared, const PeerAddress &address) {
     uint64_t fewest = UINT64_MAX;
     for (const uint32_t cell : shared.cells_of(address)) {
         uint64_t here = 0;
         for (int worker = 0; worker < shared.worker_count(); worker++) {
-            here += shared.clients_at_door(worker)[cell].load(std::memory_order_relaxed);
+            here += shared.clients_logging_in(worker)[cell].load(std::memory_order_relaxed);
         }
         fewest = std::min(fewest, here);
     }
@@ -175,7 +175,7 @@ Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool mo
         return refuse("08P01", request.is_ssl() ? "received unencrypted data after SSL request"
                                                 : "received unencrypted data after GSSAPI encryption request");
     }
-    return granted ? Outcome::encrypts : Outcome::more;
+    return granted ? Outcome::starts_tls : Outcome::more;
 }
 
 // ---- Authentication ----
@@ -191,7 +191,7 @@ Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     return decide(rules, out);
 }
 
-Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, std::string &out) {
+Login::Outcome Login::resume(const std::string *host_name, const Rules &rules, std::string &out) {
     if (host_name != nullptr) {
         host_name_ = *host_name;
     } else if (rules.members == nullptr) {
@@ -220,8 +220,8 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
         append_authentication(out, kAskCleartext);
         return Outcome::more;
     }
-    if (rules.asks_servers && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
-        return Outcome::fetches;
+    if (rules.uses_auth_query && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
+        return Outcome::needs_secret;
     }
     return request_password(rules, out);
 }
@@ -253,11 +253,11 @@ Login::Outcome Login::apply_hba_rules(const Rules &rules) {
     }
     switch (identity.match) {
     case HbaMatch::no: return fail_authentication(std::move(identity.refusal));
-    case HbaMatch::needs_host_name: return Outcome::asks_host_name;
+    case HbaMatch::needs_host_name: return Outcome::needs_host_name;
     case HbaMatch::needs_members:
         return rules.members != nullptr && rules.members->too_many()
                    ? fail_authentication({"53400", kTooManyMembers, {}, {}})
-                   : Outcome::awaits_members;
+                   : Outcome::needs_members;
     case HbaMatch::yes: break;
     }
     switch (rule->method) {
@@ -271,7 +271,7 @@ Login::Outcome Login::apply_hba_rules(const Rules &rules) {
     return Outcome::more;
 }
 
-Login::Outcome Login::go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out) {
+Login::Outcome Login::resume(const FetchedSecret &fetched, const Rules &rules, std::string &out) {
     fetched_ = std::make_unique<FetchedSecret>(fetched);
     return request_password(rules, out);
 }
@@ -289,7 +289,7 @@ Login::Outcome Login::request_password(const Rules &rules, std::string &out) {
         }
     }
     switch (decision_.exchange) {
-    case AuthExchange::none: return Outcome::proven;
+    case AuthExchange::none: return Outcome::authenticated;
     case AuthExchange::cleartext_password: append_authentication(out, kAskCleartext); break;
     case AuthExchange::md5_password:
         random_bytes(salt_);
@@ -336,34 +336,34 @@ Login::Outcome Login::take_password_message(std::string_view body, const Rules &
     if (external_) {
         password_ = std::make_unique<const SecretText>(password);
         checks_spelling_ = is_mapped_only_by_all(rules.config, startup_);
-        return Outcome::checks;
+        return Outcome::needs_external_check;
     }
     const std::string &user = startup_.user;
     const Secret *expected = secret(rules);
-    const bool right =
+    const bool accepted =
         expected != nullptr && !decision_.doomed &&
         (decision_.exchange == AuthExchange::md5_password ? md5_response_matches(*expected, user, salt_, password)
                                                           : password_matches(*expected, user, password, rules.keys));
-    return right ? finish_authentication()
-                 : fail_authentication(password_authentication_failed(user, decision_.log_detail));
+    return accepted ? finish_authentication()
+                    : fail_authentication(password_authentication_failed(user, decision_.log_detail));
 }
 
-LoginQuestion Login::question() const {
+PasswordCheckRequest Login::check_request() const {
     return {.rule = *external_,
             .client = address_.is_local_socket() ? std::string() : address_.text(),
             .user = startup_.user,
             .password = *password_,
-            .patience = {},
+            .timeout = {},
             .checks_spelling = checks_spelling_};
 }
 
-Login::Outcome Login::go_on(const LoginAnswer &answer) {
+Login::Outcome Login::resume(const PasswordCheckResult &answer) {
     const std::string method = std::holds_alternative<PamRule>(*external_) ? "PAM" : "LDAP";
-    return answer.right ? Outcome::proven
-                        : fail_authentication({.sqlstate = "28000",
-                                               .message = fmt::format("{} authentication failed for user \"{}\"",
-                                                                      method, startup_.user),
-                                               .log_detail = answer.why_not});
+    return answer.accepted ? Outcome::authenticated
+                           : fail_authentication({.sqlstate = "28000",
+                                                  .message = fmt::format("{} authentication failed for user \"{}\"",
+                                                                         method, startup_.user),
+                                                  .log_detail = answer.why_not});
 }
 
 // Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.
@@ -371,7 +371,7 @@ Login::Outcome Login::finish_authentication() {
     if (fetched_ && !fetched_->may_log_in) {
         return fail_authentication({"28000", fmt::format("role \"{}\" is not permitted to log in", startup_.user)});
     }
-    return Outcome::proven;
+    return Outcome::authenticated;
 }
 
 } // namespace pgbalancer

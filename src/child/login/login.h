@@ -34,12 +34,12 @@ namespace pgbalancer {
 // workers through shared memory.
 
 // The login slot of one client. The client counts as logging in for as long as this object lives.
-class DoorPlace {
+class LoginSlot {
   public:
-    DoorPlace(SharedState &shared, int worker, const PeerAddress &address, int64_t now_ms);
-    ~DoorPlace();
-    DoorPlace(const DoorPlace &) = delete;
-    DoorPlace &operator=(const DoorPlace &) = delete;
+    LoginSlot(SharedState &shared, int worker, const PeerAddress &address, int64_t now_ms);
+    ~LoginSlot();
+    LoginSlot(const LoginSlot &) = delete;
+    LoginSlot &operator=(const LoginSlot &) = delete;
 
     int64_t since_ms() const { return since_ms_; }
 
@@ -51,7 +51,7 @@ class DoorPlace {
 };
 
 // Returns the number of clients from this address that are logging in. The result may be too high, but never too low.
-uint64_t clients_at_door(const SharedState &shared, const PeerAddress &address);
+uint64_t clients_logging_in(const SharedState &shared, const PeerAddress &address);
 
 // Records a wrong password from this address. Returns the delay for the error in milliseconds, at most `most_ms`.
 int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms);
@@ -66,25 +66,25 @@ class Login {
         const HbaRules &hba;
         const PasswordFile &passwords;
         KeyCache &keys;
-        bool asks_servers = false;            // use auth_query for users that are not in `passwords`
+        bool uses_auth_query = false;         // use auth_query for users that are not in `passwords`
         const RoleMembers *members = nullptr; // null if the role memberships are not known yet
         int socket = -1;                      // the client's socket, for peer authentication
         bool offers_tls = false;              // TLS is never offered on a Unix-domain socket, even if this is set
     };
     enum class Outcome : uint8_t {
-        more,           // more input from the client is needed
-        started,        // the startup packet has arrived; call authenticate()
-        encrypts,       // answer 'S', run the TLS handshake, then call encrypted()
-        cancels,        // the client has sent a cancel request, and will send nothing else
-        fetches,        // fetch the user's password with auth_query, then call resume()
-        asks_host_name, // a pool_hba rule needs the client's host name; look it up, then call resume()
-        awaits_members, // a rule needs the role memberships; call resume() when they arrive or the wait times out
-        checks,         // LDAP or PAM must check the password; send check_request(), then call resume()
-        proven,         // the client is authenticated
+        more,                 // more input from the client is needed
+        started,              // the startup packet has arrived; call authenticate()
+        starts_tls,           // answer 'S', run the TLS handshake, then call encrypted()
+        cancels,              // the client has sent a cancel request, and will send nothing else
+        needs_secret,         // fetch the user's password with auth_query, then call resume()
+        needs_host_name,      // a pool_hba rule needs the client's host name; look it up, then call resume()
+        needs_members,        // a rule needs the role memberships; call resume() when they arrive or the wait times out
+        needs_external_check, // LDAP or PAM must check the password; send check_request(), then call resume()
+        authenticated,        // the client is authenticated
         refused,
     };
     struct Refusal : AuthError {
-        bool of_account = false; // an authentication attempt has failed, which is to be logged
+        bool auth_failed = false; // an authentication attempt has failed, which is to be logged
     };
 
     explicit Login(const PeerAddress &address) : address_(address) {}
@@ -98,16 +98,16 @@ class Login {
     // Handles the client's next message if `data` holds all of it. `taken` receives its size, and `out` the reply.
     Outcome take(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
     Outcome authenticate(const Rules &rules, std::string &out);
-    Outcome go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out);
+    Outcome resume(const FetchedSecret &fetched, const Rules &rules, std::string &out);
     // `host_name` is null after Outcome::needs_members, and empty if the client's address has no name.
-    Outcome go_on(const std::string *host_name, const Rules &rules, std::string &out);
-    Outcome go_on(const LoginAnswer &answer);
-    LoginQuestion question() const;
+    Outcome resume(const std::string *host_name, const Rules &rules, std::string &out);
+    Outcome resume(const PasswordCheckResult &answer);
+    PasswordCheckRequest check_request() const;
     // Returns the password given to LDAP or PAM, which is correct once the login is authenticated. Null for other
     // methods.
-    const SecretText *password_for_others() const { return password_.get(); }
+    const SecretText *external_password() const { return password_.get(); }
     // True if the user's password was looked up with auth_query.
-    bool is_known_to_server() const { return fetched_ != nullptr; }
+    bool used_auth_query() const { return fetched_ != nullptr; }
     // Records the completed TLS handshake. All further input from the client comes through TLS.
     void encrypted(std::unique_ptr<const EncryptedClient> client) { encrypted_ = std::move(client); }
 
@@ -119,15 +119,15 @@ class Login {
     // If the refusal has no SQLSTATE, the connection is closed without a message.
     const Refusal &refusal() const { return refusal_; }
 
-    // The client counts as logging in from take_slot() until leave_door() or the destruction of this object.
-    void enter(std::unique_ptr<const DoorPlace> slot) { slot_ = std::move(slot); }
-    void leave_door() { slot_.reset(); }
-    int64_t came_ms() const { return slot_ ? slot_->since_ms() : 0; }
+    // The client counts as logging in from take_slot() until release_slot() or the destruction of this object.
+    void take_slot(std::unique_ptr<const LoginSlot> slot) { slot_ = std::move(slot); }
+    void release_slot() { slot_.reset(); }
+    int64_t connected_ms() const { return slot_ ? slot_->since_ms() : 0; }
     // The refusal must not be sent to the client before `until_ms`.
     void postpone_refusal(int64_t until_ms) { refusal_due_ms_ = until_ms; }
     int64_t refusal_due_ms() const { return refusal_due_ms_; }
     // Replaces the proxy's address with the client's address from the PROXY header.
-    void came_from(const PeerAddress &address) { address_ = address; }
+    void set_address(const PeerAddress &address) { address_ = address; }
 
   private:
     Outcome take_first_packet(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
@@ -154,7 +154,7 @@ class Login {
     ClientAuthDecision decision_;
     Refusal refusal_;
     // Allocated separately to keep a Login smaller than a Session. Otherwise each login would leave a gap in the heap.
-    std::unique_ptr<const DoorPlace> slot_;
+    std::unique_ptr<const LoginSlot> slot_;
     std::unique_ptr<const FetchedSecret> fetched_;
     std::unique_ptr<ScramServer> scram_;
     int64_t refusal_due_ms_ = 0;
@@ -163,7 +163,7 @@ class Login {
     int encryption_requests_ = 0;
     bool started_ = false;
     bool scram_started_ = false;
-    bool checks_spelling_ = false; // see LoginQuestion
+    bool checks_spelling_ = false; // see PasswordCheckRequest
 };
 
 } // namespace pgbalancer

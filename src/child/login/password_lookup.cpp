@@ -31,8 +31,8 @@ FetchedSecrets::Entry &FetchedSecrets::entry(std::string_view database, std::str
     return entry;
 }
 
-const FetchedSecret *FetchedSecrets::under_storm(std::string_view database, std::string_view user,
-                                                 int64_t now_ms) const {
+const FetchedSecret *FetchedSecrets::rate_limited_result(std::string_view database, std::string_view user,
+                                                         int64_t now_ms) const {
     const Entry *known = find_entry(database, user);
     const bool limited =
         known != nullptr && known->budget_used_until_ms - now_ms >= kBurstMs && now_ms - known->answered_ms < kBurstMs;
@@ -66,7 +66,7 @@ void FetchedSecrets::forget(std::string_view database, std::string_view user) {
     entries_.erase(key_of_user(database, user));
 }
 
-void FetchedSecrets::ask_again() {
+void FetchedSecrets::reset_rate_limits() {
     for (auto &[name, known] : entries_) {
         known.budget_used_until_ms = 0;
     }
@@ -105,12 +105,12 @@ int choose_lookup_node(std::span<const LookupNode> nodes) {
     return best == nodes.end() || best->tried ? -1 : best->index;
 }
 
-bool may_pass(std::string_view sqlstate) {
+bool is_transient_error(std::string_view sqlstate) {
     return sqlstate.empty() || sqlstate.starts_with("08") || sqlstate.starts_with("53") ||
            sqlstate.starts_with("57P") || sqlstate == "40001";
 }
 
-int64_t lookup_patience_ms(const Config &config, bool any_node) {
+int64_t lookup_timeout_ms(const Config &config, bool any_node) {
     constexpr int64_t kMost = 60'000;
     const auto limit = [](std::chrono::milliseconds time) { return time.count() == 0 ? kMost : time.count(); };
     return std::min(limit(any_node ? config.connect_timeout : config.failover_hold_timeout),

@@ -32,7 +32,7 @@ class FetchedSecrets {
   public:
     // Returns the last result if another query for this user would exceed the rate limit, or null if the caller should
     // query. The result is valid until the next take(). `database` is empty if all databases share the passwords.
-    const FetchedSecret *under_storm(std::string_view database, std::string_view user, int64_t now_ms) const;
+    const FetchedSecret *rate_limited_result(std::string_view database, std::string_view user, int64_t now_ms) const;
     const FetchedSecret &take(std::string_view database, std::string_view user, const FetchedSecret &answer,
                               int64_t now_ms);
 
@@ -43,7 +43,7 @@ class FetchedSecrets {
     void forget(std::string_view database, std::string_view user);
 
     // Resets the rate limits, so that the next logins query again. Called when the query may have changed.
-    void ask_again();
+    void reset_rate_limits();
     void clear() { entries_.clear(); }
     size_t size() const { return entries_.size(); }
 
@@ -84,10 +84,10 @@ int choose_lookup_node(std::span<const LookupNode> nodes);
 
 // True if the failure may be temporary, which includes having no answer (an empty SQLSTATE). Other failures are errors
 // in the configuration.
-bool may_pass(std::string_view sqlstate);
+bool is_transient_error(std::string_view sqlstate);
 
 // Returns how long a login waits for auth_query; `any_node` says that some server accepts connections. The time is
 // shorter than authentication_timeout, so that the client is told the reason.
-int64_t lookup_patience_ms(const Config &config, bool any_node);
+int64_t lookup_timeout_ms(const Config &config, bool any_node);
 
 } // namespace pgbalancer

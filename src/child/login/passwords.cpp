@@ -57,7 +57,7 @@ std::string warning_about(std::string_view user, std::string_view secret) {
     if (secret.find(" #") != std::string_view::npos) {
         return "the text after # counts as part of the password; put comments on separate lines";
     }
-    const bool has_other_case = same_word(secret.substr(0, 4), "TEXT") && !secret.starts_with("TEXT");
+    const bool has_other_case = equals_ignoring_case(secret.substr(0, 4), "TEXT") && !secret.starts_with("TEXT");
     return has_other_case ? fmt::format("\"{}\" counts as part of the password; write the prefix TEXT in capitals",
                                         secret.substr(0, 4))
                           : "";

@@ -37,12 +37,12 @@ bool Pool::unused() const {
            });
 }
 
-ParameterSetRef Pool::told_for(const ParameterSetRef &startup) const {
+ParameterSetRef Pool::reported_for(const ParameterSetRef &startup) const {
     const auto known = std::ranges::find(reported_, startup, &Reported::startup);
     return known != reported_.end() ? known->reported : ParameterSetRef();
 }
 
-void Pool::remember_told(const ParameterSetRef &startup, const ParameterSetRef &reported) {
+void Pool::remember_reported(const ParameterSetRef &startup, const ParameterSetRef &reported) {
     if (const auto known = std::ranges::find(reported_, startup, &Reported::startup); known != reported_.end()) {
         known->reported = reported;
         return;
@@ -70,9 +70,9 @@ void Pool::forget_defaults() {
     isolation_reader_ = nullptr;
 }
 
-Pools::Pools(ServingWorker &worker, int slots, int bell)
-    : worker_(worker), resolver_(worker.loop()), cancels_(worker), shutdown_check_(worker), held_replies_(*this, bell),
-      slots_(static_cast<size_t>(slots)), closing_(*this, slots) {}
+Pools::Pools(ServingWorker &worker, int slots, int wakeup)
+    : worker_(worker), resolver_(worker.loop()), cancels_(worker), shutdown_check_(worker),
+      held_replies_(*this, wakeup), slots_(static_cast<size_t>(slots)), closing_(*this, slots) {}
 
 Pools::~Pools() { close_all(); }
 
@@ -88,7 +88,7 @@ Pool &Pools::find_or_make(const std::string &database, const std::string &user) 
     if (known == nullptr) {
         known = std::make_unique<Database>(++last_database_, database, worker_.shared().catalog_version(database));
     }
-    auto pool = std::make_unique<Pool>(database, user, *known, worker_.shared().node_places());
+    auto pool = std::make_unique<Pool>(database, user, *known, worker_.shared().node_capacity());
     pool->note_defaults_changed(worker_.shared().defaults_changed_us(user, database));
     return *pools_.emplace(key, std::move(pool)).first->second;
 }
@@ -99,7 +99,7 @@ ServerConnection *Pools::lease(Session &waiter, int node) {
     bool saving = false;
     // A session may pass the waiters only if the pool's connections are not interchangeable (not plain()). An idle
     // connection then does not fit the waiters, or is kept for another session.
-    if ((subpool.waiters.empty() || !subpool.pool->plain()) && !subpool.idle.empty() && !bars(node)) {
+    if ((subpool.waiters.empty() || !subpool.pool->plain()) && !subpool.idle.empty() && !is_held(node)) {
         const size_t chosen = choose_idle(subpool, waiter);
         if (chosen < subpool.idle.size()) {
             ServerConnection *server = subpool.idle[chosen];
@@ -115,12 +115,12 @@ ServerConnection *Pools::lease(Session &waiter, int node) {
     subpool.waiters.insert(
         std::ranges::upper_bound(subpool.waiters, waiter.waiting_since_ms(), {}, &Session::waiting_since_ms), &waiter);
     waiting_++;
-    if (away_since_ms(node) != 0) {
+    if (unavailable_since_ms(node) != 0) {
         newly_held_.push_back(&waiter);
     }
     if (!saving) { // otherwise the chosen connection is free in a moment
         open_for(subpool);
-        unpinning_due_ = unpinning_due_ || subpool.pool->known().sequence_askers.any();
+        unpinning_due_ = unpinning_due_ || subpool.pool->known().sequence_readers.any();
     }
     publish_counts();
     return nullptr;
@@ -189,7 +189,7 @@ void Pools::give_back(ServerConnection &server) {
         }
         return;
     }
-    if (bars(subpool.node)) {
+    if (is_held(subpool.node)) {
         if ((hold_ & kHoldsToStop) != 0 && subpool.node == primary_) {
             server.close(); // see close_idle_on_primary()
         } else {
@@ -255,7 +255,7 @@ SlotClaim Pools::claim_of(const Subpool &subpool) const {
 Subpool *Pools::neediest_subpool() {
     Subpool *neediest = nullptr;
     for_each_subpool([&](Subpool &subpool) {
-        if (!subpool.served() && subpool.node >= 0 && away_since_ms(subpool.node) == 0 &&
+        if (!subpool.served() && subpool.node >= 0 && unavailable_since_ms(subpool.node) == 0 &&
             worker_.now_ms() >= subpool.retry_ms &&
             (neediest == nullptr || comes_before(claim_of(subpool), claim_of(*neediest)))) {
             neediest = &subpool;
@@ -330,7 +330,7 @@ void Pools::on_closed(ServerConnection &server) {
         subpool.open--;
         publish_counts();
     }
-    if (Session *owner = server.drawn_here().any() ? owner_of(server) : nullptr) {
+    if (Session *owner = server.sequence_state().any() ? owner_of(server) : nullptr) {
         owner->sequences.on_lost(*owner);
     }
     if (Session *owner =
@@ -354,7 +354,7 @@ void Pools::reap() {
 }
 
 void Pools::tick(int64_t now_ms) {
-    unannounced().go_on();
+    held_replies().resume();
     closing_.tick(now_ms);
     lose_undelivered();
     avoid_silent_nodes(now_ms);
@@ -375,13 +375,13 @@ void Pools::tick(int64_t now_ms) {
         if (!subpool.waiters.empty()) {
             serve_from_idle(subpool);
             open_for(subpool);
-            part_from_sequences(subpool);
+            release_sequence_pins(subpool);
             fail_late_waiters(subpool, now_ms);
         }
     });
     watch_checks(now_ms);
     expire_aged(now_ms);
-    expire_unwanted();
+    replace_postponed();
     count_held();
     inspect_idle(now_ms);
     want_outdated_facts();
@@ -411,7 +411,7 @@ void Pools::count_waiting() {
     if (waiting_ == 0 && !std::exchange(waited_, false)) {
         return;
     }
-    std::vector<uint64_t> waiting(static_cast<size_t>(worker_.shared().node_places()));
+    std::vector<uint64_t> waiting(static_cast<size_t>(worker_.shared().node_capacity()));
     for_each_subpool([&waiting](const Subpool &subpool) {
         if (subpool.node >= 0) {
             waiting[static_cast<size_t>(subpool.node)] += subpool.waiters.size();
@@ -442,7 +442,7 @@ void Pools::find_longest_wait() {
 void Pools::fail_late_waiters(Subpool &subpool, int64_t now_ms) {
     const auto limit = worker_.config().connect_timeout.count();
     if (subpool.failing_since_ms == 0 || subpool.open != subpool.opening || limit <= 0 ||
-        away_since_ms(subpool.node) != 0) {
+        unavailable_since_ms(subpool.node) != 0) {
         return;
     }
     std::vector<Session *> late;
@@ -495,7 +495,7 @@ bool Pools::own_is_busy(const Subpool &subpool, const Session &waiter) const {
     return waiter.sequences.any_on_servers() &&
            (waiter.sequences.will_be_read(waiter) || worker_.now_ms() - waiter.waiting_since_ms() < kOwnAwaitedMs) &&
            std::ranges::any_of(slots_, [&](const auto &server) {
-               return server != nullptr && server->has_numbers_of(waiter) && &subpool_of(*server) == &subpool &&
+               return server != nullptr && server->has_sequences_of(waiter) && &subpool_of(*server) == &subpool &&
                       server->is_internal() && server->session() == nullptr;
            });
 }
@@ -529,10 +529,10 @@ size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
         if (!server.fits(waiter)) {
             continue;
         }
-        if (server.has_numbers_of(waiter)) {
+        if (server.has_sequences_of(waiter)) {
             return i;
         }
-        size_t &best = server.drawn_here().owner() != 0 ? owned : free;
+        size_t &best = server.sequence_state().owner() != 0 ? owned : free;
         if (best == idle.size() || (has_settings(i) && !has_settings(best))) {
             best = i;
         }
@@ -554,8 +554,8 @@ size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
 // ahead of a waiter for which no connection is being opened.
 size_t Pools::choose_waiter(const Subpool &subpool, const ServerConnection &server) const {
     const auto &waiters = subpool.waiters;
-    if (server.drawn_here().owner() != 0 && could_open(subpool)) {
-        const auto owner = std::ranges::find(waiters, server.drawn_here().owner(), &Session::identity);
+    if (server.sequence_state().owner() != 0 && could_open(subpool)) {
+        const auto owner = std::ranges::find(waiters, server.sequence_state().owner(), &Session::identity);
         if (owner != waiters.end() && server.fits(**owner)) {
             return static_cast<size_t>(owner - waiters.begin());
         }
@@ -574,7 +574,7 @@ size_t Pools::choose_waiter(const Subpool &subpool, const ServerConnection &serv
 
 // Offers the idle connections to the waiters again. A connection that was reserved or did not fit may be usable by now.
 void Pools::serve_from_idle(Subpool &subpool) {
-    for (size_t i = 0; i < subpool.waiters.size() && !subpool.idle.empty() && !bars(subpool.node);) {
+    for (size_t i = 0; i < subpool.waiters.size() && !subpool.idle.empty() && !is_held(subpool.node);) {
         Session *waiter = subpool.waiters[i];
         const size_t chosen = choose_idle(subpool, *waiter);
         if (chosen >= subpool.idle.size()) {

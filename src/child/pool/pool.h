@@ -185,8 +185,8 @@ class Pool {
     const Database &known() const { return known_; }
 
     // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
-    ParameterSetRef told_for(const ParameterSetRef &startup) const;
-    void remember_told(const ParameterSetRef &startup, const ParameterSetRef &reported);
+    ParameterSetRef reported_for(const ParameterSetRef &startup) const;
+    void remember_reported(const ParameterSetRef &startup, const ParameterSetRef &reported);
     void forget_reported_with(std::string_view startup_setting);
 
     // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
@@ -229,7 +229,7 @@ class Pool {
 
     // Whether this pool's user can restore sequence values on another server connection (restored_sequences.cpp).
     enum class Restores : uint8_t { unknown, yes, no };
-    Restores restores_numbers() const { return restores_numbers_; }
+    Restores restores_sequences() const { return restores_sequences_; }
 
   private:
     friend class Pools;
@@ -255,13 +255,13 @@ class Pool {
     std::vector<Subpool> subpools_; // by node, and one more for node -1
     int sessions_ = 0;
     size_t secret_digest_ = 0;
-    Restores restores_numbers_ = Restores::unknown;
+    Restores restores_sequences_ = Restores::unknown;
 };
 
 class Pools {
   public:
-    // `bell`: see HeldReplies.
-    Pools(ServingWorker &worker, int slots, int bell);
+    // `wakeup`: see HeldReplies.
+    Pools(ServingWorker &worker, int slots, int wakeup);
     Pools(const Pools &) = delete;
     Pools &operator=(const Pools &) = delete;
     ~Pools();
@@ -272,7 +272,7 @@ class Pools {
     CancelRequests &cancels() { return cancels_; }
     ClosingConnections &closing() { return closing_; }
     ShutdownCheck &shutdown_check() { return shutdown_check_; }
-    HeldReplies &unannounced() { return held_replies_; }
+    HeldReplies &held_replies() { return held_replies_; }
 
     // The primary, or the last known primary. Connections to that node stay in use until a new primary is known.
     int primary() const { return primary_; }
@@ -307,33 +307,33 @@ class Pools {
     // -- Sequences (pool_queries.cpp).
     // Marks the session's sequence values as no longer needed on all server connections except `own`.
     void disown(const Session &waiter, const ServerConnection *own = nullptr);
-    void ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources);
-    bool fetch_numbers(const Session &waiter);
-    void restore_numbers(ServerConnection &server, const Session &owner, Asked reads);
+    void read_sequence_values(ServerConnection &server, const Session &owner, std::string sources);
+    bool fetch_sequence_values(const Session &waiter);
+    void restore_sequence_values(ServerConnection &server, const Session &owner, SequenceReads reads);
 
     // Whether connecting to the node has just failed and no connection is idle, or check_standbys() bars reads there.
-    bool out_of_reach(Pool &pool, int node) const;
+    bool is_unreachable(Pool &pool, int node) const;
     // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
     // pool's connections to the primary has the statement prepared.
     bool is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const;
 
     // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
-    bool bars(int node) const {
+    bool is_held(int node) const {
         return hold_scope_ != HoldScope::nowhere && (hold_scope_ == HoldScope::everywhere || node == primary_);
     }
     // Returns since when the node has been unavailable, because of a hold or because there is no primary. Returns 0 if
     // the node is available, even if all its connections are in use.
-    int64_t away_since_ms(int node) const {
-        return node == primary_ || hold_scope_ == HoldScope::everywhere ? away_since_ms_ : 0;
+    int64_t unavailable_since_ms(int node) const {
+        return node == primary_ || hold_scope_ == HoldScope::everywhere ? unavailable_since_ms_ : 0;
     }
     // For a shutdown: whether the node will stay unavailable. False if an operation in progress will bring it back.
-    bool stays_away(int node) const;
+    bool stays_unavailable(int node) const;
     // When the last hold, or the last period without a primary, ended.
-    int64_t back_since_ms() const { return back_since_ms_; }
+    int64_t available_since_ms() const { return available_since_ms_; }
     // Returns a standby that supplies a login's ParameterStatus values while this instance is isolated, or else -1.
     int node_for_logins() const;
     // The error for a session that cannot wait any longer. `limit` is a sentence for the detail that names the limit.
-    ClientError why_away(std::string_view limit = {}) const;
+    ClientError unavailable_error(std::string_view limit = {}) const;
     // Whether this instance may not use the primary now; see write_lease.h.
     bool isolated() const { return (hold_ & kHoldIsolated) != 0; }
     // Whether this instance may not use the primary, and does not expect that to change soon.
@@ -343,10 +343,10 @@ class Pools {
     // Whether facts common to all nodes may be read from this node: from the primary, or from any node while isolated.
     bool may_ask(int node) const { return node == primary_ || isolated(); }
     // Called when the hold or the primary has changed.
-    void take_up_hold();
+    void refresh_hold();
     // Called between two turns of the loop. Refuses newly waiting sessions that exceed the hold's limits, and reports
     // to the supervisor when no work is running on the held nodes any more.
-    void settle_hold();
+    void enforce_hold();
 
     // Ends the lease of a connection that its session no longer needs, and returns the connection to the pool.
     void take_back(ServerConnection &server);
@@ -384,7 +384,7 @@ class Pools {
     void renew(const std::vector<SharedState::Renewed> &wanted);
     // Closes awaits_replacement() connections that can now be replaced. Called on each tick, and after each topology
     // refresh.
-    void expire_unwanted();
+    void replace_postponed();
     // Whether the connection predates a server's last configuration reload, so that its reported settings may be old.
     bool may_be_behind(const ServerConnection &server) const;
 
@@ -508,9 +508,9 @@ class Pools {
     void reroute(std::vector<Session *> &waiters);
 
     // pool_login_checks.cpp
-    Entry decide_entry(Pool &pool, int64_t came_ms, bool leases);
-    Entry decide_at_primary(Subpool &subpool, int64_t came_ms, bool leases);
-    bool has_recent_result(Subpool &subpool, int64_t came_ms);
+    Entry decide_entry(Pool &pool, int64_t connected_ms, bool leases);
+    Entry decide_at_primary(Subpool &subpool, int64_t connected_ms, bool leases);
+    bool has_recent_result(Subpool &subpool, int64_t connected_ms);
     void wake_awaiting_check();
     bool may_check(int node) const;
     void begin_check(Subpool &subpool);
@@ -532,12 +532,12 @@ class Pools {
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);
     void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
-    void part_from_sequences(const Subpool &needy);
+    void release_sequence_pins(const Subpool &needy);
     Session *owner_of(const ServerConnection &server) const;
     Session *owner_of(const SequenceQuery &question) const;
     bool save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner);
     bool save_sequences(ServerConnection &server, const Session *next) {
-        return server.drawn_here().any() && save_sequences_for_owner(server, next);
+        return server.sequence_state().any() && save_sequences_for_owner(server, next);
     }
     void on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text);
     bool save_sequences_for_owner(ServerConnection &server, const Session *next);
@@ -565,12 +565,12 @@ class Pools {
     bool waited_ = false;         // a session was waiting at the last tick
     int saving_ = 0;              // connections that are saving or restoring sequence values, or being inspected
     bool unpinning_due_ = false;  // a session waits, and others may keep connections only for their sequence values
-    uint64_t hold_ = 0;           // SharedState::hold() as take_up_hold() last read it, plus kHoldIsolated
+    uint64_t hold_ = 0;           // SharedState::hold() as refresh_hold() last read it, plus kHoldIsolated
     uint64_t confirmed_hold_ = 0; // the hold that was last confirmed in WorkerShm::held
     WriteRight right_ = WriteRight::held;
     std::vector<int64_t> silent_since_ms_; // by node index: when the node was marked as silent
-    int64_t away_since_ms_ = 0;            // since when the primary is missing or barred; 0 if it is available
-    int64_t back_since_ms_ = 0;
+    int64_t unavailable_since_ms_ = 0;     // since when the primary is missing or barred; 0 if it is available
+    int64_t available_since_ms_ = 0;
     int64_t slow_login_ms_ = 0;           // when a node was last reported for a slow login
     int64_t refused_ms_ = 0;              // when the primary last refused a connection temporarily; 0 if never
     int64_t configured_ms_ = 0;           // when a server last reloaded its configuration; 0 if no reload is known

@@ -58,7 +58,7 @@ void Pools::check_standbys(Pool &pool) {
 
 const std::string &Pools::refusal_of(Pool &pool) const { return pool.subpool(primary_).check.refusal; }
 
-Pools::Entry Pools::decide_entry(Pool &pool, int64_t came_ms, bool leases) {
+Pools::Entry Pools::decide_entry(Pool &pool, int64_t connected_ms, bool leases) {
     const bool has_primary = may_check(primary_);
     bool waits = false;
     bool accepted = false;
@@ -70,28 +70,29 @@ Pools::Entry Pools::decide_entry(Pool &pool, int64_t came_ms, bool leases) {
         if (node == primary_ || !may_check(node) || (has_primary && !subpool.is_connected())) {
             continue;
         }
-        if (has_recent_result(subpool, came_ms)) {
+        if (has_recent_result(subpool, connected_ms)) {
             accepted = accepted || subpool.check.result == LoginCheck::Result::accepted;
             refused = refused || subpool.check.result == LoginCheck::Result::refused;
         } else {
-            const int64_t since_ms = subpool.check.stage == LoginCheck::Stage::none ? came_ms : subpool.check.began_ms;
-            waits = waits || worker_.now_ms() - std::min(since_ms, came_ms) < kStandbyAwaitedMs;
+            const int64_t since_ms =
+                subpool.check.stage == LoginCheck::Stage::none ? connected_ms : subpool.check.began_ms;
+            waits = waits || worker_.now_ms() - std::min(since_ms, connected_ms) < kStandbyAwaitedMs;
         }
     }
     // Without a primary, a refusal by the standbys is not final. The client waits for the primary, which decides.
-    const Entry entry = has_primary            ? decide_at_primary(pool.subpool(primary_), came_ms, leases)
+    const Entry entry = has_primary            ? decide_at_primary(pool.subpool(primary_), connected_ms, leases)
                         : refused && !accepted ? Entry::by_lease
                                                : Entry::admitted;
     return waits && entry != Entry::refused ? Entry::waits : entry;
 }
 
-Pools::Entry Pools::decide_at_primary(Subpool &subpool, int64_t came_ms, bool leases) {
+Pools::Entry Pools::decide_at_primary(Subpool &subpool, int64_t connected_ms, bool leases) {
     const LoginCheck &check = subpool.check;
     if (leases && !subpool.is_connected()) {
         return Entry::by_lease; // the connection that is opened for the client is the check
     }
     if (check.result == LoginCheck::Result::refused) {
-        if (check.is_newer_than(came_ms)) {
+        if (check.is_newer_than(connected_ms)) {
             return Entry::refused;
         }
         // The refusal is older than this client, and the role may be allowed to log in by now, so check again.
@@ -100,18 +101,19 @@ Pools::Entry Pools::decide_at_primary(Subpool &subpool, int64_t came_ms, bool le
         }
         return Entry::waits;
     }
-    if (!has_recent_result(subpool, came_ms)) {
+    if (!has_recent_result(subpool, connected_ms)) {
         return Entry::waits;
     }
     return check.result == LoginCheck::Result::full ? Entry::by_lease : Entry::admitted;
 }
 
-// Whether the subpool's last result is recent enough for a client that came at `came_ms`. Starts the next check if due.
-bool Pools::has_recent_result(Subpool &subpool, int64_t came_ms) {
-    if (!subpool.check.is_newer_than(came_ms - kLoginRecheckMs)) {
+// Whether the subpool's last result is recent enough for a client that came at `connected_ms`. Starts the next check if
+// due.
+bool Pools::has_recent_result(Subpool &subpool, int64_t connected_ms) {
+    if (!subpool.check.is_newer_than(connected_ms - kLoginRecheckMs)) {
         begin_check(subpool);
     }
-    return subpool.check.is_newer_than(came_ms - kLoginHoldsMs);
+    return subpool.check.is_newer_than(connected_ms - kLoginHoldsMs);
 }
 
 void Pools::wake_awaiting_check() {
@@ -166,7 +168,7 @@ void Pools::on_check_failed(Subpool &subpool, std::string_view report_body, bool
     const ServerReport server_error = read_report(subpool.check.failure);
     const bool lacks_resources =
         server_error.sqlstate.starts_with("53") && !has_limit_of_zero(*subpool.pool, server_error);
-    if (unreachable || server_error.goes_down() || lacks_resources) {
+    if (unreachable || server_error.is_server_going_down() || lacks_resources) {
         subpool.check.stage = LoginCheck::Stage::awaits_connection;
         find_connection_for_check(subpool);
     } else {

@@ -56,7 +56,7 @@ const Session *Pools::first_unserved(const Subpool &subpool) const {
     }
     for (const Session *waiter : subpool.waiters) {
         const auto for_waiter = std::ranges::find_if(opening, [waiter](const auto *server) {
-            return server->born_with() == required_startup_settings(*waiter);
+            return server->startup_settings() == required_startup_settings(*waiter);
         });
         if (for_waiter != opening.end()) {
             opening.erase(for_waiter);
@@ -69,7 +69,7 @@ const Session *Pools::first_unserved(const Subpool &subpool) const {
 
 bool Pools::open_one(Subpool &subpool) {
     NodeSnapshot snapshot;
-    if (worker_.now_ms() < subpool.retry_ms || !serves(subpool.node) || away_since_ms(subpool.node) != 0 ||
+    if (worker_.now_ms() < subpool.retry_ms || !serves(subpool.node) || unavailable_since_ms(subpool.node) != 0 ||
         !worker_.shared().read_node(subpool.node, snapshot)) {
         return false;
     }
@@ -98,7 +98,7 @@ ServerConnection &Pools::open_slot(Subpool &subpool) {
 
 void Pools::open_ahead(const std::string &database, const std::string &user) {
     NodeSnapshot snapshot;
-    if (primary_ < 0 || away_since_ms_ != 0 || !worker_.shared().read_node(primary_, snapshot)) {
+    if (primary_ < 0 || unavailable_since_ms_ != 0 || !worker_.shared().read_node(primary_, snapshot)) {
         return;
     }
     Subpool &subpool = find_or_make(database, user).subpool(primary_);
@@ -149,7 +149,7 @@ void Pools::want_room(Subpool &subpool, const ServerReport &server_error) const 
     const bool limited_role = server_error.routine == kChecksRole;
     const bool limited_database = server_error.routine == kChecksDatabase;
     if (!limited_role && !limited_database) {
-        shared.room_wanted().fetch_add(1, std::memory_order_acq_rel);
+        shared.connections_wanted().fetch_add(1, std::memory_order_acq_rel);
     } else if (worker_.now_ms() - subpool.room_wanted_ms >= kRoomWantedMs) {
         subpool.room_wanted_ms = worker_.now_ms();
         shared.renew(Renewal::room,
@@ -249,13 +249,13 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     const std::string report(report_body);
     const ServerReport server_error = read_report(report);
     Session *own = server.session();
-    const ParameterSetRef startup = server.born_with();
+    const ParameterSetRef startup = server.startup_settings();
     subpool.opening--;
     server.close_unopened();
     // The error is temporary if the server is starting, shutting down or full. Any other error from the server (no such
     // database, wrong password) would only repeat.
     const bool full = server_error.sqlstate == "53300" && !has_limit_of_zero(*subpool.pool, server_error);
-    const bool temporary = unreachable || server_error.goes_down() || full;
+    const bool temporary = unreachable || server_error.is_server_going_down() || full;
     if (own == nullptr && subpool.node == primary_ && !temporary && !startup->empty()) {
         fail_waiters(subpool, report, startup); // the cause may be their startup settings, so other waiters stay
         open_for(subpool);
@@ -348,7 +348,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
         const bool role = renewal.why == Renewal::role;
         const bool defaults = role || renewal.why == Renewal::defaults;
         const auto is_named = [&](const Pool &pool) {
-            return renewal.whose == SharedState::kEverybody || has_name(pool, renewal.whose);
+            return renewal.whose == SharedState::kAllNames || has_name(pool, renewal.whose);
         };
         for (const auto &[key, pool] : pools_) {
             if ((defaults && is_named(*pool)) || renewal.why == Renewal::configuration) {
@@ -376,7 +376,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
             // the name may now belong to another role. Close pinned ones too, because their settings are not known.
             const bool concerned =
                 renewal.why == Renewal::node
-                    ? renewal.whose == SharedState::kEverybody || renewal.whose == SharedState::node_key(server->node())
+                    ? renewal.whose == SharedState::kAllNames || renewal.whose == SharedState::node_key(server->node())
                     : is_named(server->pool()) ||
                           (role && (server->settings()->find("role") != nullptr ||
                                     (server->session() != nullptr && server->session()->pins() != kNotPinned)));
@@ -400,7 +400,7 @@ bool Pools::lacks_defaults(const Subpool &subpool) const {
 
 // Retries the connections that could not be replaced earlier. Meanwhile a standby that lacks the change gets no reads,
 // unless they are forced there or its replay position is not known (router.h).
-void Pools::expire_unwanted() {
+void Pools::replace_postponed() {
     if (!any_awaits_replacement_) {
         return;
     }
@@ -424,7 +424,7 @@ bool Pools::may_be_behind(const ServerConnection &server) const {
 void Pools::expire_aged(int64_t now_ms) {
     const int64_t max_age_ms = worker_.config().connection_max_age.count();
     for (const auto &server : slots_) {
-        if (server == nullptr || server->stale() || server->is_opening() || bars(server->node())) {
+        if (server == nullptr || server->stale() || server->is_opening() || is_held(server->node())) {
             continue;
         }
         const int64_t aged_ms = max_age_ms == 0 ? INT64_MAX : server->opened_ms() + server->age_limit(max_age_ms);

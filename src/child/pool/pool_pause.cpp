@@ -30,7 +30,7 @@ constexpr int64_t kAvoidedMs = 10'000;
 
 // -- Holds.
 
-ClientError Pools::why_away(std::string_view limit) const {
+ClientError Pools::unavailable_error(std::string_view limit) const {
     ClientError error{.sqlstate = "57P03", .message = {}, .detail = {}, .hint = "Try again in a moment."};
     if (isolated()) {
         error = worker_.write_lease().lease_over_error();
@@ -53,9 +53,9 @@ ClientError Pools::why_away(std::string_view limit) const {
     return error;
 }
 
-bool Pools::stays_away(int node) const {
+bool Pools::stays_unavailable(int node) const {
     const bool operation = (hold_ & (kHoldsToStop | kHoldFailover)) != 0;
-    return away_since_ms(node) != 0 && ((hold_ & kHoldPause) != 0 || !operation);
+    return unavailable_since_ms(node) != 0 && ((hold_ & kHoldPause) != 0 || !operation);
 }
 
 int Pools::node_for_logins() const {
@@ -68,9 +68,9 @@ int Pools::node_for_logins() const {
     return -1;
 }
 
-void Pools::take_up_hold() {
+void Pools::refresh_hold() {
     const Topology &nodes = worker_.topology();
-    const bool was_away = away_since_ms_ != 0;
+    const bool was_away = unavailable_since_ms_ != 0;
     const WriteRight right_before = std::exchange(right_, worker_.write_lease().right());
     const bool gives_up = right_ == WriteRight::lost && right_before != WriteRight::lost;
     const uint64_t own = right_ == WriteRight::held ? 0 : uint64_t{kHoldIsolated};
@@ -80,10 +80,10 @@ void Pools::take_up_hold() {
                      : (hold_ & kHoldReasons) != 0 || (primary_ >= 0 && nodes[primary_].leaving) ? HoldScope::primary
                                                                                                  : HoldScope::nowhere);
     if (hold_scope_ == HoldScope::nowhere && nodes.has_primary()) {
-        back_since_ms_ = was_away ? worker_.now_ms() : back_since_ms_;
-        away_since_ms_ = 0;
+        available_since_ms_ = was_away ? worker_.now_ms() : available_since_ms_;
+        unavailable_since_ms_ = 0;
     } else if (!was_away) {
-        away_since_ms_ = worker_.now_ms();
+        unavailable_since_ms_ = worker_.now_ms();
     }
     if (((hold_ & ~before & kHoldFailover) != 0 || gives_up) && primary_ >= 0) {
         lose(primary_);
@@ -98,7 +98,7 @@ void Pools::take_up_hold() {
     if ((hold_ & ~before & kHoldsToStop) != 0) {
         close_idle_on_primary();
     }
-    if (old_scope != hold_scope_ || (was_away && away_since_ms_ == 0)) {
+    if (old_scope != hold_scope_ || (was_away && unavailable_since_ms_ == 0)) {
         release();
     }
 }
@@ -131,13 +131,13 @@ void Pools::release() {
     std::vector<ServerConnection *> free;
     std::vector<Session *> kept; // sessions that have a server connection and may be waiting for the hold to end
     for_each_subpool([&](Subpool &subpool) {
-        if (!bars(subpool.node) && !subpool.waiters.empty()) {
+        if (!is_held(subpool.node) && !subpool.waiters.empty()) {
             free.insert(free.end(), subpool.idle.begin(), subpool.idle.end());
             subpool.idle.clear();
         }
     });
     for (const auto &server : slots_) {
-        if (server != nullptr && server->session() != nullptr && !bars(server->node())) {
+        if (server != nullptr && server->session() != nullptr && !is_held(server->node())) {
             kept.push_back(server->session());
         }
     }
@@ -154,17 +154,17 @@ void Pools::release() {
 // Whether no work is running on any held node. Idle pinned sessions do not count.
 bool Pools::held_nodes_are_idle() const {
     return std::ranges::none_of(
-        slots_, [this](const auto &server) { return server != nullptr && bars(server->node()) && server->busy(); });
+        slots_, [this](const auto &server) { return server != nullptr && is_held(server->node()) && server->busy(); });
 }
 
-void Pools::settle_hold() {
+void Pools::enforce_hold() {
     if (!newly_held_.empty()) {
         enforce_hold_limits();
     }
     if (std::exchange(unpinning_due_, false) && waiting_ > 0) {
         for_each_subpool([this](Subpool &subpool) {
             if (!subpool.waiters.empty()) {
-                part_from_sequences(subpool);
+                release_sequence_pins(subpool);
             }
         });
     }
@@ -180,11 +180,11 @@ void Pools::enforce_hold_limits() {
     SharedState &shared = worker_.shared();
     while (!newly_held_.empty()) { // a refused session may begin to wait again with its next statement
         for (Session *waiter : std::exchange(newly_held_, {})) {
-            if (!waiter->waiting() || away_since_ms_ == 0) {
+            if (!waiter->waiting() || unavailable_since_ms_ == 0) {
                 continue;
             }
             if (cut_off() && waiter->wanted_node() == primary_) {
-                waiter->give_up_waiting(why_away());
+                waiter->give_up_waiting(unavailable_error());
                 continue;
             }
             bump(worker_.counters().held_bytes, waiter->buffer.size());
@@ -200,8 +200,8 @@ void Pools::enforce_hold_limits() {
             if (many || much) {
                 drop(worker_.counters().held_bytes, waiter->buffer.size());
                 waiter->give_up_waiting(
-                    why_away(many ? "Too many clients are already waiting (failover_hold_max_clients)."
-                                  : "The waiting clients have sent too much data (failover_hold_max_size)."));
+                    unavailable_error(many ? "Too many clients are already waiting (failover_hold_max_clients)."
+                                           : "The waiting clients have sent too much data (failover_hold_max_size)."));
             }
         }
     }
@@ -210,10 +210,10 @@ void Pools::enforce_hold_limits() {
 // Recounts the bytes that held sessions have buffered. The counter is not lowered when a session leaves a queue.
 void Pools::count_held() {
     uint64_t bytes = 0;
-    if (away_since_ms_ != 0) {
+    if (unavailable_since_ms_ != 0) {
         for_each_subpool([&](const Subpool &subpool) {
             for (const Session *waiter : subpool.waiters) {
-                bytes += away_since_ms(subpool.node) != 0 ? waiter->buffer.size() : 0;
+                bytes += unavailable_since_ms(subpool.node) != 0 ? waiter->buffer.size() : 0;
             }
         });
     }
@@ -315,7 +315,7 @@ void Pools::resume_connecting() {
     });
 }
 
-bool Pools::out_of_reach(Pool &pool, int node) const {
+bool Pools::is_unreachable(Pool &pool, int node) const {
     const Subpool &subpool = pool.subpool(node);
     return subpool.check.blocks_reads ||
            (subpool.failing_since_ms != 0 && worker_.now_ms() < subpool.retry_ms && subpool.idle.empty());

@@ -31,7 +31,7 @@ uint64_t check_result_key(const ServerConnection &server, const std::string &dig
 }
 
 std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
-    return {worker.own_statement(sure_numbers_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
+    return {worker.own_statement(quick_sequence_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
 }
 
 } // namespace
@@ -109,7 +109,7 @@ void Pools::outdate_facts(Database &known) {
 // Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
 void Pools::want_outdated_facts() {
     const auto expire = worker_.config().relcache_expire.count();
-    if (primary_ < 0 || bars(primary_)) {
+    if (primary_ < 0 || is_held(primary_)) {
         return;
     }
     for (const auto &[key, pool] : pools_) {
@@ -200,7 +200,7 @@ void Pools::end_inspection(ServerConnection &server) {
 // Runs the function checks in idle databases too, because a client may connect at any time.
 void Pools::inspect_idle(int64_t now_ms) {
     for_each_subpool([&](Subpool &subpool) {
-        if (subpool.idle.empty() || subpool.inspecting > 0 || bars(subpool.node) ||
+        if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool.node) ||
             now_ms < subpool.pool->known().functions.due_ms(subpool.node)) {
             return;
         }
@@ -229,7 +229,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
         if (!found.settings.empty()) {
             inspection.replace_ms = server.opened_ms() + kLoginSettingsHoldMs;
         }
-        server.established().note_login_settings(std::move(found.settings));
+        server.connection_settings().note_login_settings(std::move(found.settings));
     } else if (error != nullptr) {
         server.pool().known().functions.take_failure(server.node(), inspection.question);
     } else {
@@ -292,11 +292,11 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
         inspection.discard_due = true;
         inspection.next_ms = 0;
         inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
-        if (server->established().has_login_settings()) {
+        if (server->connection_settings().has_login_settings()) {
             server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
         }
         if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
-            server->established().distrust_settings_after(known.custom_settings.size());
+            server->connection_settings().distrust_settings_after(known.custom_settings.size());
         }
         if (server->is_free()) {
             std::erase(subpool_of(*server).idle, server.get());
@@ -311,8 +311,8 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
 
 // Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
 Session *Pools::owner_of(const ServerConnection &server) const {
-    Session *owner = session_at(server.drawn_here().owner_index());
-    return owner != nullptr && server.has_numbers_of(*owner) ? owner : nullptr;
+    Session *owner = session_at(server.sequence_state().owner_index());
+    return owner != nullptr && server.has_sequences_of(*owner) ? owner : nullptr;
 }
 
 // Saves the sequence values before `next` (may be null) gets the connection. Returns true if it is busy with that now.
@@ -322,14 +322,14 @@ bool Pools::save_sequences_for_owner(ServerConnection &server, const Session *ne
         (next != nullptr && save_sequences_ahead(*next, server, *owner))) {
         return false;
     }
-    ask_for_numbers(server, *owner, owner->sequences.values()->from);
+    read_sequence_values(server, *owner, owner->sequences.values()->from);
     return true;
 }
 
 // Sends the query for the values in front of the next session's statement. It cannot be repeated then, so this is only
 // for one sequence: an error loses no other value. Not used if `next` asks for values itself.
 bool Pools::save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner) {
-    const DrawnNumbers &drawn = *owner.sequences.values();
+    const SessionSequenceValues &drawn = *owner.sequences.values();
     const auto *known = drawn.hidden ? nullptr : server.pool().known().sequence_sources.find(drawn.from);
     if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 ||
         next.sequences.will_be_read(next) || next.blocked() ||
@@ -338,7 +338,7 @@ bool Pools::save_sequences_ahead(const Session &next, ServerConnection &server, 
             {.sources = drawn.from, .sequences = known->sequences, .owner = owner.sequences.user(owner)})) {
         return false;
     }
-    server.drawn_here().forget();
+    server.sequence_state().forget();
     return true;
 }
 
@@ -351,22 +351,22 @@ Session *Pools::owner_of(const SequenceQuery &question) const {
 }
 
 void Pools::on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered) {
-    const auto saved = answered.failed ? std::nullopt : read_sure_numbers(answered.answer, answered.sequences);
+    const auto saved = answered.failed ? std::nullopt : parse_quick_values(answered.answer, answered.sequences);
     if (!saved) {
         server.pool().known().sequence_sources.doubt(answered.sources);
     }
     if (!saved && !answered.nothing_drawn) {
-        server.drawn_here().disown(); // DISCARD SEQUENCES was skipped
+        server.sequence_state().disown(); // DISCARD SEQUENCES was skipped
     }
     Session *owner = owner_of(answered);
     if (owner != nullptr && (saved || answered.nothing_drawn)) {
-        owner->sequences.on_saved(*owner, saved ? saved->drawn : SequenceNumbers());
+        owner->sequences.on_saved(*owner, saved ? saved->values : SequenceNumbers());
     } else if (owner != nullptr) {
         owner->sequences.on_lost(*owner);
     }
 }
 
-void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources) {
+void Pools::read_sequence_values(ServerConnection &server, const Session &owner, std::string sources) {
     const auto *known = server.pool().known().sequence_sources.find(sources);
     const bool hidden = owner.sequences.values()->hidden || sources.empty();
     const bool search = !hidden && (known == nullptr || known->missing);
@@ -374,12 +374,12 @@ void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std:
     std::string sql;
     if (hidden || search || !known->complete) {
         query.in_open_transaction = server.transaction_status() != 'I';
-        sql = search_numbers_query(search ? query.sources : std::string_view(), query.in_open_transaction);
+        sql = search_sequences_query(search ? query.sources : std::string_view(), query.in_open_transaction);
     } else if (known->sure && server.transaction_status() == 'I') {
         query.sequences = known->sequences;
         query.sure = true;
     } else {
-        sql = careful_numbers_query(known->sequences);
+        sql = safe_sequence_query(known->sequences);
     }
     saving_++;
     if (query.sure) {
@@ -387,21 +387,22 @@ void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std:
     } else {
         server.send_internal_query(sql, Purpose::numbers);
     }
-    server.drawn_here().set_pending_query(std::move(query));
+    server.sequence_state().set_pending_query(std::move(query));
     worker_.to_servers().flush();
 }
 
 // Restores the session's saved sequence values on its leased server connection, which has none.
-void Pools::restore_numbers(ServerConnection &server, const Session &owner, Asked reads) {
+void Pools::restore_sequence_values(ServerConnection &server, const Session &owner, SequenceReads reads) {
     const bool in_transaction = server.transaction_status() != 'I';
     saving_++;
-    server.drawn_here().set_pending_query({.in_open_transaction = in_transaction, .restored = reads});
-    run_query(server, restore_numbers_query(owner.sequences.values()->told, reads, in_transaction), Purpose::numbers);
+    server.sequence_state().set_pending_query({.in_open_transaction = in_transaction, .restored = reads});
+    run_query(server, restore_sequences_query(owner.sequences.values()->saved, reads, in_transaction),
+              Purpose::numbers);
 }
 
 void Pools::on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text) {
-    const auto restored = text != nullptr ? read_restored_numbers(*text) : std::nullopt;
-    DrawnHere &there = server.drawn_here();
+    const auto restored = text != nullptr ? parse_restore_result(*text) : std::nullopt;
+    SequenceState &there = server.sequence_state();
     if (server.session() == nullptr) {
         there.disown();
         return;
@@ -420,32 +421,34 @@ void Pools::on_restored(ServerConnection &server, const SequenceQuery &query, co
     if (!restored->last) {
         there.forget();
     } else {
-        const Asked lasting = may_vanish ? Asked::nothing : restored->failed ? Asked::last : query.restored;
+        const SequenceReads lasting = may_vanish         ? SequenceReads::nothing
+                                      : restored->failed ? SequenceReads::last
+                                                         : query.restored;
         there.note_restored(user, lasting, !restored->failed && !restored->denied);
     }
     if (!restored->last || restored->failed || may_vanish) {
         there.note_attempt(user);
     }
     Pool &pool = server.pool();
-    if (restored->denied || pool.restores_numbers_ == Pool::Restores::unknown) {
-        pool.restores_numbers_ = restored->denied ? Pool::Restores::no : Pool::Restores::yes;
+    if (restored->denied || pool.restores_sequences_ == Pool::Restores::unknown) {
+        pool.restores_sequences_ = restored->denied ? Pool::Restores::no : Pool::Restores::yes;
     }
 }
 
 // Fetches the session's sequence values from another connection that still has them. Returns true if they are coming.
-bool Pools::fetch_numbers(const Session &waiter) {
+bool Pools::fetch_sequence_values(const Session &waiter) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->sequence_query_ahead() != nullptr &&
             owner_of(*server->sequence_query_ahead()) == &waiter) {
             worker_.to_servers().flush(); // the query may have been sent ahead of this session's own statement
             return true;
         }
-        if (server == nullptr || !server->has_numbers_of(waiter) || server->session() != nullptr) {
+        if (server == nullptr || !server->has_sequences_of(waiter) || server->session() != nullptr) {
             continue;
         }
         if (server->is_idle()) {
             std::erase(subpool_of(*server).idle, server.get());
-            ask_for_numbers(*server, waiter, waiter.sequences.values()->from);
+            read_sequence_values(*server, waiter, waiter.sequences.values()->from);
         }
         server->inspection().sequences_wanted = server->inspection().under_way;
         return server->is_internal();
@@ -472,42 +475,42 @@ bool Pools::is_retiring() const {
 
 bool Pools::on_sequence_values(ServerConnection &server, const std::string *text) {
     saving_--;
-    const SequenceQuery query = server.drawn_here().take_pending_query();
-    if (query.restored != Asked::nothing) {
+    const SequenceQuery query = server.sequence_state().take_pending_query();
+    if (query.restored != SequenceReads::nothing) {
         on_restored(server, query, text);
         return true;
     }
     SequenceSources &sources = server.pool().known().sequence_sources;
-    std::optional<SavedNumbers> saved;
+    std::optional<SavedSequenceValues> saved;
     if (text != nullptr) {
-        saved = query.sure ? read_sure_numbers(*text, query.sequences) : read_saved_numbers(*text);
+        saved = query.sure ? parse_quick_values(*text, query.sequences) : parse_saved_values(*text);
     }
     Session *owner = server.session() != nullptr ? server.session() : owner_of(server);
     if (!saved && query.sure) {
         sources.doubt(query.sources);
         if (owner != nullptr) {
-            ask_for_numbers(server, *owner, query.sources);
+            read_sequence_values(server, *owner, query.sources);
             return false;
         }
     }
     if (query.searched) {
-        sources.learn(query.sources, saved.value_or(SavedNumbers()));
+        sources.learn(query.sources, saved.value_or(SavedSequenceValues()));
     } else if (saved && !query.sure) {
-        sources.confirm(query.sources, saved->drawn);
+        sources.confirm(query.sources, saved->values);
     }
     if (saved) {
-        server.drawn_here().forget();
+        server.sequence_state().forget();
     } else {
         log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
                server.server_pid());
-        server.drawn_here().disown();
+        server.sequence_state().disown();
     }
     if (owner != nullptr && saved) {
         if (query.in_open_transaction && !saved->complete && owner->sequences.values() != nullptr &&
             owner->sequences.values()->earlier) {
             owner->sequences.forget(); // the answer is incomplete, so drop the saved values, which may be outdated
         }
-        owner->sequences.on_saved(*owner, saved->drawn);
+        owner->sequences.on_saved(*owner, saved->values);
     } else if (owner != nullptr) {
         owner->sequences.on_lost(*owner);
     }
@@ -517,16 +520,16 @@ bool Pools::on_sequence_values(ServerConnection &server, const std::string *text
 // The values remain on those connections, but no session will ask for them.
 void Pools::disown(const Session &waiter, const ServerConnection *own) {
     for (const auto &server : slots_) {
-        if (server != nullptr && server.get() != own && server->drawn_here().owner() == waiter.identity()) {
-            server->drawn_here().disown();
+        if (server != nullptr && server.get() != own && server->sequence_state().owner() == waiter.identity()) {
+            server->sequence_state().disown();
         }
     }
 }
 
 // If all slots are taken, asks sessions to release connections that they keep only for currval() and do not use now.
 // One connection is released for each waiter for which none is being opened.
-void Pools::part_from_sequences(const Subpool &needy) {
-    if (free_slot() >= 0 || !serves(needy.node) || away_since_ms(needy.node) != 0) {
+void Pools::release_sequence_pins(const Subpool &needy) {
+    if (free_slot() >= 0 || !serves(needy.node) || unavailable_since_ms(needy.node) != 0) {
         return;
     }
     constexpr int64_t kLongWaitMs = 1000;

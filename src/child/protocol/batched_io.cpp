@@ -89,7 +89,7 @@ bool SocketRing::receive(std::span<Transfer> transfers) {
     });
 }
 
-bool TurnReceives::add(Endpoint &from) {
+bool BatchedReceives::add(Endpoint &from) {
     if (ring_ == nullptr || delivers_ || count_ == kMost || from.last_read_was_large_) {
         return false;
     }
@@ -98,14 +98,14 @@ bool TurnReceives::add(Endpoint &from) {
     return true;
 }
 
-void TurnReceives::forget(Endpoint &endpoint) {
+void BatchedReceives::forget(Endpoint &endpoint) {
     if (std::exchange(endpoint.in_read_batch_, false)) {
         *std::ranges::find(readable_, &endpoint) = nullptr;
     }
 }
 
 // For a single socket, a plain read costs less than the ring, so the endpoint reads by itself.
-void TurnReceives::receive_one() {
+void BatchedReceives::receive_one() {
     delivers_ = true;
     count_ = 0;
     if (Endpoint *from = std::exchange(readable_[0], nullptr)) {
@@ -114,7 +114,7 @@ void TurnReceives::receive_one() {
     delivers_ = false;
 }
 
-void TurnReceives::receive_all() {
+void BatchedReceives::receive_all() {
     delivers_ = true;
     const auto readable = std::span(readable_).first(std::exchange(count_, 0));
     size_t asked = 0;
@@ -140,7 +140,7 @@ void TurnReceives::receive_all() {
     delivers_ = false;
 }
 
-void TurnSends::add(Endpoint &to, std::span<const iovec> parts, size_t size, CounterShm *written) {
+void BatchedSends::add(Endpoint &to, std::span<const iovec> parts, size_t size, CounterShm *written) {
     const bool follows = to.waits_ && entries_[count_ - 1].to == &to;
     if ((to.waits_ && !follows) || (!follows && count_ == SocketRing::kMost) || used_ + size > kArenaBytes) {
         send_all();
@@ -170,7 +170,7 @@ void TurnSends::add(Endpoint &to, std::span<const iovec> parts, size_t size, Cou
     count_++;
 }
 
-void TurnSends::send_all() {
+void BatchedSends::send_all() {
     const size_t count = count_;
     // For a single socket, a plain send costs less than the ring.
     if (ring_ && count > 1 && !ring_->send(std::span(sends_.get(), count))) {
@@ -193,7 +193,7 @@ void TurnSends::send_all() {
     used_ = 0;
 }
 
-void TurnSends::take_back(Endpoint &endpoint) {
+void BatchedSends::take_back(Endpoint &endpoint) {
     const auto waiting = std::span(entries_.get(), count_);
     const auto found = std::ranges::find(waiting, &endpoint, &Entry::to);
     if (found == waiting.end()) {

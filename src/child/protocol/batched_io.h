@@ -58,15 +58,15 @@ class SocketRing {
 // The input is handed to the endpoints one after another, as if each had read its own socket. Long input is better read
 // separately into a larger buffer. So an endpoint that fills its buffer here reads the rest by itself at once, and also
 // reads by itself the next time. One per worker, for clients and servers.
-class TurnReceives {
+class BatchedReceives {
   public:
-    TurnReceives() : room_(new char[kBytesPerSocket * kMost + kDecryptedBytes]) {}
-    TurnReceives(const TurnReceives &) = delete;
-    TurnReceives &operator=(const TurnReceives &) = delete;
+    BatchedReceives() : room_(new char[kBytesPerSocket * kMost + kDecryptedBytes]) {}
+    BatchedReceives(const BatchedReceives &) = delete;
+    BatchedReceives &operator=(const BatchedReceives &) = delete;
 
     void use(std::shared_ptr<SocketRing> ring) { ring_ = std::move(ring); } // with null, each endpoint reads by itself
 
-    bool one_waits() const { return count_ == 1; }
+    bool holds_one_socket() const { return count_ == 1; }
     // Adds the endpoint to the batch. Returns false if the endpoint must read by itself now.
     bool add(Endpoint &from);
     void deliver() {
@@ -101,11 +101,11 @@ class TurnReceives {
 //
 // A batch has only one send per socket, because a second send could overtake the rest of a partial send. Outgoing sends
 // long output directly, so little is copied. One per worker, for clients and servers.
-class TurnSends {
+class BatchedSends {
   public:
-    TurnSends() : arena_(new char[kArenaBytes]) {}
-    TurnSends(const TurnSends &) = delete;
-    TurnSends &operator=(const TurnSends &) = delete;
+    BatchedSends() : arena_(new char[kArenaBytes]) {}
+    BatchedSends(const BatchedSends &) = delete;
+    BatchedSends &operator=(const BatchedSends &) = delete;
 
     void use(std::shared_ptr<SocketRing> ring) { ring_ = std::move(ring); } // with null, each send is a system call
 

@@ -113,7 +113,7 @@ void Endpoint::send_tls_replies() {
     }
     std::string replies = tls_->take_replies();
     for (std::span<char> rest = replies; !rest.empty();) {
-        const size_t size = std::min(rest.size(), TurnSends::kMostBytes);
+        const size_t size = std::min(rest.size(), BatchedSends::kMostBytes);
         const iovec part{rest.data(), size};
         turn_sends_->add(*this, {&part, 1}, size, nullptr);
         rest = rest.subspan(size);
@@ -144,7 +144,7 @@ bool Endpoint::write_pending(CounterShm *written) {
 
 void Endpoint::deliver_received(const SocketRing::Transfer &received, std::span<char> room) {
     in_read_batch_ = false;
-    last_read_was_large_ = received.result == TurnReceives::kBytesPerSocket;
+    last_read_was_large_ = received.result == BatchedReceives::kBytesPerSocket;
     const char *bytes = received.bytes;
     ssize_t result = received.result;
     if (tls_ != nullptr && result > 0) {
@@ -227,7 +227,7 @@ bool Outgoing::add_to_batch(Endpoint &to, std::span<const iovec> parts) {
         return false;
     }
     const size_t size = size_of(parts);
-    if (!to.turn_sends_->sends_at_once() && size <= TurnSends::kMostBytes && !to.blocked() && !to.broken_) {
+    if (!to.turn_sends_->sends_at_once() && size <= BatchedSends::kMostBytes && !to.blocked() && !to.broken_) {
         to.turn_sends_->add(to, parts, size, to.sealed_ ? nullptr : written_);
         return true;
     }

@@ -2,8 +2,8 @@
 //
 // Base class of Session and ServerConnection. The level-triggered read event stays armed. The write event is armed only
 // after EAGAIN, so normal traffic needs no event_add or event_del. Output is gathered in the worker's Outgoing. It is
-// sent with one system call per event, or together with other sockets at the end of the turn (TurnSends). Readable
-// sockets are likewise read together (TurnReceives). Only bytes that the kernel refuses are copied to `pending_`.
+// sent with one system call per event, or together with other sockets at the end of the turn (BatchedSends). Readable
+// sockets are likewise read together (BatchedReceives). Only bytes that the kernel refuses are copied to `pending_`.
 // An endpoint with pending bytes is *blocked*, and the worker stops reading the source of those bytes. With TLS, bytes
 // pass through an EncryptedStream; in sealing mode they are encrypted before they are batched or become pending.
 #pragma once
@@ -58,7 +58,7 @@ class Buffer {
 };
 
 // "protocol=TLSv1.3, cipher=…, bits=256", as PostgreSQL logs it. Large enough for OpenSSL's longest cipher name.
-using EncryptionTerms = FixedText<72>;
+using TlsDescription = FixedText<72>;
 
 // Maximum data bytes in an outgoing record, as in PostgreSQL. libpq may have no room for more. Older versions leave the
 // rest of a longer record inside OpenSSL, and an asynchronous client then waits on its socket forever.
@@ -94,12 +94,12 @@ class EncryptedStream {
     virtual std::string problem() const = 0;
     // True if all written bytes have reached the socket, so that closing it loses nothing. Otherwise the caller must
     // wait until the socket is writable.
-    virtual bool has_left() const { return true; }
+    virtual bool is_flushed() const { return true; }
     // Sends the TLS close_notify alert.
-    virtual void say_goodbye() = 0;
+    virtual void send_close_notify() = 0;
     virtual std::string description() const = 0;
     // Returns what another process needs to take over this socket (KernelTls), or null if the socket cannot move.
-    virtual const EncryptionTerms *terms() const { return nullptr; }
+    virtual const TlsDescription *kernel_description() const { return nullptr; }
 
   protected:
     bool unread_ = false;
@@ -125,22 +125,23 @@ class Endpoint {
 
     // gather() enables batching: short sends wait for the end of the turn, and the socket may be read with others.
     // send_at_once() disables batching again and sends what is waiting.
-    void gather(TurnSends &sends) {
+    void gather(BatchedSends &sends) {
         turn_sends_ = &sends;
         sealed_ = sealed_ || (tls_ != nullptr && !blocked() && tls_->begin_sealing());
     }
     void send_at_once() {
-        if (TurnSends *sends = std::exchange(turn_sends_, nullptr); sends != nullptr && waits_) {
+        if (BatchedSends *sends = std::exchange(turn_sends_, nullptr); sends != nullptr && waits_) {
             sends->deliver();
         }
     }
     bool waits_to_send() const { return waits_; }
     // Adds this readable socket to the turn's batched read. Returns true if on_received() will follow in this turn.
-    bool read_with_others(TurnReceives &receives) {
+    bool join_read_batch(BatchedReceives &receives) {
         return turn_sends_ != nullptr && (tls_ == nullptr || (sealed_ && !tls_->has_unread())) && receives.add(*this);
     }
     // Delivers a batched read; `result` is as in SocketRing::Transfer. The bytes have left the socket, even if the
-    // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If reads_much(), more may wait.
+    // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If last_read_was_large(), more
+    // may wait.
     virtual void on_received(const char *bytes, ssize_t result) = 0;
 
     // Called when a send has broken the connection, or the kernel has refused bytes. After a refusal it must arm
@@ -152,7 +153,7 @@ class Endpoint {
     // These behave like recv() and send(), through TLS if the connection is encrypted.
     ssize_t receive(std::span<char> room) {
         const ssize_t n = tls_ == nullptr ? recv(fd_.get(), room.data(), room.size(), 0) : receive_encrypted(room);
-        last_read_was_large_ = n > TurnReceives::kBytesPerSocket;
+        last_read_was_large_ = n > BatchedReceives::kBytesPerSocket;
         return n;
     }
     ssize_t transmit(std::span<const iovec> parts) {
@@ -160,21 +161,21 @@ class Endpoint {
                    ? send(fd_.get(), parts[0].iov_base, parts[0].iov_len, MSG_NOSIGNAL)
                    : transmit_parts(parts);
     }
-    bool reads_much() const { return last_read_was_large_; }
+    bool last_read_was_large() const { return last_read_was_large_; }
     ssize_t receive_encrypted(std::span<char> room);
     ssize_t transmit_parts(std::span<const iovec> parts);
     // True if closing the socket now loses no written bytes. Otherwise wait until the socket is writable.
-    bool has_left() const { return tls_ == nullptr || tls_->has_left(); }
+    bool is_flushed() const { return tls_ == nullptr || tls_->is_flushed(); }
 
     friend class Outgoing;
-    friend class TurnSends;
-    friend class TurnReceives;
+    friend class BatchedSends;
+    friend class BatchedReceives;
     // Handles the outcome of a batched send. `result` is as in SocketRing::Transfer.
     void on_sent(std::string_view bytes, ssize_t result, CounterShm *written);
     // Passes a batched read to on_received(). TLS records are first decrypted into `room`.
     void deliver_received(const SocketRing::Transfer &received, std::span<char> room);
     void send_tls_replies();
-    TurnSends *turn_sends_ = nullptr; // null if sends are not batched
+    BatchedSends *turn_sends_ = nullptr; // null if sends are not batched
     UniqueFd fd_;
     std::unique_ptr<EncryptedStream> tls_; // null if the connection is not encrypted
     IoEvent io_;                           // declared after fd_, so that it is destroyed first

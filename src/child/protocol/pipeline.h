@@ -191,28 +191,28 @@ inline BatchReader::Step BatchReader::next() {
 // later messages were meant for that transaction, so the session treats it as a failed transaction.
 class RefusedBatch {
   public:
-    enum class Does : uint8_t { nothing, opens, ends };
-    static Does does(const Classification &what) {
-        return what.opens_transaction ? Does::opens : what.ends_transaction ? Does::ends : Does::nothing;
+    enum class Effect : uint8_t { nothing, opens, ends };
+    static Effect effect_of(const Classification &what) {
+        return what.opens_transaction ? Effect::opens : what.ends_transaction ? Effect::ends : Effect::nothing;
     }
 
-    void parse(std::string_view name, Does what) { set(parsed_, name, what); }
-    void bind(std::string_view portal, Does what) { set(bound_, portal, what); }
+    void parse(std::string_view name, Effect what) { set(parsed_, name, what); }
+    void bind(std::string_view portal, Effect what) { set(bound_, portal, what); }
     void execute(std::string_view portal) {
-        if (const Does *what = find(bound_, portal); what != nullptr && *what != Does::nothing) {
-            open_ = *what == Does::opens;
+        if (const Effect *what = find(bound_, portal); what != nullptr && *what != Effect::nothing) {
+            open_ = *what == Effect::opens;
         }
     }
     // Returns the effect recorded by parse(). Returns null if the statement is from an earlier batch, or if it is a
     // named statement that neither opens nor ends a transaction.
-    const Does *parsed(std::string_view name) const { return find(parsed_, name); }
+    const Effect *parsed(std::string_view name) const { return find(parsed_, name); }
     bool leaves_open() const { return open_; }
 
   private:
-    using Named = std::vector<std::pair<std::string, Does>>;
+    using Named = std::vector<std::pair<std::string, Effect>>;
 
     // A linear search is enough, because a batch nearly always uses only one or two names.
-    static const Does *find(const Named &all, std::string_view name) {
+    static const Effect *find(const Named &all, std::string_view name) {
         for (const auto &[known, what] : all) {
             if (known == name) {
                 return &what;
@@ -220,14 +220,14 @@ class RefusedBatch {
         }
         return nullptr;
     }
-    static void set(Named &all, std::string_view name, Does what) {
+    static void set(Named &all, std::string_view name, Effect what) {
         for (auto &[known, before] : all) {
             if (known == name) {
                 before = what;
                 return;
             }
         }
-        if (what != Does::nothing || name.empty()) { // a new unnamed statement replaces the previous one
+        if (what != Effect::nothing || name.empty()) { // a new unnamed statement replaces the previous one
             all.emplace_back(name, what);
         }
     }

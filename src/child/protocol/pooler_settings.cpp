@@ -23,7 +23,7 @@ template <class Number> Number take_field(std::string_view &text) {
 
 } // namespace
 
-std::string ticket_text(const LogTicket &ticket) {
+std::string ticket_text(const WalTicket &ticket) {
     if (!ticket) {
         return {};
     }
@@ -33,17 +33,18 @@ std::string ticket_text(const LogTicket &ticket) {
     return text;
 }
 
-Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier) {
+Result<WalTicket> read_ticket(std::string_view text, uint64_t system_identifier) {
     if (text.empty()) {
-        return LogTicket{};
+        return WalTicket{};
     }
     std::string_view rest = text;
-    LogTicket ticket;
+    WalTicket ticket;
     ticket.system_identifier = take_field<uint64_t>(rest);
     ticket.timeline = take_field<uint32_t>(rest);
     ticket.lsn = take_field<uint64_t>(rest);
     // A ticket has only one spelling, so formatting it again reveals extra or missing characters.
-    if (!ticket || !same_word(ticket_text(ticket), text) || ticket.system_identifier == 0 || ticket.timeline == 0) {
+    if (!ticket || !equals_ignoring_case(ticket_text(ticket), text) || ticket.system_identifier == 0 ||
+        ticket.timeline == 0) {
         return refused(text, "not a value returned by SHOW POOL_TICKET");
     }
     if (system_identifier != 0 && ticket.system_identifier != system_identifier) {
@@ -53,7 +54,7 @@ Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier)
     return ticket;
 }
 
-uint64_t lsn_to_show(const LogTicket &ticket, uint32_t present, const TimelineHistory &history) {
+uint64_t required_lsn(const WalTicket &ticket, uint32_t present, const TimelineHistory &history) {
     if (ticket.timeline > present) {
         return kNoLsn; // the primary that issued the ticket is not known here yet
     }
@@ -73,20 +74,20 @@ uint64_t lsn_to_show(const LogTicket &ticket, uint32_t present, const TimelineHi
 
 namespace {
 
-using Field = std::variant<bool ClientWishes::*, uint32_t ClientWishes::*, LogTicket ClientWishes::*>;
+using Field = std::variant<bool ClientOptions::*, uint32_t ClientOptions::*, WalTicket ClientOptions::*>;
 
 constexpr std::pair<std::string_view, Field> kFields[] = {
-    {"pgbalancer.report_route", &ClientWishes::report_route},
-    {"pgbalancer.report_ticket", &ClientWishes::report_ticket},
-    {"pgbalancer.cancel_abandoned", &ClientWishes::cancel_abandoned},
-    {"pgbalancer.max_row_size", &ClientWishes::most_row_bytes},
-    {"pgbalancer.max_wait", &ClientWishes::most_wait_ms},
-    {"pgbalancer.ticket", &ClientWishes::ticket},
+    {"pgbalancer.report_route", &ClientOptions::report_route},
+    {"pgbalancer.report_ticket", &ClientOptions::report_ticket},
+    {"pgbalancer.cancel_abandoned", &ClientOptions::cancel_abandoned},
+    {"pgbalancer.max_row_size", &ClientOptions::max_row_bytes},
+    {"pgbalancer.max_wait", &ClientOptions::max_wait_ms},
+    {"pgbalancer.ticket", &ClientOptions::ticket},
 };
 
 const Field *find_field(std::string_view name) {
     const auto *found =
-        std::ranges::find_if(kFields, [name](const auto &field) { return same_word(field.first, name); });
+        std::ranges::find_if(kFields, [name](const auto &field) { return equals_ignoring_case(field.first, name); });
     return found == std::end(kFields) ? nullptr : &found->second;
 }
 
@@ -101,7 +102,7 @@ Status take(std::optional<Value> read, Value &option, std::string_view name, std
 
 std::string shown(bool value) { return value ? "on" : "off"; }
 std::string shown(uint32_t limit) { return limit == UINT32_MAX ? std::string() : std::to_string(limit); }
-std::string shown(const LogTicket &ticket) { return ticket_text(ticket); }
+std::string shown(const WalTicket &ticket) { return ticket_text(ticket); }
 
 } // namespace
 
@@ -119,30 +120,31 @@ std::optional<bool> read_bool(std::string_view value) {
 
 bool is_pooler_setting(std::string_view name) { return find_field(name) != nullptr; }
 
-Status set_wish(ClientWishes &wishes, std::string_view name, std::string_view value, uint64_t system_identifier) {
+Status set_client_option(ClientOptions &client_options, std::string_view name, std::string_view value,
+                         uint64_t system_identifier) {
     const Field &field = *find_field(name);
-    if (const auto *flag = std::get_if<bool ClientWishes::*>(&field)) {
-        return take(read_bool(value), wishes.**flag, name, value);
+    if (const auto *flag = std::get_if<bool ClientOptions::*>(&field)) {
+        return take(read_bool(value), client_options.**flag, name, value);
     }
-    if (const auto *limit = std::get_if<uint32_t ClientWishes::*>(&field)) {
+    if (const auto *limit = std::get_if<uint32_t ClientOptions::*>(&field)) {
         auto number = parse_number<uint32_t>(value);
         number = number == 0U ? std::nullopt : number;
-        return take(number, wishes.**limit, name, value);
+        return take(number, client_options.**limit, name, value);
     }
     const auto ticket = read_ticket(value, system_identifier);
     if (!ticket) {
         return ticket.error();
     }
-    wishes.*std::get<LogTicket ClientWishes::*>(field) = *ticket;
+    client_options.*std::get<WalTicket ClientOptions::*>(field) = *ticket;
     return Ok{};
 }
 
-void copy_wish(ClientWishes &to, const ClientWishes &from, std::string_view name) {
+void copy_client_option(ClientOptions &to, const ClientOptions &from, std::string_view name) {
     std::visit([&](auto field) { to.*field = from.*field; }, *find_field(name));
 }
 
-std::string shown_wish(const ClientWishes &wishes, std::string_view name) {
-    return std::visit([&](auto field) { return shown(wishes.*field); }, *find_field(name));
+std::string show_client_option(const ClientOptions &client_options, std::string_view name) {
+    return std::visit([&](auto field) { return shown(client_options.*field); }, *find_field(name));
 }
 
 } // namespace pgbalancer

@@ -18,23 +18,23 @@ namespace pgbalancer {
 // A ticket is a WAL position that a read must see, written as text that applications pass on. The form is
 // SYSTEM-TIMELINE-POSITION, in hexadecimal: the identifier that initdb gave the cluster, the timeline on which the
 // position was written, and the position. No character in it needs quoting in SQL, a URL or a cookie.
-struct LogTicket {
+struct WalTicket {
     uint64_t system_identifier = 0;
     uint64_t lsn = 0; // 0 means no ticket: the read need not see any position
     uint32_t timeline = 0;
 
     explicit operator bool() const { return lsn != 0; }
-    bool operator==(const LogTicket &) const = default;
+    bool operator==(const WalTicket &) const = default;
     // True if a server that has replayed up to this ticket has also replayed up to `other`.
-    bool covers(const LogTicket &other) const {
+    bool covers(const WalTicket &other) const {
         return timeline != other.timeline ? timeline > other.timeline : lsn >= other.lsn;
     }
 };
 
 // Returns the ticket as text, or an empty string if there is no ticket.
-std::string ticket_text(const LogTicket &ticket);
+std::string ticket_text(const WalTicket &ticket);
 // Parses a ticket and checks that it is from the cluster `system_identifier` (0 if unknown). Errors use SQLSTATE 22023.
-Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier);
+Result<WalTicket> read_ticket(std::string_view text, uint64_t system_identifier);
 
 // A position that no server ever reaches.
 inline constexpr uint64_t kNoLsn = UINT64_MAX;
@@ -42,44 +42,46 @@ inline constexpr uint64_t kNoLsn = UINT64_MAX;
 // Returns the position that a server on timeline `present` must have replayed to satisfy the ticket, or kNoLsn if that
 // is unknown. WAL written beyond the end of an older timeline is lost, so it is not required. `history` is ignored if
 // it describes another timeline than `present`.
-uint64_t lsn_to_show(const LogTicket &ticket, uint32_t present, const TimelineHistory &history);
+uint64_t required_lsn(const WalTicket &ticket, uint32_t present, const TimelineHistory &history);
 
 // ---- The settings ----
 
 inline constexpr std::string_view kPoolerSettingPrefix = "pgbalancer.";
 
 // The values of a session's pgbalancer.* settings.
-struct ClientWishes {
-    bool report_route = false;            // pgbalancer.report_route: report where each statement runs
-    bool report_ticket = false;           // pgbalancer.report_ticket: report the ticket of each commit
-    bool cancel_abandoned = false;        // pgbalancer.cancel_abandoned: if the client leaves, cancel even a write
-    uint32_t most_row_bytes = UINT32_MAX; // pgbalancer.max_row_size: a larger row ends the session
-    uint32_t most_wait_ms = UINT32_MAX;   // pgbalancer.max_wait: this session's limit on waiting for a connection
-    LogTicket ticket;                     // pgbalancer.ticket: reads must see at least this WAL position
+struct ClientOptions {
+    bool report_route = false;           // pgbalancer.report_route: report where each statement runs
+    bool report_ticket = false;          // pgbalancer.report_ticket: report the ticket of each commit
+    bool cancel_abandoned = false;       // pgbalancer.cancel_abandoned: if the client leaves, cancel even a write
+    uint32_t max_row_bytes = UINT32_MAX; // pgbalancer.max_row_size: a larger row ends the session
+    uint32_t max_wait_ms = UINT32_MAX;   // pgbalancer.max_wait: this session's limit on waiting for a connection
+    WalTicket ticket;                    // pgbalancer.ticket: reads must see at least this WAL position
 
-    bool operator==(const ClientWishes &) const = default;
+    bool operator==(const ClientOptions &) const = default;
 };
 
 // Accepts, like PostgreSQL's parse_bool, unambiguous prefixes of true, false, yes, no, on, off, and 1, 0; else nullopt.
 std::optional<bool> read_bool(std::string_view value);
 // True if `name` is one of the pgbalancer.* settings, ignoring case.
 bool is_pooler_setting(std::string_view name);
-// The next three functions require is_pooler_setting(name). On failure, set_wish() returns an error with a SQLSTATE and
-// leaves `client_options` unchanged. For `system_identifier`, see read_ticket().
-Status set_wish(ClientWishes &wishes, std::string_view name, std::string_view value, uint64_t system_identifier);
-void copy_wish(ClientWishes &to, const ClientWishes &from, std::string_view name);
-// Returns the value as SHOW prints it and set_wish() accepts it, or an empty string if no limit or ticket is set.
-std::string shown_wish(const ClientWishes &wishes, std::string_view name);
+// The next three functions require is_pooler_setting(name). On failure, set_client_option() returns an error with a
+// SQLSTATE and leaves `client_options` unchanged. For `system_identifier`, see read_ticket().
+Status set_client_option(ClientOptions &client_options, std::string_view name, std::string_view value,
+                         uint64_t system_identifier);
+void copy_client_option(ClientOptions &to, const ClientOptions &from, std::string_view name);
+// Returns the value as SHOW prints it and set_client_option() accepts it, or an empty string if no limit or ticket is
+// set.
+std::string show_client_option(const ClientOptions &client_options, std::string_view name);
 
 // A session's pgbalancer.* settings across transactions. A rollback undoes the transaction's changes, and a SET LOCAL
 // value lasts until the transaction ends.
 class PoolerSettings {
   public:
     PoolerSettings() = default;
-    explicit PoolerSettings(const ClientWishes &at_start) : at_start_(at_start), now_(at_start) {}
+    explicit PoolerSettings(const ClientOptions &at_start) : at_start_(at_start), now_(at_start) {}
 
-    const ClientWishes &now() const { return now_; }
-    const ClientWishes &at_start() const { return at_start_; }
+    const ClientOptions &now() const { return now_; }
+    const ClientOptions &at_start() const { return at_start_; }
     bool open() const { return open_; }
 
     // Starts a transaction: changes belong to it until end().
@@ -94,19 +96,19 @@ class PoolerSettings {
         open_ = false;
     }
     // Copies the setting `name` from `from`. If `local` is set, the value lasts only for the transaction.
-    void change(const ClientWishes &from, std::string_view name, bool local) {
-        copy_wish(now_, from, name);
+    void change(const ClientOptions &from, std::string_view name, bool local) {
+        copy_client_option(now_, from, name);
         if (open_ && !local) {
-            copy_wish(kept_, from, name);
+            copy_client_option(kept_, from, name);
         }
     }
     void reset_all() { now_ = kept_ = at_start_; }
 
   private:
-    ClientWishes at_start_;
-    ClientWishes now_;
-    ClientWishes before_; // in a transaction: the values after a rollback
-    ClientWishes kept_;   // in a transaction: the values after a commit
+    ClientOptions at_start_;
+    ClientOptions now_;
+    ClientOptions before_; // in a transaction: the values after a rollback
+    ClientOptions kept_;   // in a transaction: the values after a commit
     bool open_ = false;
 };
 

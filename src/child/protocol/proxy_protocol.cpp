@@ -156,7 +156,7 @@ bool ProxiedClients::trusts(const PeerAddress &address) const {
     return std::ranges::any_of(trusted_, [&](const AddressRange &range) { return range.contains(address); });
 }
 
-void ProxiedClients::complain(const PeerAddress &address, const std::string &why) {
+void ProxiedClients::warn(const PeerAddress &address, const std::string &why) {
     if (warnings_.allow()) {
         const uint64_t others = warnings_.suppressed();
         log_at(LogLevel::warning, "client {} (listed in proxy_protocol_networks): {}{}", address.text(), why,

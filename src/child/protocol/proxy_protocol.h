@@ -54,7 +54,7 @@ class ProxiedClients {
     void remove(uint32_t session) { clients_.erase(session); }
 
     // Logs a warning about a misbehaving connection from a trusted address, at most once a minute.
-    void complain(const PeerAddress &address, const std::string &why);
+    void warn(const PeerAddress &address, const std::string &why);
 
   private:
     std::vector<AddressRange> trusted_;

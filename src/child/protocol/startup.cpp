@@ -40,7 +40,7 @@ Status take_parameter(StartupMessage &out, std::string_view name, std::string_vi
 Status extract_client_options(StartupMessage &message) {
     for (const auto &[name, value] : message.settings) {
         if (is_pooler_setting(name)) {
-            if (Status set = set_wish(message.wishes, name, value, 0); !set) {
+            if (Status set = set_client_option(message.client_options, name, value, 0); !set) {
                 return set;
             }
         }

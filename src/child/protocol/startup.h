@@ -33,7 +33,7 @@ struct StartupMessage {
     std::string replication_value; // as the client gave it
     // All other parameters as settings: first those from `options`, then the packet's own in the order sent.
     std::vector<std::pair<std::string, std::string>> settings;
-    ClientWishes wishes;
+    ClientOptions client_options;
     std::string raw_options;                           // for a replication connection
     std::vector<std::string> unknown_protocol_options; // `_pq_.*`: answered with NegotiateProtocolVersion
 };

@@ -182,7 +182,7 @@ void TlsAcceptor::set_options(const Config &config) {
     SSL_CTX *context = context_.get();
     // Read-ahead saves a system call per record, but kernel TLS would miss the bytes read ahead. Buffers are freed
     // while a client is idle. Session resumption is off, because drivers do not use it.
-    const bool by_kernel = config.ssl_ktls && kernel_tls_obstacle(config).empty();
+    const bool by_kernel = config.ssl_ktls && why_no_kernel_tls(config).empty();
     SSL_CTX_set_read_ahead(context, by_kernel ? 0 : 1);
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_ENABLE_PARTIAL_WRITE |
                                   SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_NO_AUTO_CHAIN);
@@ -264,12 +264,12 @@ std::string address_bytes(const std::string &host) {
 
 // Case does not matter. A name that begins with "*." fits any one label in that place.
 bool name_fits_host(std::string_view name, std::string_view host) {
-    if (same_word(name, host)) {
+    if (equals_ignoring_case(name, host)) {
         return true;
     }
     const size_t dot = host.find('.');
     return name.size() > 2 && name.starts_with("*.") && dot != 0 && dot != std::string_view::npos &&
-           same_word(name.substr(1), host.substr(dot));
+           equals_ignoring_case(name.substr(1), host.substr(dot));
 }
 
 // Verifies a server's certificate chain, and its name by libpq's rules. OpenSSL's own rules for names differ.
@@ -358,7 +358,7 @@ std::vector<std::string> TlsConnectors::load(const Config &config) {
             continue;
         }
         std::vector<std::string> errors;
-        connectors_[i] = TlsConnector::reload(tls_to(backend), backend.hostname, connectors_[i], errors);
+        connectors_[i] = TlsConnector::reload(server_tls_of(backend), backend.hostname, connectors_[i], errors);
         for (std::string &error : errors) {
             if (std::ranges::find(problems, error) == problems.end()) {
                 problems.push_back(std::move(error)); // report an error only once if several nodes share the file

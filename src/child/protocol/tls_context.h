@@ -79,7 +79,7 @@ class TlsConnector {
     const std::string &host() const { return host_; }
 
     // True for sslmode allow and prefer, where a refused login is retried with the opposite encryption.
-    bool has_choice() const { return how_.mode == SslMode::allow || how_.mode == SslMode::prefer; }
+    bool may_fall_back() const { return how_.mode == SslMode::allow || how_.mode == SslMode::prefer; }
     bool begins_encrypted() const { return how_.mode > SslMode::allow || (how_.mode == SslMode::allow && needs_tls_); }
     // Records a successful encrypted login. With sslmode allow, later connections then start with TLS.
     void note_encrypted() const { needs_tls_ = true; }

@@ -152,7 +152,7 @@ TlsStream::TlsStream(const TlsConnector &connector, int fd) {
 
 TlsStream::~TlsStream() = default;
 
-TlsStream::Progress TlsStream::shake_hands() {
+TlsStream::Progress TlsStream::do_handshake() {
     ERR_clear_error();
     errno = 0;
     const int result = SSL_do_handshake(ssl_.get());
@@ -182,9 +182,9 @@ std::unique_ptr<EncryptedStream> TlsStream::give_to_kernel() {
         SSL_set_read_ahead(ssl_.get(), receives ? 0 : 1);
         return nullptr;
     }
-    EncryptionTerms terms;
-    terms.set(description());
-    return std::make_unique<KernelTls>(SSL_get_fd(ssl_.get()), terms);
+    TlsDescription kernel_description;
+    kernel_description.set(description());
+    return std::make_unique<KernelTls>(SSL_get_fd(ssl_.get()), kernel_description);
 }
 
 // Translates a failed SSL call into the result and errno of recv() or send(). After the handshake, a read never waits
@@ -295,7 +295,7 @@ ssize_t TlsStream::open(std::span<const char> arrived, std::span<char> room) {
     return n;
 }
 
-void TlsStream::say_goodbye() {
+void TlsStream::send_close_notify() {
     if (SSL_is_init_finished(ssl_.get()) == 1) {
         ERR_clear_error();
         (void)SSL_shutdown(ssl_.get());
@@ -305,7 +305,7 @@ void TlsStream::say_goodbye() {
     }
 }
 
-bool TlsStream::agreed_on_protocol() const {
+bool TlsStream::negotiated_alpn() const {
     const unsigned char *name = nullptr;
     unsigned size = 0;
     SSL_get0_alpn_selected(ssl_.get(), &name, &size);
@@ -340,19 +340,19 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
 
 // ---- Negotiation with a server ----
 
-TlsOpening::Step TlsOpening::go_on() {
+TlsNegotiation::Step TlsNegotiation::resume() {
     if (stream_ != nullptr) {
-        return shake_hands();
+        return do_handshake();
     }
     return asked_ ? read_response() : send_request();
 }
 
-TlsOpening::Step TlsOpening::fail(std::string why, Step how) {
+TlsNegotiation::Step TlsNegotiation::fail(std::string why, Step how) {
     problem_ = std::move(why);
     return how;
 }
 
-TlsOpening::Step TlsOpening::send_request() {
+TlsNegotiation::Step TlsNegotiation::send_request() {
     std::string request;
     MessageWriter w(request);
     w.begin_untyped().u32(kSslRequestCode).end();
@@ -364,7 +364,7 @@ TlsOpening::Step TlsOpening::send_request() {
     return Step::wants_to_read;
 }
 
-TlsOpening::Step TlsOpening::read_response() {
+TlsNegotiation::Step TlsNegotiation::read_response() {
     char answer = 0;
     // Read only one byte. Later bytes must go to OpenSSL, so that unencrypted data is never accepted as a reply.
     const ssize_t n = recv(fd_, &answer, 1, 0);
@@ -375,7 +375,7 @@ TlsOpening::Step TlsOpening::read_response() {
         return fail("server closed the connection unexpectedly", Step::lost);
     }
     switch (answer) {
-    case 'S': stream_ = std::make_unique<TlsStream>(with_, fd_); return shake_hands();
+    case 'S': stream_ = std::make_unique<TlsStream>(with_, fd_); return do_handshake();
     case 'N':
         return with_.mode() == SslMode::prefer ? Step::plain
                                                : fail("server does not support SSL, but SSL was required");
@@ -383,8 +383,8 @@ TlsOpening::Step TlsOpening::read_response() {
     }
 }
 
-TlsOpening::Step TlsOpening::shake_hands() {
-    switch (stream_->shake_hands()) {
+TlsNegotiation::Step TlsNegotiation::do_handshake() {
+    switch (stream_->do_handshake()) {
     case TlsStream::Progress::wants_to_read: return Step::wants_to_read;
     case TlsStream::Progress::wants_to_write: return Step::wants_to_write;
     case TlsStream::Progress::done: return Step::encrypted;
@@ -500,12 +500,12 @@ std::string KernelTls::problem() const { return record_ == 0 ? std::string() : d
 
 // The kernel reports bytes as sent once it has encrypted them. Bytes that did not fit into the socket buffer are lost
 // if the socket is closed or shut down. A writable socket has no such bytes.
-bool KernelTls::has_left() const {
+bool KernelTls::is_flushed() const {
     pollfd state{.fd = fd_, .events = POLLOUT, .revents = 0};
     return poll(&state, 1, 0) != 0;
 }
 
-void KernelTls::say_goodbye() {
+void KernelTls::send_close_notify() {
     char alert[] = {kWarning, kCloseNotify};
     iovec part{alert, sizeof alert};
     RecordType type{};
@@ -521,7 +521,7 @@ void KernelTls::say_goodbye() {
     (void)sendmsg(fd_, &message, MSG_NOSIGNAL);
 }
 
-std::string KernelTls::description() const { return fmt::format("{}, ktls", terms_.view()); }
+std::string KernelTls::description() const { return fmt::format("{}, ktls", description_.view()); }
 
 std::string missing_for_kernel_tls(unsigned long openssl, int refusal) {
     if (openssl < kOpenSslNeeded) {
@@ -535,7 +535,7 @@ std::string missing_for_kernel_tls(unsigned long openssl, int refusal) {
     return refusal == ENOTCONN ? std::string() : fmt::format("could not enable kernel TLS: {}", strerror(refusal));
 }
 
-std::string kernel_tls_obstacle(const Config &config) {
+std::string why_no_kernel_tls(const Config &config) {
     if (!config.ssl_ktls || config.ssl == ClientEncryption::off) {
         return {};
     }

@@ -68,7 +68,7 @@ class TlsStream final : public EncryptedStream {
     ~TlsStream() override;
 
     // Runs the next step of the handshake. A step takes at most the time of one signature.
-    Progress shake_hands();
+    Progress do_handshake();
     // Returns OpenSSL's error text after Progress::failed.
     std::string problem() const override { return problem_; }
     // Hands the connection to kernel TLS after the handshake; the returned stream then replaces this one. Returns null
@@ -81,9 +81,9 @@ class TlsStream final : public EncryptedStream {
     [[nodiscard]] bool seal(std::span<const iovec> parts, std::string &records) override;
     ssize_t open(std::span<const char> arrived, std::span<char> room) override;
     std::string take_replies() override { return records_->take_rest(); }
-    void say_goodbye() override;
+    void send_close_notify() override;
 
-    bool agreed_on_protocol() const; // true if ALPN selected "postgresql"
+    bool negotiated_alpn() const; // true if ALPN selected "postgresql"
     std::string description() const override;
     // Returns the handshake's results, or null if the client's certificate has an invalid name; see problem().
     std::unique_ptr<EncryptedClient> client();
@@ -106,10 +106,10 @@ class TlsStream final : public EncryptedStream {
 //
 // Call resume() whenever the socket is ready. It never blocks and has no timeout. The connector must outlive the
 // object.
-class TlsOpening {
+class TlsNegotiation {
   public:
     // `fd` must be connected, and nothing may have been sent on it yet.
-    TlsOpening(const TlsConnector &with, int fd) : with_(with), fd_(fd) {}
+    TlsNegotiation(const TlsConnector &with, int fd) : with_(with), fd_(fd) {}
 
     enum class Step : uint8_t {
         wants_to_read,
@@ -119,14 +119,14 @@ class TlsOpening {
         lost,      // the connection broke; see problem()
         failed,    // the negotiation failed; see problem()
     };
-    Step go_on();
+    Step resume();
     std::unique_ptr<TlsStream> take() { return std::move(stream_); }
     const std::string &problem() const { return problem_; }
 
   private:
     Step send_request();
     Step read_response();
-    Step shake_hands();
+    Step do_handshake();
     Step fail(std::string why, Step how = Step::failed);
 
     const TlsConnector &with_;
@@ -144,21 +144,21 @@ class TlsOpening {
 // disconnected.
 class KernelTls final : public EncryptedStream {
   public:
-    KernelTls(int fd, const EncryptionTerms &terms) : fd_(fd), terms_(terms) {}
+    KernelTls(int fd, const TlsDescription &kernel_description) : fd_(fd), description_(kernel_description) {}
 
     ssize_t read(std::span<char> room) override;
     ssize_t write(std::span<const iovec> parts) override;
     std::string problem() const override;
-    bool has_left() const override;
-    void say_goodbye() override;
+    bool is_flushed() const override;
+    void send_close_notify() override;
     std::string description() const override;
-    const EncryptionTerms *terms() const override { return &terms_; }
+    const TlsDescription *kernel_description() const override { return &description_; }
 
   private:
     int fd_;
     uint8_t record_ = 0;     // type of the record that ended the connection, or 0
     uint8_t first_byte_ = 0; // that record's alert code or first byte
-    EncryptionTerms terms_;
+    TlsDescription description_;
 };
 
 // How to treat a record that carries no data (RFC 8446, 5.1 and 6).

@@ -165,7 +165,7 @@ struct ServerReport {
     std::string_view routine; // the function in the server's source that raised the report
     bool fatal() const { return severity == "FATAL" || severity == "PANIC"; }
     // True if the session is not at fault: the server process was terminated, has crashed, or refuses logins for now.
-    bool goes_down() const {
+    bool is_server_going_down() const {
         return sqlstate.starts_with("57P0") ? sqlstate != "57P04" && sqlstate != "57P05" : severity == "PANIC";
     }
 };

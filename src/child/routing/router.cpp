@@ -211,7 +211,7 @@ Route Choice::resolve(int chosen, RouteReason reason) const {
 }
 
 Route Choice::make() {
-    const bool keeps = !how_.per_statement || session_.announced != Announced::no_transaction;
+    const bool keeps = !how_.per_statement || session_.announced != DeferredKind::no_transaction;
     RouteReason reason = RouteReason::balanced;
     int chosen = session_.chosen;
     if (!keeps || chosen < 0 || session_.chosen_version != nodes_.version()) {
@@ -236,10 +236,10 @@ Route Choice::standby() {
     return node >= 0 ? Route{.node = node, .reason = RouteReason::hint} : to_primary();
 }
 
-RouteReason reason_of(Tie tie) {
-    switch (tie) {
-    case Tie::pinned: return RouteReason::pinned;
-    case Tie::session_mode: return RouteReason::session_mode;
+RouteReason reason_of(StayReason stay_reason) {
+    switch (stay_reason) {
+    case StayReason::pinned: return RouteReason::pinned;
+    case StayReason::session_mode: return RouteReason::session_mode;
     default: return RouteReason::in_transaction;
     }
 }
@@ -248,7 +248,7 @@ bool disabled_by_write(const RouteSession &session, DisableOnWrite on_write) {
     switch (on_write) {
     case DisableOnWrite::always: return session.wrote;
     case DisableOnWrite::trans_transaction:
-        return session.wrote_in_transaction && session.announced != Announced::no_transaction;
+        return session.wrote_in_transaction && session.announced != DeferredKind::no_transaction;
     default: return false;
     }
 }
@@ -295,8 +295,8 @@ LoadBalancing LoadBalancing::of(const Config &config) {
 Route decide_route(const RoutingNeed &need, const RouteSession &session, const Topology &nodes,
                    const LoadBalancing &how, int64_t global_mark_us, uint64_t random) {
     const auto to_primary = [&](RouteReason reason) { return Route{.node = nodes.primary(), .reason = reason}; };
-    if (session.tie != Tie::none) {
-        return to_primary(reason_of(session.tie));
+    if (session.stay_reason != StayReason::none) {
+        return to_primary(reason_of(session.stay_reason));
     }
     if (!nodes.any_standby()) {
         return to_primary(RouteReason::single);
@@ -314,11 +314,11 @@ Route decide_route(const RoutingNeed &need, const RouteSession &session, const T
     }
     // Several statements that need the same snapshot or the same now() go to the primary, because a retry could split
     // them between two nodes.
-    if (session.announced == Announced::isolated || session.isolation == DefaultIsolation::serializable ||
+    if (session.announced == DeferredKind::isolated || session.isolation == DefaultIsolation::serializable ||
         (need.several && session.isolation != DefaultIsolation::read_committed)) {
         return to_primary(RouteReason::isolation);
     }
-    if (need.shows_now && (need.several || session.announced != Announced::no_transaction)) {
+    if (need.shows_now && (need.several || session.announced != DeferredKind::no_transaction)) {
         return to_primary(RouteReason::now_in_transaction);
     }
     if (to_standby && hinted >= 0) {
@@ -355,7 +355,7 @@ void note_transaction_end(RouteSession &session, const LoadBalancing &how) {
     }
 }
 
-void Destination::choose(const Route &route, int primary, size_t bytes, bool repeatable) {
+void NodeChoice::choose(const Route &route, int primary, size_t bytes, bool repeatable) {
     reconsider();
     go(route);
     if (route.node != primary) {
@@ -366,7 +366,7 @@ void Destination::choose(const Route &route, int primary, size_t bytes, bool rep
     }
 }
 
-void Destination::reconsider() {
+void NodeChoice::reconsider() {
     left_ = kept_ = 0;
     if (state_ == State::chosen) {
         state_ = State::none;

@@ -6,7 +6,7 @@
 // The basic rule is that no transaction is ever open on a standby. A read runs on a standby as its own implicit
 // transaction, while the client's BEGIN, if any, stays deferred. The first statement that is not a plain read opens the
 // transaction on the primary. The session then stays on that server connection until the transaction ends, and needs no
-// routing. RouteSession records this (`tie`) only for the counters and for EXPLAIN ROUTE.
+// routing. RouteSession records this (`stay_reason`) only for the counters and for EXPLAIN ROUTE.
 #pragma once
 
 #include "child/routing/topology.h"
@@ -48,11 +48,11 @@ struct RoutingNeed {
 };
 
 // Why a session must stay on its current server connection.
-enum class Tie : uint8_t { none, pinned, session_mode, transaction };
+enum class StayReason : uint8_t { none, pinned, session_mode, transaction };
 
 // The kind of the client's deferred transaction, which no server knows of yet. Isolation levels above READ COMMITTED
 // need one snapshot for all statements; READ WRITE announces a write.
-enum class Announced : uint8_t {
+enum class DeferredKind : uint8_t {
     no_transaction,
     plain,    // BEGIN, also READ ONLY, at READ COMMITTED (or UNCOMMITTED)
     isolated, // REPEATABLE READ, SERIALIZABLE or READ WRITE, from BEGIN, SET TRANSACTION or the session's default
@@ -92,8 +92,8 @@ struct RouteSession {
     RedirectTarget redirect;
     uint32_t chosen_version = 0; // Topology::version() when `chosen` was set; the choice ends when the version changes
     int16_t chosen = -1;         // index of the node chosen for the session or transaction, or -1
-    Tie tie = Tie::none;
-    Announced announced = Announced::no_transaction;
+    StayReason stay_reason = StayReason::none;
+    DeferredKind announced = DeferredKind::no_transaction;
     DefaultIsolation isolation = DefaultIsolation::read_committed;
     bool wrote = false;                // the session may have written since its login
     bool wrote_in_transaction = false; // the session may have written in an explicit transaction
@@ -102,10 +102,10 @@ struct RouteSession {
 };
 
 // Random numbers for decide_route(): fast, but not cryptographically secure.
-class RouteDice {
+class RouteRandom {
   public:
-    explicit RouteDice(uint64_t seed) : state_(seed) {}
-    uint64_t roll() { // splitmix64
+    explicit RouteRandom(uint64_t seed) : state_(seed) {}
+    uint64_t next() { // splitmix64
         uint64_t z = state_ += 0x9e3779b97f4a7c15;
         z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9;
         z = (z ^ z >> 27) * 0x94d049bb133111eb;
@@ -165,7 +165,7 @@ inline void note_write(RouteSession &session, int64_t now_us, bool in_explicit_t
 // The node is chosen before a server connection is leased. On the primary, later requests stay there until the lease
 // ends. A standby gets only reads, one request at a time. If the standby refuses a request or is lost, the primary runs
 // the request instead (ReadGuard). Owned by the session. Single-threaded, no I/O.
-class Destination {
+class NodeChoice {
   public:
     // The session's state that decide_route() uses and note_route() updates.
     RouteSession &memory() { return memory_; }

@@ -158,16 +158,16 @@ std::string describe_reason(const Route &route, const CatalogFacts &facts) {
     return text;
 }
 
-Announced announced_by(const Classification &begin, DefaultIsolation isolation) {
+DeferredKind deferred_kind_of(const Classification &begin, DefaultIsolation isolation) {
     if (begin.access == TransactionAccess::read_write) {
-        return Announced::isolated;
+        return DeferredKind::isolated;
     }
     switch (begin.isolation) {
     case TransactionIsolation::repeatable_read:
-    case TransactionIsolation::serializable: return Announced::isolated;
+    case TransactionIsolation::serializable: return DeferredKind::isolated;
     case TransactionIsolation::unspecified:
-        return isolation == DefaultIsolation::read_committed ? Announced::plain : Announced::isolated;
-    default: return Announced::plain;
+        return isolation == DefaultIsolation::read_committed ? DeferredKind::plain : DeferredKind::isolated;
+    default: return DeferredKind::plain;
     }
 }
 

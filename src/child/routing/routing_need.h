@@ -22,7 +22,7 @@ namespace pgbalancer {
 // Returns the need from the text and catalog facts, without the configured lists. `effects` is CachedStatement's.
 [[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
 // Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
-[[nodiscard]] Announced announced_by(const Classification &begin, DefaultIsolation isolation);
+[[nodiscard]] DeferredKind deferred_kind_of(const Classification &begin, DefaultIsolation isolation);
 
 // Sets the need's table_mark_us and table. A mark of the whole database, or of all, counts as unknown_change_key().
 inline void add_table_marks(RoutingNeed &need, const TableSet &read, const CatalogFacts &facts,

@@ -37,7 +37,7 @@ class ConnectionSettings {
 
     const ParameterSetRef &now() const { return now_; }
     // The settings in the connection's own startup packet, which RESET restores. Empty for a general connection.
-    const ParameterSetRef &born_with() const { return startup_settings_; }
+    const ParameterSetRef &startup_settings() const { return startup_settings_; }
     void set_startup_settings(const ParameterSetRef &startup) { startup_settings_ = startup; }
     // Both functions return true if they record a new setting that makes this connection differ from others.
     bool set(ParameterSetRef settings);
@@ -106,14 +106,15 @@ struct SequenceUser {
     uint32_t draws; // how many of the session's transactions may have advanced a sequence, on any connection
 };
 
-// A pending query for the sequence values of a server process: see Pools::ask_for_numbers().
+// A pending query for the sequence values of a server process: see Pools::read_sequence_values().
 struct SequenceQuery {
     std::string sources = {};
     std::vector<uint32_t> sequences = {}; // the sequences to read, if `sure` is set or the query was sent ahead
     bool searched = false;
     bool sure = false;
     bool in_open_transaction = false; // runs in a transaction; a read omits sequences advanced only before it began
-    Asked restored = Asked::nothing;  // if set, the query restores values instead: see Pools::restore_numbers()
+    SequenceReads restored =
+        SequenceReads::nothing; // if set, the query restores values instead: see Pools::restore_sequence_values()
 
     // -- Only for a query that is sent ahead of another session's statement.
     SequenceUser owner = {};
@@ -122,11 +123,11 @@ struct SequenceQuery {
     bool nothing_drawn = false; // the query failed because no value had been drawn
 };
 
-// DrawnHere records which session owns the sequence values of a server connection.
+// SequenceState records which session owns the sequence values of a server connection.
 //
 // currval() and lastval() return the values last drawn on their connection, whichever session asks. So the session that
 // drew them is recorded as the owner. If several sessions drew values, none may see the others' values.
-class DrawnHere {
+class SequenceState {
   public:
     void note_draw(const SequenceUser &by) {
         if (owner_ != by.identity) {
@@ -158,16 +159,16 @@ class DrawnHere {
     }
 
     // Records that the values which the owner drew elsewhere were restored here, as far as the calls in `asked` need.
-    void note_restored(const SequenceUser &by, Asked asked, bool all) {
+    void note_restored(const SequenceUser &by, SequenceReads asked, bool all) {
         note_draw(by);
         restored_ = asked;
-        knows_all_ = all && asked == Asked::any;
+        knows_all_ = all && asked == SequenceReads::any;
     }
     void forget_restored() {
-        restored_ = Asked::nothing;
+        restored_ = SequenceReads::nothing;
         knows_all_ = false;
     }
-    bool has_restored(Asked asked) const { return restored_ >= asked; }
+    bool has_restored(SequenceReads asked) const { return restored_ >= asked; }
     // True if the server itself can answer every currval() and lastval() call of the owner.
     bool knows_all() const { return knows_all_; }
     // Records whether the temporary sequence used to restore values exists and would survive a rollback.
@@ -192,7 +193,7 @@ class DrawnHere {
     uint64_t owner_ = 0;
     uint32_t index_ = 0;
     uint32_t draws_ = 0;
-    Asked restored_ = Asked::nothing;
+    SequenceReads restored_ = SequenceReads::nothing;
     bool knows_all_ = false;
     bool has_temporary_ = false;
     uint64_t attempted_for_ = 0;
@@ -215,7 +216,7 @@ class InputCopy {
     void give_up() { state_ = State::off; }
 
     // Starts copying. `first` points to the lease's first message, inside the bytes that the next add() receives.
-    void begin(const char *first, const VirtualTransaction &transaction) {
+    void begin(const char *first, const DeferredTransaction &transaction) {
         state_ = State::on;
         first_ = first;
         bytes_.clear();
@@ -235,7 +236,7 @@ class InputCopy {
 
     const std::string &bytes() const { return bytes_; }
     // The transaction state before the first message. A retry needs it to send a deferred BEGIN again.
-    const VirtualTransaction &transaction() const { return transaction_; }
+    const DeferredTransaction &transaction() const { return transaction_; }
 
   private:
     enum class State : uint8_t { off, wanted, on };
@@ -244,7 +245,7 @@ class InputCopy {
     State state_ = State::off;
     const char *first_ = nullptr;
     std::string bytes_;
-    VirtualTransaction transaction_;
+    DeferredTransaction transaction_;
 };
 
 // Appends the columns of a DataRow, with kNextColumn behind each.

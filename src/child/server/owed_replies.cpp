@@ -4,24 +4,24 @@ namespace pgbalancer {
 
 namespace {
 
-// Returns the new ToldEnd after a statement with this command tag (empty if it has none). The tag ROLLBACK may also
+// Returns the new ReportedEnd after a statement with this command tag (empty if it has none). The tag ROLLBACK may also
 // mean a rollback to a savepoint; only the statement's text or ReadyForQuery shows the difference.
-OwedReplies::ToldEnd told_end_by(std::string_view tag, OwedReplies::ToldEnd before) {
-    using ToldEnd = OwedReplies::ToldEnd;
+OwedReplies::ReportedEnd reported_end_after(std::string_view tag, OwedReplies::ReportedEnd before) {
+    using ReportedEnd = OwedReplies::ReportedEnd;
     if (tag.starts_with("COMMIT") || tag.starts_with("ROLLBACK") || tag.starts_with("PREPARE TRANSACTION")) {
-        return ToldEnd::last;
+        return ReportedEnd::last;
     }
     if (tag.starts_with("BEGIN") || tag.starts_with("START TRANSACTION")) {
-        return ToldEnd::no;
+        return ReportedEnd::no;
     }
-    return before == ToldEnd::last ? ToldEnd::before : before;
+    return before == ReportedEnd::last ? ReportedEnd::before : before;
 }
 
 } // namespace
 
 // -- Called when messages are sent.
 
-uint32_t OwedReplies::add_note(Note note) {
+uint32_t OwedReplies::add_note(ReplyNote note) {
     if (++last_note_ == kBoundNote) {
         last_note_ = 1;
     }
@@ -94,7 +94,7 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
     if (at == notes_.end() || client == nullptr) {
         return;
     }
-    const Note note = std::move(at->second);
+    const ReplyNote note = std::move(at->second);
     notes_.erase(at);
     if (!note.unnamed) {
         statements_.set_shape(*note.statement, shape);
@@ -113,7 +113,7 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
 OwedReplies::Violation OwedReplies::end_statement(std::string_view tag) {
     if (next_purpose() == Purpose::client) {
         rolled_back_ = rolled_back_ || tag.starts_with("ROLLBACK");
-        told_end_ = told_end_by(tag, told_end_);
+        reported_end_ = reported_end_after(tag, reported_end_);
     }
     if (!expected_.empty() && expected_.front().reply == Reply::execute) {
         expected_.pop();
@@ -140,7 +140,7 @@ OwedReplies::Violation OwedReplies::end_batch(std::string_view body, ClientState
     }
     transaction_status_ = status;
     copying_in_ = false;
-    told_end_ = ToldEnd::no;
+    reported_end_ = ReportedEnd::no;
     completed_ = 0;
     return nullptr;
 }
@@ -257,7 +257,7 @@ void OwedReplies::undo(const Expectation &skipped, ClientStatements *client) {
     if (at == notes_.end()) {
         return;
     }
-    const Note note = std::move(at->second);
+    const ReplyNote note = std::move(at->second);
     notes_.erase(at);
     switch (skipped.reply) {
     case Reply::parse:

@@ -37,7 +37,7 @@ class OwedReplies {
     void stop_skipping() { skipping_ = false; }
     // The number of the batch that the next message belongs to.
     uint32_t batch() const { return batch_; }
-    uint32_t add_note(Note note);
+    uint32_t add_note(ReplyNote note);
     // Records the client's statement name for a Bind. Returns the note to pass to expect() for that Bind.
     uint32_t add_bound(std::string_view name) {
         bound_.push(name);
@@ -65,8 +65,8 @@ class OwedReplies {
     // Whether a command tag since the last ReadyForQuery told the client that a transaction has ended or was rolled
     // back to a savepoint. `last` means that it was the latest tag, and `before` that other statements followed.
     // A later BEGIN or START TRANSACTION sets it back to `no`.
-    enum class ToldEnd : uint8_t { no, last, before };
-    ToldEnd told_end() const { return told_end_; }
+    enum class ReportedEnd : uint8_t { no, last, before };
+    ReportedEnd reported_end() const { return reported_end_; }
     // The number of statements of the current Query that have completed.
     uint32_t completed() const { return completed_; }
 
@@ -87,7 +87,7 @@ class OwedReplies {
     }
     // True if neither the client nor the server has an unnamed statement, however the pending messages end.
     bool surely_no_unnamed(const ClientStatement &clients) const {
-        return !clients.statement && !clients.materialised && !unnamed_.exists && unnamed_changes_.empty();
+        return !clients.statement && !clients.has_client_name && !unnamed_.exists && unnamed_changes_.empty();
     }
 
   protected:
@@ -159,7 +159,7 @@ class OwedReplies {
     void undo(const Expectation &skipped, ClientStatements *client);
 
     ExpectationQueue expected_;
-    std::unordered_map<uint32_t, Note> notes_;
+    std::unordered_map<uint32_t, ReplyNote> notes_;
     ServerStatements statements_;
     Unnamed unnamed_;
     UnnamedChanges unnamed_changes_;
@@ -169,7 +169,7 @@ class OwedReplies {
     uint32_t batch_ = 0;
     uint32_t completed_ = 0;
     char transaction_status_ = 'I';
-    ToldEnd told_end_ = ToldEnd::no;
+    ReportedEnd reported_end_ = ReportedEnd::no;
     bool asked_to_flush_ = false;
     bool open_batch_ = false;
     bool skipping_ = false;

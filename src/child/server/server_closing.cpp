@@ -61,7 +61,7 @@ bool CancelRequests::start(int peer, uint32_t pid, uint32_t secret, TlsConnector
     request.fd = std::move(fd);
     if (connector != nullptr) {
         request.connector = std::move(connector);
-        request.encryption = std::make_unique<TlsOpening>(*request.connector, request.fd.get());
+        request.encryption = std::make_unique<TlsNegotiation>(*request.connector, request.fd.get());
     }
     request.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
     request.wait_for(EV_WRITE);
@@ -93,16 +93,16 @@ void CancelRequests::Request::on_io(short) {
 }
 
 void CancelRequests::Request::encrypt() {
-    switch (encryption->go_on()) {
-    case TlsOpening::Step::wants_to_read: wait_for(EV_READ); return;
-    case TlsOpening::Step::wants_to_write: wait_for(EV_WRITE); return;
-    case TlsOpening::Step::encrypted: tls = encryption->take(); [[fallthrough]];
-    case TlsOpening::Step::plain:
+    switch (encryption->resume()) {
+    case TlsNegotiation::Step::wants_to_read: wait_for(EV_READ); return;
+    case TlsNegotiation::Step::wants_to_write: wait_for(EV_WRITE); return;
+    case TlsNegotiation::Step::encrypted: tls = encryption->take(); [[fallthrough]];
+    case TlsNegotiation::Step::plain:
         encryption.reset();
         write();
         return;
-    case TlsOpening::Step::lost:
-    case TlsOpening::Step::failed: break;
+    case TlsNegotiation::Step::lost:
+    case TlsNegotiation::Step::failed: break;
     }
     log_at(LogLevel::warning, "could not forward a cancel request: {}", encryption->problem());
     owner->finish(*this);
@@ -291,7 +291,7 @@ void ShutdownCheck::Attempt::on_io(short) {
     }
     const MessageHeader header = read_header(received.data());
     if (received.size() >= std::min(header.total(), kMaxErrorBytes)) {
-        check->finish(*this, !read_report(std::string_view(received).substr(kHeaderBytes)).goes_down());
+        check->finish(*this, !read_report(std::string_view(received).substr(kHeaderBytes)).is_server_going_down());
     }
 }
 
@@ -363,7 +363,7 @@ bool ServerConnection::was_reset() const {
 
 // Starts a shutdown check. Returns false if its result would make no difference to the session.
 bool ServerConnection::check_for_shutdown() {
-    if (farewell_ == Farewell::none || session_ == nullptr || !expected().owes(Purpose::client) || was_reset()) {
+    if (termination_ == Termination::none || session_ == nullptr || !expected().owes(Purpose::client) || was_reset()) {
         return false;
     }
     end_ = End::awaited;
@@ -375,7 +375,7 @@ bool ServerConnection::check_for_shutdown() {
 
 void ServerConnection::on_shutdown_checked(bool is_running) {
     if (is_running) {
-        farewell_ = Farewell::alone;
+        termination_ = Termination::alone;
         if (holding()) {
             release_held(); // the read was terminated on purpose, so it must not be retried on the primary
         }

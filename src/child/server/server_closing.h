@@ -59,8 +59,8 @@ class CancelRequests {
         TlsConnectorRef connector;
         CancelSender sender;
         IoEvent io;
-        std::unique_ptr<TlsOpening> encryption; // set during the TLS negotiation
-        std::unique_ptr<TlsStream> tls;         // null if the request is not encrypted
+        std::unique_ptr<TlsNegotiation> encryption; // set during the TLS negotiation
+        std::unique_ptr<TlsStream> tls;             // null if the request is not encrypted
         bool sent = false;
         bool done = false;
         void wait_for(short what);

@@ -37,7 +37,7 @@ FunctionFilter name_filter(const std::vector<std::string> &expressions) {
 ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
     : OwedReplies(static_cast<size_t>(pools.worker().config().prepared_statement_cache_size)), pools_(pools),
       worker_(pools.worker()), out_(worker_.to_servers()), pool_(pool), slot_(slot), node_(node),
-      age_share_(static_cast<uint8_t>(worker_.dice().roll())), opened_ms_(worker_.now_ms()),
+      age_share_(static_cast<uint8_t>(worker_.rng().next())), opened_ms_(worker_.now_ms()),
       copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), settings_(worker_.no_settings()),
       unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
       published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
@@ -47,7 +47,7 @@ ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
 void ServerConnection::on_io(short what) {
     if (state_ == State::closed ||
-        (what == EV_READ && state_ == State::leased && read_with_others(worker_.turn_receives()))) {
+        (what == EV_READ && state_ == State::leased && join_read_batch(worker_.turn_receives()))) {
         return;
     }
     if (state_ == State::connecting) {
@@ -67,7 +67,7 @@ void ServerConnection::on_io(short what) {
     }
     if ((what & EV_WRITE) != 0) {
         if (worker_.write_lease().watched()) {
-            worker_.write_lease().look();
+            worker_.write_lease().refresh();
             if (state_ == State::closed || frozen()) {
                 return; // the node may no longer be the primary
             }
@@ -143,7 +143,7 @@ void ServerConnection::on_received(const char *bytes, ssize_t result) {
         errno = static_cast<int>(-result);
         on_nothing_read(result);
     }
-    if ((result == -EINTR || reads_much()) && state_ != State::closed) {
+    if ((result == -EINTR || last_read_was_large()) && state_ != State::closed) {
         read_some();
     }
     read_more_soon();
@@ -167,7 +167,7 @@ void ServerConnection::on_input(std::string_view fresh) {
         return;
     }
     if (worker_.write_lease().watched()) {
-        worker_.write_lease().look();
+        worker_.write_lease().refresh();
         if (state_ == State::closed) {
             return; // the node may no longer be the primary, so its replies must not reach a client
         }
@@ -180,18 +180,18 @@ void ServerConnection::on_input(std::string_view fresh) {
 }
 
 // Returns true if the input must be held, because it may acknowledge a write that other pgbalancers must know of first.
-// go_on() is called once they know.
+// resume() is called once they know.
 bool ServerConnection::must_await_announcement() {
     if (session_ == nullptr || !session_->this_lease.changes_data() || !worker_.announces() ||
         worker_.announcement().is_valid()) {
         return false;
     }
-    pools_.unannounced().hold(*this);
+    pools_.held_replies().hold(*this);
     wait_for(blocked() ? EV_WRITE : short{0});
     return true;
 }
 
-void ServerConnection::go_on() {
+void ServerConnection::resume() {
     const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in on_input()
     if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_await_announcement()) {
         return;
@@ -227,7 +227,7 @@ void ServerConnection::thaw() {
     if (session_ != nullptr && !blocked()) {
         session_->resume(Wait::server);
     }
-    go_on();
+    resume();
 }
 
 int ServerConnection::node_number() const {
@@ -391,7 +391,7 @@ void ServerConnection::lease_to(Session &session) {
     publish_lease();
 }
 
-void ServerConnection::begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read) {
+void ServerConnection::begin_input_copy(const char *first, const DeferredTransaction &transaction, bool is_read) {
     if (expected().owes(Purpose::client) || transaction_status() != 'I') {
         input_.give_up(); // the lease began with another message, such as one that is too large to be kept
         return;
@@ -477,9 +477,9 @@ void ServerConnection::cancel_finished() {
         return;
     }
     if (worker_.write_lease().watched()) {
-        worker_.write_lease().look(); // check the write lease before forwarding, as in on_input()
+        worker_.write_lease().refresh(); // check the write lease before forwarding, as in on_input()
     }
-    go_on();
+    resume();
 }
 
 // -- Sending.
@@ -548,7 +548,7 @@ bool ServerConnection::fits(const Session &session) const {
                            .no_temp_schema = settings_.has_temp_schema() && session.settings.searches_temp_schema()});
 }
 
-bool ServerConnection::has_numbers_of(const Session &session) const {
+bool ServerConnection::has_sequences_of(const Session &session) const {
     return sequence_state_.holds_latest_of(session.sequences.user(session));
 }
 
@@ -619,20 +619,20 @@ void ServerConnection::publish_lease() {
 }
 
 void HeldReplies::start() {
-    if (bell_ >= 0) {
-        event_.arm<&HeldReplies::on_bell>(pools_.worker().loop(), bell_, EV_READ, this);
+    if (wakeup_ >= 0) {
+        event_.arm<&HeldReplies::on_wakeup>(pools_.worker().loop(), wakeup_, EV_READ, this);
     }
 }
 
-void HeldReplies::on_bell(short) {
-    answer_bell(bell_);
-    go_on();
+void HeldReplies::on_wakeup(short) {
+    clear_wakeup(wakeup_);
+    resume();
 }
 
-void HeldReplies::go_on() {
+void HeldReplies::resume() {
     for (const int slot : std::exchange(held_, {})) {
         if (ServerConnection *server = pools_.at(slot)) {
-            server->go_on(); // harmless if another connection has taken the slot by now
+            server->resume(); // harmless if another connection has taken the slot by now
         }
     }
 }

@@ -82,8 +82,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool given_up() const { return end_ == End::given_up; }
     bool lost() const { return end_ >= End::lost; }
     // Whether the server process was terminated, and whether its server is still running (server_closing.h).
-    Farewell farewell() const { return farewell_; }
-    const std::string &last_words() const { return last_words_; } // body of the ErrorResponse
+    Termination termination() const { return termination_; }
+    const std::string &fatal_error() const { return fatal_error_; } // body of the ErrorResponse
     void on_shutdown_checked(bool is_running);
     const ResolvedAddress &address() const { return address_; }
 
@@ -167,7 +167,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // True if the connection was idle for a while before this lease, and the client has sent nothing on it yet.
     bool may_time_out() const { return input_.is_wanted(); }
     // `first` is the message about to be sent. `is_read` says that keep_read() has been called for it.
-    void begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read);
+    void begin_input_copy(const char *first, const DeferredTransaction &transaction, bool is_read);
     bool copies_input() const { return input_.is_on(); }
     void copy_input(std::string_view handled);
     // Returns the copied input if the timeout ended the connection before the server read any of it; otherwise null.
@@ -195,7 +195,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // -- The settings of this connection.
     const ParameterSetRef &settings() const { return settings_.now(); }
     void set_settings(ParameterSetRef settings);
-    const ParameterSetRef &born_with() const { return settings_.born_with(); }
+    const ParameterSetRef &startup_settings() const { return settings_.startup_settings(); }
     bool fits(const Session &session) const;
     void note_custom_setting(const std::string &name);
     void note_temp_schema();
@@ -205,16 +205,16 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Returns the value that the server reported for a setting at login, or null if it reported none.
     const std::string *reported_at_login(std::string_view name) const { return settings_.reported_first()->find(name); }
 
-    ConnectionSettings &established() { return settings_; }
+    ConnectionSettings &connection_settings() { return settings_; }
     Inspection &inspection() { return inspection_; }
     bool was_leased() const { return leases_ > 0; }
     // The client user of the last lease if server_user_map gave it another server user; else empty.
     std::string &mapped_user() { return mapped_user_; }
 
     ChangedTables &changed_tables() { return changed_tables_; }
-    DrawnHere &drawn_here() { return sequence_state_; } // which session owns the connection's sequence values
-    const DrawnHere &drawn_here() const { return sequence_state_; }
-    bool has_numbers_of(const Session &session) const;
+    SequenceState &sequence_state() { return sequence_state_; } // which session owns the connection's sequence values
+    const SequenceState &sequence_state() const { return sequence_state_; }
+    bool has_sequences_of(const Session &session) const;
 
     // -- Published in shared memory, for SHOW POOL_PROCESSES and the REST API.
     // Publishes the connection's details and its session. This is slow, so it is called rarely.
@@ -227,7 +227,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Resumes reading from the server, once the client can take bytes again.
     void resume_reading();
     // Processes input that was received earlier and held back.
-    void go_on();
+    void resume();
     // freeze() stops a leased connection's traffic in both directions until thaw(). Both may be called at any time.
     void freeze();
     void thaw();
@@ -359,12 +359,12 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     State state_ = State::resolving;
     Reuse reuse_ = Reuse::yes;
     End end_ = End::none;
-    Farewell farewell_ = Farewell::none;
+    Termination termination_ = Termination::none;
     uint8_t age_share_;
     uint32_t cancels_in_flight_ = 0;
     int64_t opened_ms_;
     int64_t idle_since_ms_ = 0;
-    std::string last_words_;
+    std::string fatal_error_;
 
     // Traffic
     bool pass_through_ = false;                  // replication: bytes are forwarded without tracking replies
@@ -385,7 +385,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     ConnectionSettings settings_;
     Inspection inspection_;
     std::string mapped_user_;
-    DrawnHere sequence_state_;
+    SequenceState sequence_state_;
     ChangedTables changed_tables_;
     OwnQueryResult own_result_;
     std::unique_ptr<Opening> opening_; // null after the login
@@ -403,19 +403,19 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 // (Announcement in write_lease.h). One per worker; nothing blocks.
 class HeldReplies {
   public:
-    // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
-    HeldReplies(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
+    // `wakeup` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
+    HeldReplies(Pools &pools, int wakeup) : pools_(pools), wakeup_(wakeup) {}
     void start();
 
-    // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.
+    // Calls server.resume() once the announcement is in force. Holding a connection twice is harmless.
     void hold(const ServerConnection &server) { held_.push_back(server.slot()); }
-    void go_on();
+    void resume();
 
   private:
-    void on_bell(short what);
+    void on_wakeup(short what);
 
     Pools &pools_;
-    const int bell_;
+    const int wakeup_;
     IoEvent event_;
     std::vector<int> held_; // slots of server connections
 };

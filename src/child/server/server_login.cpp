@@ -99,7 +99,7 @@ LoginToServer::Outcome LoginToServer::take(char type, std::string_view body, std
             return protocol_violation("malformed ParameterStatus");
         }
         reported_.push_back({std::string(name), std::string(value)});
-        return Outcome::go_on;
+        return Outcome::resume;
     }
     case 'K':
         if (body.size() != 8) {
@@ -107,10 +107,10 @@ LoginToServer::Outcome LoginToServer::take(char type, std::string_view body, std
         }
         process_id_ = read_u32(body.data());
         cancel_secret_ = read_u32(body.data() + 4);
-        return Outcome::go_on;
+        return Outcome::resume;
     case 'E': return Outcome::refused;
     case 'N':
-    case 'v': return Outcome::go_on;
+    case 'v': return Outcome::resume;
     case 'Z':
         return lacks_proof() ? protocol_violation("login finished before the server proved its identity")
                              : Outcome::done;
@@ -138,13 +138,13 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
     switch (code) {
     case kAuthOk:
         return lacks_proof() ? protocol_violation("AuthenticationOk received before the server proved its identity")
-                             : Outcome::go_on;
+                             : Outcome::resume;
     case kAuthCleartextPassword:
         if (!can_answer(ServerAuthRequest::cleartext_password)) {
             return Outcome::failed;
         }
         w.begin('p').string(std::get<PlainSecret>(*secret).password.view()).end();
-        return Outcome::go_on;
+        return Outcome::resume;
     case kAuthMd5Password: {
         if (!can_answer(ServerAuthRequest::md5_password)) {
             return Outcome::failed;
@@ -160,7 +160,7 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
             return fail(response.error().message, "28000");
         }
         w.begin('p').string(response->view()).end();
-        return Outcome::go_on;
+        return Outcome::resume;
     }
     case kAuthSasl:
         if (!can_answer(ServerAuthRequest::sasl_scram)) {
@@ -180,14 +180,14 @@ LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view da
     }
     if (code == kAuthSaslFinal) {
         const Status verified = scram_->on_final(data);
-        return verified ? Outcome::go_on : fail(verified.error().message, "08P01");
+        return verified ? Outcome::resume : fail(verified.error().message, "08P01");
     }
     const auto response = code == kAuthSasl ? scram_->on_mechanisms(data) : scram_->on_continue(data);
     if (!response) {
         return fail(response.error().message, "08P01");
     }
     MessageWriter(answer).begin('p').bytes(*response).end();
-    return Outcome::go_on;
+    return Outcome::resume;
 }
 
 void Resolver::resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
@@ -255,7 +255,7 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
     opening_->encrypts = opening_->connector != nullptr && opening_->connector->begins_encrypted();
     publish_info(pinned_reason);
     publish_lease();
-    if (asks_password_command(worker_.config(), pool_.user())) {
+    if (uses_password_command(worker_.config(), pool_.user())) {
         ask_for_password();
     } else {
         resolve_host();
@@ -374,7 +374,7 @@ void ServerConnection::on_connected() {
                    "Run \"pgbalancer check\" to find the file.");
     } else if (network && opening_->encrypts) {
         state_ = State::encrypting;
-        opening_->encryption = std::make_unique<TlsOpening>(*opening_->connector, fd_.get());
+        opening_->encryption = std::make_unique<TlsNegotiation>(*opening_->connector, fd_.get());
         encrypt();
     } else {
         log_in();
@@ -382,16 +382,16 @@ void ServerConnection::on_connected() {
 }
 
 void ServerConnection::encrypt() {
-    switch (opening_->encryption->go_on()) {
-    case TlsOpening::Step::wants_to_read: wait_for(EV_READ); return;
-    case TlsOpening::Step::wants_to_write: wait_for(EV_WRITE); return;
-    case TlsOpening::Step::encrypted:
+    switch (opening_->encryption->resume()) {
+    case TlsNegotiation::Step::wants_to_read: wait_for(EV_READ); return;
+    case TlsNegotiation::Step::wants_to_write: wait_for(EV_WRITE); return;
+    case TlsNegotiation::Step::encrypted:
         tls_ = opening_->encryption->take();
         log_in();
         return;
-    case TlsOpening::Step::plain: log_in(); return;
-    case TlsOpening::Step::lost: fail_login(opening_->encryption->problem(), "08006"); return;
-    case TlsOpening::Step::failed: break;
+    case TlsNegotiation::Step::plain: log_in(); return;
+    case TlsNegotiation::Step::lost: fail_login(opening_->encryption->problem(), "08006"); return;
+    case TlsNegotiation::Step::failed: break;
     }
     if (!opening_->refusal.empty()) {
         login_refused(opening_->refusal); // the server's earlier refusal explains more than the TLS error
@@ -410,7 +410,7 @@ void ServerConnection::log_in() {
 
 // With sslmode allow or prefer, retries a failed login once with the opposite encryption. Returns true if it does.
 bool ServerConnection::retry_with_other_encryption(std::string_view refusal) {
-    if (opening_->second || address_.family() == AF_UNIX || !opening_->connector->has_choice()) {
+    if (opening_->second || address_.family() == AF_UNIX || !opening_->connector->may_fall_back()) {
         return false;
     }
     opening_ = make_opening_again(refusal);
@@ -466,7 +466,7 @@ size_t ServerConnection::process_login(std::string_view data) {
         const LoginToServer::Outcome outcome = opening_->login.take(header.type, body, answer);
         server_pid_ = opening_->login.process_id();
         switch (outcome) {
-        case LoginToServer::Outcome::go_on:
+        case LoginToServer::Outcome::resume:
             if (!answer.empty()) {
                 send_copy(answer);
                 worker_.to_servers().flush();

@@ -32,7 +32,7 @@ std::string make_startup_packet(const Pool &pool, const ParameterSet &settings);
 class LoginToServer {
   public:
     enum class Outcome : uint8_t {
-        go_on,     // the login continues; send the answer if it is not empty
+        resume,    // the login continues; send the answer if it is not empty
         done,      // ReadyForQuery has arrived
         refused,   // the server refused the login; the message is its ErrorResponse
         failed,    // pgbalancer cannot complete the authentication; see failure()
@@ -105,7 +105,7 @@ struct Opening {
 
     // -- The password, if it comes from password_command.
     std::string host; // the node's host name, if it has one
-    AskedPassword password;
+    PendingPassword password;
     IssuedPassword issued;
     bool renewed = false; // the server has already refused one password in this login
     IoEvent asking;       // armed while the connection waits for the password
@@ -117,9 +117,9 @@ struct Opening {
     // -- Encryption.
     TlsConnectorRef connector; // null if the configured TLS files cannot be used
     bool encrypts = false;
-    bool second = false;                    // this is the second attempt, with `encrypts` reversed
-    std::string refusal;                    // ErrorResponse body with which the server refused an earlier attempt
-    std::unique_ptr<TlsOpening> encryption; // set during the TLS negotiation
+    bool second = false;                        // this is the second attempt, with `encrypts` reversed
+    std::string refusal;                        // ErrorResponse body with which the server refused an earlier attempt
+    std::unique_ptr<TlsNegotiation> encryption; // set during the TLS negotiation
 };
 
 } // namespace pgbalancer

@@ -351,19 +351,19 @@ bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_vi
     }
     // The timeout hit while the connection was idle in the pool, so neither the session nor the node is at fault.
     if (timed_out_ && (session_->outlives_server() || !session_->logged_in())) {
-        farewell_ = Farewell::with_its_server; // marks unanswered work as not committed
+        termination_ = Termination::with_server_shutdown; // marks unanswered work as not committed
         lose();
         return false;
     }
     NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), node_);
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
-    const bool outlived = report.goes_down() && session_->outlives_server();
+    const bool outlived = report.is_server_going_down() && session_->outlives_server();
     if (outlived) {
         log_at(LogLevel::info, "node {}: server process {} is exiting: {}", node_number(), server_pid_, report.message);
     }
     if (outlived && report.sqlstate == "57P01") {
-        farewell_ = Farewell::with_its_server; // unless the shutdown check finds the server running
-        last_words_ = body;
+        termination_ = Termination::with_server_shutdown; // unless the shutdown check finds the server running
+        fatal_error_ = body;
         return false;
     }
     const bool refused = refuse_read(report);
@@ -585,9 +585,9 @@ void ServerConnection::on_facts(bool failed) {
         log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", pool_.database(),
                own_result_.error().message);
     } else {
-        const std::string before(known.facts.function_of_all());
+        const std::string before(known.facts.implicit_function());
         known.finish_facts(worker_.now_ms());
-        if (const std::string_view now = known.facts.function_of_all(); !now.empty() && now != before) {
+        if (const std::string_view now = known.facts.implicit_function(); !now.empty() && now != before) {
             log_at(LogLevel::warning,
                    "database {}: all statements run on the primary, because a cast or operator for builtin types calls "
                    "the volatile function {}",
@@ -636,7 +636,7 @@ void ServerConnection::release_held() {
     if (session_ != nullptr && !guard_->held().empty()) {
         worker_.to_clients().add_copy(*session_, guard_->held());
     }
-    guard_->let_go();
+    guard_->release();
 }
 
 // Returns true if the standby's error is withheld, because the read will be retried on the primary. Otherwise releases
@@ -645,14 +645,14 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
     if (!holding()) {
         return muted();
     }
-    const Refusal refusal = report.fatal() ? Refusal::passing : refusal_of(report.sqlstate);
+    const Refusal refusal = report.fatal() ? Refusal::temporary : refusal_of(report.sqlstate);
     if (refusal == Refusal::none) {
         release_held();
         return false;
     }
     log_at(LogLevel::debug, "node {}: retrying a read on the primary after this error: {}", node_number(),
            report.message);
-    guard_->refuse(ours ? Refusal::passing : refusal);
+    guard_->refuse(ours ? Refusal::temporary : refusal);
     return true;
 }
 

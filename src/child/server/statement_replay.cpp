@@ -43,8 +43,8 @@ void send_close(ServerConnection &server, std::string_view name, Purpose purpose
     server.expect(Reply::close, purpose, note);
 }
 
-Note note_about(const PreparedStatementRef &statement, std::string_view client_name = {}) {
-    Note note;
+ReplyNote note_about(const PreparedStatementRef &statement, std::string_view client_name = {}) {
+    ReplyNote note;
     note.statement = statement;
     note.name = client_name;
     return note;
@@ -52,7 +52,7 @@ Note note_about(const PreparedStatementRef &statement, std::string_view client_n
 
 // Sends Close for a statement that was already removed from the server connection's list.
 void evict(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
-    Note note = note_about(statement);
+    ReplyNote note = note_about(statement);
     note.version = version;
     send_close(server, statement->server_name(), Purpose::evict, server.add_note(std::move(note)));
 }
@@ -93,7 +93,7 @@ void run_prepared(ServerConnection &server, const PreparedStatementRef &statemen
 
 void force_error(ServerConnection &server, std::string_view sqlstate, std::string_view message, std::string_view detail,
                  std::string_view hint) {
-    Note note;
+    ReplyNote note;
     append_error(note.substitute, "ERROR", sqlstate, message, detail, hint);
     std::string bind;
     MessageWriter(bind).begin('B').string("").string(kNoStatement).u16(0).u16(0).u16(0).end();
@@ -101,7 +101,7 @@ void force_error(ServerConnection &server, std::string_view sqlstate, std::strin
     server.expect(Reply::bind, Purpose::client, server.add_note(std::move(note)));
 }
 
-ClientStatement *Preparing::find(std::string_view name, bool &wait) {
+ClientStatement *StatementReplay::find(std::string_view name, bool &wait) {
     if (name.empty()) {
         wait = server_.unnamed_undecided();
         return wait ? nullptr : &client_.unnamed();
@@ -115,14 +115,15 @@ ClientStatement *Preparing::find(std::string_view name, bool &wait) {
 }
 
 // True if the statement's existence on the server connection depends on an earlier, unanswered batch.
-bool Preparing::is_undecided(const PreparedStatement &statement) const {
+bool StatementReplay::is_undecided(const PreparedStatement &statement) const {
     const auto *there = server_.statements().touch(statement);
     return there != nullptr && there->undecided != 0 && there->batch != server_.batch();
 }
 
 // -- Forwarding the client's Parse and Close messages.
 
-Preparing::Parsed Preparing::parse_unnamed(const PreparedStatementRef &statement, std::string_view message) {
+StatementReplay::Parsed StatementReplay::parse_unnamed(const PreparedStatementRef &statement,
+                                                       std::string_view message) {
     const uint32_t note = server_.change_unnamed(client_.unnamed(), {true, statement, statement->version()});
     client_.unnamed() = ClientStatement(statement);
     server_.expect(Reply::parse, Purpose::client, note);
@@ -130,8 +131,8 @@ Preparing::Parsed Preparing::parse_unnamed(const PreparedStatementRef &statement
     return Parsed::sent;
 }
 
-Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedStatementRef &statement,
-                                         std::string_view message) {
+StatementReplay::Parsed StatementReplay::parse_named(std::string_view name, const PreparedStatementRef &statement,
+                                                     std::string_view message) {
     bool wait = false;
     const ClientStatement *old = find(name, wait);
     if (wait || is_undecided(*statement)) {
@@ -139,19 +140,19 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
     }
     NamedStatement named(name, statement);
     named.batch = server_.batch();
-    Note note = note_about(statement, name);
-    if (client_.real_names() && !name.starts_with(kServerStatementPrefix) && (old == nullptr || old->materialised)) {
+    ReplyNote note = note_about(statement, name);
+    if (client_.real_names() && !name.starts_with(kServerStatementPrefix) && (old == nullptr || old->has_client_name)) {
         uint32_t number = 0;
         if (old == nullptr) {
             note.statement = {};
             number = server_.add_note(std::move(note));
             named.undecided = number;
-            named.materialised = true;
+            named.has_client_name = true;
             client_.define(std::move(named));
         }
         server_.expect(Reply::parse, Purpose::client, number);
         server_.send(message);
-        return Parsed::to_stay;
+        return Parsed::pins_session;
     }
     if (old != nullptr) {
         // Parse the text first: an error in the statement takes precedence over the duplicate name.
@@ -175,10 +176,10 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
     return Parsed::sent;
 }
 
-void Preparing::close(std::string_view name, bool exists, std::string_view message) {
+void StatementReplay::close(std::string_view name, bool exists, std::string_view message) {
     NamedStatement *named = exists ? client_.find_named(name) : nullptr;
-    if (named != nullptr && !named->materialised) {
-        Note note = note_about(named->statement, name);
+    if (named != nullptr && !named->has_client_name) {
+        ReplyNote note = note_about(named->statement, name);
         note.shape = named->shape;
         note.version = named->version;
         named->closed = true;
@@ -202,29 +203,29 @@ void Preparing::close(std::string_view name, bool exists, std::string_view messa
 
 // -- Work needed before a client's message is forwarded.
 
-Preparing::Ready Preparing::prepare(std::string_view name, const ClientStatement &known) {
-    if (known.materialised) {
+StatementReplay::Ready StatementReplay::prepare(std::string_view name, const ClientStatement &known) {
+    if (known.has_client_name) {
         return Ready::yes;
     }
-    const uint64_t meaning = here_.other_meaning(*known.statement, *server_.settings());
-    StatementsHere::There there;
+    const uint64_t parse_context = here_.other_parse_context(*known.statement, *server_.settings());
+    LeaseStatements::OnServer there;
     if (name.empty()) {
         const Unnamed &last = server_.unnamed();
         there = {.exists = last.statement == known.statement, .version = last.version, .shape = last.shape};
     } else if (const auto *prepared = server_.statements().touch(*known.statement)) {
-        there = {.exists = true, .version = prepared->version_for(meaning), .shape = prepared->shape};
+        there = {.exists = true, .version = prepared->version_for(parse_context), .shape = prepared->shape};
     }
-    const StatementsHere::Need need = here_.need_of(known, there);
-    const Ready ready = need == StatementsHere::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
-    if (meaning != 0 && !name.empty() && is_analyzed(known.statement->statement()->what())) {
-        server_.statements().reserve(*known.statement, meaning);
+    const LeaseStatements::Need need = here_.need_of(known, there);
+    const Ready ready = need == LeaseStatements::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
+    if (parse_context != 0 && !name.empty() && is_analyzed(known.statement->statement()->what())) {
+        server_.statements().reserve(*known.statement, parse_context);
     }
     return ready;
 }
 
-Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatement &known, StatementsHere::Need need,
-                                       StatementsHere::There there) {
-    using Need = StatementsHere::Need;
+StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const ClientStatement &known,
+                                                   LeaseStatements::Need need, LeaseStatements::OnServer there) {
+    using Need = LeaseStatements::Need;
     const bool unnamed = name.empty();
     const PreparedStatementRef &statement = known.statement;
     if (need == Need::refusal) {
@@ -233,7 +234,7 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
     }
     const std::string_view its_name = unnamed ? std::string_view() : std::string_view(statement->server_name());
     if (need != Need::compare) {
-        const bool serves_once = unnamed && here_.other_meaning(*statement, *server_.settings()) != 0;
+        const bool serves_once = unnamed && here_.other_parse_context(*statement, *server_.settings()) != 0;
         const uint32_t version = serves_once ? 0 : here_.version_of(known);
         uint32_t note_number = 0;
         if (unnamed) {
@@ -253,7 +254,7 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
     if (need == Need::parse) {
         return Ready::yes;
     }
-    Note note = note_about(statement);
+    ReplyNote note = note_about(statement);
     note.unnamed = unnamed;
     note.shape = known.shape;
     std::string message;
@@ -266,19 +267,19 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
     return Ready::comparing;
 }
 
-bool Preparing::hide(std::string_view name) {
+bool StatementReplay::hide(std::string_view name) {
     if (name.starts_with(kServerStatementPrefix)) {
         force_error(server_, "26000", fmt::format("prepared statement \"{}\" does not exist", name));
         return true;
     }
-    if (name.empty() && server_.unnamed().exists && !client_.unnamed().materialised) {
+    if (name.empty() && server_.unnamed().exists && !client_.unnamed().has_client_name) {
         send_close(server_, {}, Purpose::evict, server_.change_unnamed(client_.unnamed(), {}));
     }
     return false;
 }
 
-bool Preparing::refuse_parameters(std::string_view name, const PreparedStatement &statement, std::string_view values,
-                                  const LexRules &rules) {
+bool StatementReplay::refuse_parameters(std::string_view name, const PreparedStatement &statement,
+                                        std::string_view values, const LexRules &rules) {
     if (server_.transaction_status() != 'E') {
         return false;
     }
@@ -297,7 +298,7 @@ bool Preparing::refuse_parameters(std::string_view name, const PreparedStatement
     return true;
 }
 
-uint32_t Preparing::drop_unnamed() {
+uint32_t StatementReplay::drop_unnamed() {
     if (server_.surely_no_unnamed(client_.unnamed())) {
         return 0;
     }
@@ -306,7 +307,7 @@ uint32_t Preparing::drop_unnamed() {
     return note;
 }
 
-void Preparing::drop_begin_portal() {
+void StatementReplay::drop_begin_portal() {
     if (!std::exchange(here_.begin_portal, false)) {
         return;
     }
@@ -316,20 +317,20 @@ void Preparing::drop_begin_portal() {
     server_.expect(Reply::close, Purpose::begin);
 }
 
-Preparing::Made Preparing::materialise(const Classification &what) {
+StatementReplay::Made StatementReplay::materialise(const Classification &what) {
     Made made;
     const auto make = [&](NamedStatement &named) {
-        if (!named.materialised && !named.closed) {
-            Note note = note_about({}, named.name);
+        if (!named.has_client_name && !named.closed) {
+            ReplyNote note = note_about({}, named.name);
             note.materialise = true;
             send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
-            named.materialised = true;
+            named.has_client_name = true;
             made.any = true;
-            made.to_stay |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it at once; see settle()
+            made.pins_session |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it at once; see settle()
         }
     };
     if (here_.deallocating) {
-        made.to_stay = true; // the previous DEALLOCATE was skipped
+        made.pins_session = true; // the previous DEALLOCATE was skipped
         here_.deallocating.reset();
     }
     if (what.kind == StatementKind::deallocate || what.kind == StatementKind::execute ||

@@ -27,9 +27,9 @@ void send_execute(ServerConnection &server, std::string_view name);
 // among the clients' statements there.
 void run_prepared(ServerConnection &server, const PreparedStatementRef &statement, Purpose purpose);
 
-class Preparing {
+class StatementReplay {
   public:
-    Preparing(ServerConnection &server, ClientStatements &client, StatementsHere &here)
+    StatementReplay(ServerConnection &server, ClientStatements &client, LeaseStatements &here)
         : server_(server), client_(client), here_(here) {}
 
     // Returns the client's statement with this name, or null if there is none. Sets `wait` and returns null if the
@@ -39,8 +39,8 @@ class Preparing {
     // -- Forwarding the client's Parse and Close messages.
     enum class Parsed : uint8_t {
         sent,
-        waits,   // not sent: an earlier batch must be answered first
-        to_stay, // sent; the statement exists only on this server connection
+        waits,        // not sent: an earlier batch must be answered first
+        pins_session, // sent; the statement exists only on this server connection
     };
     Parsed parse(std::string_view name, const PreparedStatementRef &statement, std::string_view message) {
         return name.empty() ? parse_unnamed(statement, message) : parse_named(name, statement, message);
@@ -69,21 +69,21 @@ class Preparing {
 
     // SQL such as EXECUTE and DEALLOCATE uses the client's statement names. materialise() prepares those on the server.
     struct Made {
-        bool any = false;     // messages may have been sent; if one fails, the server skips everything up to a Sync
-        bool to_stay = false; // the statements exist only on this server connection
+        bool any = false; // messages may have been sent; if one fails, the server skips everything up to a Sync
+        bool pins_session = false; // the statements exist only on this server connection
     };
     Made materialise(const Classification &what);
 
   private:
     Parsed parse_unnamed(const PreparedStatementRef &statement, std::string_view message);
     Parsed parse_named(std::string_view name, const PreparedStatementRef &statement, std::string_view message);
-    Ready make_ready(std::string_view name, const ClientStatement &known, StatementsHere::Need need,
-                     StatementsHere::There there);
+    Ready make_ready(std::string_view name, const ClientStatement &known, LeaseStatements::Need need,
+                     LeaseStatements::OnServer there);
     bool is_undecided(const PreparedStatement &statement) const;
 
     ServerConnection &server_;
     ClientStatements &client_;
-    StatementsHere &here_;
+    LeaseStatements &here_;
 };
 
 } // namespace pgbalancer

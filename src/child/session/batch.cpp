@@ -161,9 +161,9 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
         session.sequences.can_substitute(next.effects) ? with_sequence_values(session, named) : std::nullopt;
     const ClientStatement &used = answer ? *answer : named;
     switch (preparing(session).prepare(answer ? "numbers" : bind.name, used)) {
-    case Preparing::Ready::yes: break;
-    case Preparing::Ready::comparing: await_own_query(session); return 0;
-    case Preparing::Ready::refused: return start_streaming(session, bind.header, bind.data, false);
+    case StatementReplay::Ready::yes: break;
+    case StatementReplay::Ready::comparing: await_own_query(session); return 0;
+    case StatementReplay::Ready::refused: return start_streaming(session, bind.header, bind.data, false);
     }
     const PreparedStatement &statement = *used.statement;
     switch (session.sequences.claim(session, next.effects, statement.statement(), statement.text())) {
@@ -177,7 +177,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     note_effects(session, statement.statement(), next.effects, statement.text());
     session.this_lease.traces.note_bound(bind.portal, statement.statement()->what().kind);
     count_statement_sent(session, statement.statement(), statement.text());
-    const bool has_clients_name = (bind.name.empty() && !answer) || used.materialised;
+    const bool has_clients_name = (bind.name.empty() && !answer) || used.has_client_name;
     return has_clients_name ? send_bind(session, bind) : send_bind_renamed(session, bind, statement.server_name());
 }
 
@@ -219,16 +219,16 @@ bool describe_statement(Session &session, std::string_view name, std::string_vie
     }
     keep_for_rerun(session, name);
     switch (preparing(session).prepare(name, *named)) {
-    case Preparing::Ready::yes: break;
-    case Preparing::Ready::comparing: await_own_query(session); return false;
-    case Preparing::Ready::refused: return true;
+    case StatementReplay::Ready::yes: break;
+    case StatementReplay::Ready::comparing: await_own_query(session); return false;
+    case StatementReplay::Ready::refused: return true;
     }
-    Note note;
+    ReplyNote note;
     note.name = name;
     note.statement = named->statement;
     note.unnamed = name.empty();
     server.expect(Reply::describe_statement, Purpose::client, server.add_note(std::move(note)));
-    if (name.empty() || named->materialised) {
+    if (name.empty() || named->has_client_name) {
         server.send(message);
         return true;
     }
@@ -240,11 +240,13 @@ bool describe_statement(Session &session, std::string_view name, std::string_vie
 
 } // namespace
 
-Preparing preparing(Session &session) { return {*session.server(), session.statements, session.this_lease.statements}; }
+StatementReplay preparing(Session &session) {
+    return {*session.server(), session.statements, session.this_lease.statements};
+}
 
 PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types) {
     const PreparedStatementTable::Context context{
-        .settings = session.this_lease.statements.meaning(*session.settings.now()),
+        .settings = session.this_lease.statements.parse_context(*session.settings.now()),
         .rules = session.settings.lex_rules(),
         .catalog_generation = session.worker.shared().ddl_generation().load(std::memory_order_acquire),
         .now_ms = session.worker.now_ms(),
@@ -257,9 +259,9 @@ PreparedStatementRef intern_statement(Session &session, std::string_view text, s
 void prepare_by_client_names(Session &session, const Classification &what) {
     // In a failed transaction a Parse would fail, and with it a Query that begins with ROLLBACK.
     if (session.server()->transaction_status() != 'E') {
-        const Preparing::Made made = preparing(session).materialise(what);
+        const StatementReplay::Made made = preparing(session).materialise(what);
         session.this_lease.barrier = session.this_lease.barrier || made.any;
-        session.this_lease.traces.add(made.to_stay ? kPinSession : kNoEffect);
+        session.this_lease.traces.add(made.pins_session ? kPinSession : kNoEffect);
     }
     if (what.kind != StatementKind::deallocate) {
         session.statements.use_real_names();
@@ -319,9 +321,9 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
         prepare_by_client_names(session, statement->statement()->what());
     }
     switch (preparing(session).parse(name, statement, message)) {
-    case Preparing::Parsed::sent: break;
-    case Preparing::Parsed::waits: session.buffer.await(Wait::outcome); return false;
-    case Preparing::Parsed::to_stay: session.this_lease.traces.add(kPinSession); break;
+    case StatementReplay::Parsed::sent: break;
+    case StatementReplay::Parsed::waits: session.buffer.await(Wait::outcome); return false;
+    case StatementReplay::Parsed::pins_session: session.this_lease.traces.add(kPinSession); break;
     }
     return true;
 }

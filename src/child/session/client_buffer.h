@@ -140,7 +140,7 @@ class ClientBuffer {
         working_ = false;
     }
     // Called when the last wait has ended. If take() or drain() is running, it tries again by itself.
-    void go_on() { again_ = working_; }
+    void resume() { again_ = working_; }
 
     // Called when the client pauses within a batch. The messages so far are handled without waiting for the rest.
     void cut() { cut_ = true; }

@@ -18,7 +18,7 @@ namespace {
 ParameterSet::Entries startup_entries(const StartupMessage &startup) {
     const bool other_encoding = std::ranges::any_of(startup.settings, [](const auto &setting) {
         const auto &[name, value] = setting;
-        return same_word(name, "client_encoding") && !same_word(value, "UTF8");
+        return equals_ignoring_case(name, "client_encoding") && !equals_ignoring_case(value, "UTF8");
     });
     ParameterSet::Entries entries;
     for (const auto &[name, value] : startup.settings) {
@@ -36,7 +36,7 @@ Login::Rules login_rules(Session &session) {
             .hba = session.worker.hba(),
             .passwords = session.worker.passwords(),
             .keys = session.worker.keys(),
-            .asks_servers = session.worker.auth_query().is_on(),
+            .uses_auth_query = session.worker.auth_query().is_on(),
             .members = session.worker.members(),
             .socket = session.descriptor(),
             .offers_tls = session.worker.tls() != nullptr};
@@ -51,8 +51,8 @@ bool count_client(Session &session) {
     session.registration.show();
     const auto most = static_cast<uint32_t>(session.worker.config().max_client_conn);
     // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
-    if (!session.registration.take_place(kAllClients, most) &&
-        !(session.worker.evict_slow_login(true) && session.registration.take_place(kAllClients, most))) {
+    if (!session.registration.admit_to_slot(kAllClients, most) &&
+        !(session.worker.evict_slow_login(true) && session.registration.admit_to_slot(kAllClients, most))) {
         session.end(too_many_clients());
         return false;
     }
@@ -64,15 +64,15 @@ bool count_client(Session &session) {
 ParameterSetRef cached_parameters(const Session &session) {
     const ParameterSetRef &start = session.settings.at_start();
     return session.worker.config().application_name_add_host
-               ? with_name_of(session.pool()->told_for(without_application_name(start)), start)
-               : session.pool()->told_for(start);
+               ? with_name_of(session.pool()->reported_for(without_application_name(start)), start)
+               : session.pool()->reported_for(start);
 }
 
 void cache_parameters(Session &session) {
     const ParameterSetRef &start = session.settings.at_start();
-    session.pool()->remember_told(session.worker.config().application_name_add_host ? without_application_name(start)
-                                                                                    : start,
-                                  session.settings.reported());
+    session.pool()->remember_reported(
+        session.worker.config().application_name_add_host ? without_application_name(start) : start,
+        session.settings.reported());
 }
 
 } // namespace
@@ -95,33 +95,33 @@ void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_v
     switch (outcome) {
     case Login::Outcome::more: break;
     case Login::Outcome::started: begin_authentication(session); break;
-    case Login::Outcome::encrypts: want_tls(session); break;
+    case Login::Outcome::starts_tls: want_tls(session); break;
     case Login::Outcome::cancels: {
         const CancelRequest request = login_->cancel_request();
         session.pause_input(Wait::own_query); // until on_cancel_done()
         session.worker.route_cancel(session, uint64_t{request.pid} << 32 | request.secret);
         break;
     }
-    case Login::Outcome::fetches:
+    case Login::Outcome::needs_secret:
         await_lookup(session);
         if (const auto *known = session.worker.auth_query().ask(login_->startup().database, login_->startup().user,
                                                                 session.index(), session.identity())) {
             on_fetched(session, *known);
         }
         break;
-    case Login::Outcome::asks_host_name:
+    case Login::Outcome::needs_host_name:
         await_lookup(session);
         if (const std::string *known =
                 session.worker.lookups().host_name(login_->address(), session.index(), session.identity())) {
             on_looked_up(session, known);
         }
         break;
-    case Login::Outcome::awaits_members:
+    case Login::Outcome::needs_members:
         await_lookup(session);
         session.worker.lookups().await_members(session.index(), session.identity());
         break;
-    case Login::Outcome::checks: check_password(session); break;
-    case Login::Outcome::proven: on_authenticated(session); break;
+    case Login::Outcome::needs_external_check: check_password(session); break;
+    case Login::Outcome::authenticated: on_authenticated(session); break;
     case Login::Outcome::refused: refuse(session, login_->refusal()); break;
     }
 }
@@ -134,7 +134,7 @@ void ClientLogin::begin_authentication(Session &session) {
     const Pools &pools = session.worker.pools();
     if ((pools.isolated() && login_->startup().replication) ||
         (pools.cut_off() && !session.worker.topology().any_standby())) {
-        session.end(session.worker.pools().why_away()); // a driver with several hosts then tries the next host
+        session.end(session.worker.pools().unavailable_error()); // a driver with several hosts then tries the next host
         return;
     }
     if (!count_client(session)) {
@@ -149,7 +149,7 @@ void ClientLogin::begin_authentication(Session &session) {
 }
 
 void ClientLogin::refuse(Session &session, const Login::Refusal &why) {
-    if (why.of_account) {
+    if (why.auth_failed) {
         const StartupMessage &startup = login_->startup();
         log_at(LogLevel::warning, "client {}, database \"{}\", user \"{}\": {}{}{}", session.client_address(),
                startup.database, startup.user, why.message, why.log_detail.empty() ? "" : ": ", why.log_detail);
@@ -160,7 +160,7 @@ void ClientLogin::refuse(Session &session, const Login::Refusal &why) {
         return;
     }
     // A refusal by an external check (LDAP or PAM) also counts as a wrong password.
-    const bool is_guess = why.sqlstate == "28P01" || login_->password_for_others() != nullptr;
+    const bool is_guess = why.sqlstate == "28P01" || login_->external_password() != nullptr;
     if (!is_guess || !postpone_refusal(session)) {
         send_refusal(session);
     }
@@ -201,11 +201,11 @@ void ClientLogin::on_fetched(Session &session, const FetchedSecret &answer) {
         return;
     }
     if (answer.no_server) {
-        session.end(session.worker.pools().why_away()); // a driver with several hosts then tries the next host
+        session.end(session.worker.pools().unavailable_error()); // a driver with several hosts then tries the next host
         return;
     }
     std::string out;
-    const Login::Outcome outcome = login_->go_on(answer, login_rules(session), out);
+    const Login::Outcome outcome = login_->resume(answer, login_rules(session), out);
     resume_after_lookup(session, outcome, out);
 }
 
@@ -214,28 +214,28 @@ void ClientLogin::on_looked_up(Session &session, const std::string *host_name) {
         return;
     }
     std::string out;
-    const Login::Outcome outcome = login_->go_on(host_name, login_rules(session), out);
+    const Login::Outcome outcome = login_->resume(host_name, login_rules(session), out);
     resume_after_lookup(session, outcome, out);
 }
 
 void ClientLogin::check_password(Session &session) {
     session.buffer.await(Wait::own_query);
-    if (!session.worker.checks().ask(login_->question(), session.index(), session.identity())) {
+    if (!session.worker.checks().ask(login_->check_request(), session.index(), session.identity())) {
         session.end({"53300", "too many logins are waiting for a password check",
                      "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
     }
 }
 
-void ClientLogin::on_checked(Session &session, const LoginAnswer &answer) {
+void ClientLogin::on_checked(Session &session, const PasswordCheckResult &answer) {
     if (awaits_lookup(session)) {
-        resume_after_lookup(session, login_->go_on(answer), {});
+        resume_after_lookup(session, login_->resume(answer), {});
     }
 }
 
 void ClientLogin::resume_after_lookup(Session &session, Login::Outcome outcome, std::string_view answer) {
     act_on(session, outcome, answer);
-    const bool waits_again = session.phase() == Phase::refused || outcome == Login::Outcome::fetches ||
-                             outcome == Login::Outcome::asks_host_name || outcome == Login::Outcome::awaits_members;
+    const bool waits_again = session.phase() == Phase::refused || outcome == Login::Outcome::needs_secret ||
+                             outcome == Login::Outcome::needs_host_name || outcome == Login::Outcome::needs_members;
     if (!waits_again) {
         session.resume(Wait::own_query);
     }
@@ -245,7 +245,7 @@ void ClientLogin::resume_after_lookup(Session &session, Login::Outcome outcome, 
 
 // Called when the client has authenticated. Only now may its user and database names be counted and shown.
 void ClientLogin::on_authenticated(Session &session) {
-    login_->leave_door();
+    login_->release_slot();
     const Config &config = session.worker.config();
     const StartupMessage &startup = login_->startup();
     if (!count_for_user_and_database(session)) {
@@ -271,13 +271,13 @@ void ClientLogin::on_authenticated(Session &session) {
         std::ranges::find(startup.settings, "application_name", &std::pair<std::string, std::string>::first);
     session.destination.memory().redirect = session.worker.preferences().target_for(
         startup.user, startup.database, app_name != startup.settings.end() ? app_name->second : std::string());
-    if (startup.wishes != ClientWishes()) {
+    if (startup.client_options != ClientOptions()) {
         const uint64_t cluster = session.worker.shared().system_identifier();
-        if (const auto ticket = read_ticket(ticket_text(startup.wishes.ticket), cluster); !ticket) {
+        if (const auto ticket = read_ticket(ticket_text(startup.client_options.ticket), cluster); !ticket) {
             session.end({ticket.error().sqlstate, ticket.error().message});
             return;
         }
-        session.options.adopt(session, PoolerSettings(startup.wishes), {});
+        session.options.adopt(session, PoolerSettings(startup.client_options), {});
     }
     session.settings.start_with(startup_settings(session));
     if (config.pool_mode_for(startup.database, startup.user) == PoolMode::session) {
@@ -308,8 +308,7 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
         if (limit.limit == 0) {
             continue;
         }
-        const int slot =
-            session.registration.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
+        const int slot = session.registration.admit_by_name(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
             session.registration.release_places(); // at once, not only after the client has read the error
             if (slot == SharedState::kLimitReached) {
@@ -320,7 +319,7 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
                     {"53300", "too many different users and databases are connected",
                      fmt::format("With max_user_client_connections or max_db_client_connections, at most {} users and "
                                  "databases can be connected at a time.",
-                                 kMostLimitedNames)});
+                                 kMaxLimitedNames)});
             }
             return false;
         }
@@ -331,9 +330,9 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
 // Remembers an externally checked password, which the pool needs to open server connections.
 void ClientLogin::note_password(Session &session) {
     const StartupMessage &startup = login_->startup();
-    if (const SecretText *password = login_->password_for_others()) {
+    if (const SecretText *password = login_->external_password()) {
         session.worker.proven().learn(startup.database, startup.user, PlainSecret{*password});
-    } else if (login_->is_known_to_server()) {
+    } else if (login_->used_auth_query()) {
         session.worker.proven().forget(startup.database, startup.user); // auth_query applies to this user now
     }
 }
@@ -480,16 +479,16 @@ void Registration::set_cancel_key(uint64_t key) {
     shared_.set_cancel_key(worker_, session_, key);
 }
 
-bool Registration::take_place(int slot, uint32_t limit) {
-    if (!shared_.take_place(worker_, slot, limit)) {
+bool Registration::admit_to_slot(int slot, uint32_t limit) {
+    if (!shared_.admit_to_slot(worker_, slot, limit)) {
         return false;
     }
     *std::ranges::find(slots_, kNone) = static_cast<int16_t>(slot);
     return true;
 }
 
-int Registration::take_named_place(LimitKind kind, std::string_view name, uint32_t limit) {
-    const int slot = shared_.take_named_place(worker_, kind, name, limit);
+int Registration::admit_by_name(LimitKind kind, std::string_view name, uint32_t limit) {
+    const int slot = shared_.admit_by_name(worker_, kind, name, limit);
     if (slot >= 0) {
         *std::ranges::find(slots_, kNone) = static_cast<int16_t>(slot);
     }
@@ -499,7 +498,7 @@ int Registration::take_named_place(LimitKind kind, std::string_view name, uint32
 void Registration::release_places() {
     for (int16_t &slot : slots_) {
         if (slot != kNone) {
-            shared_.give_place_back(worker_, std::exchange(slot, kNone));
+            shared_.release_from_slot(worker_, std::exchange(slot, kNone));
         }
     }
 }
@@ -516,7 +515,7 @@ void Registration::arrive(const Transferred &transferred) {
     slots_ = transferred.slots;
     for (const int16_t slot : slots_) {
         if (slot != kNone) {
-            shared_.move_place(slot, transferred.worker, transferred.generation, worker_);
+            shared_.move_slot_count(slot, transferred.worker, transferred.generation, worker_);
         }
     }
 }

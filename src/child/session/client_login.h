@@ -33,7 +33,7 @@ class ClientLogin {
     const std::string *client_user() const { return client_user_.get(); }
     void set_client_user(std::string_view name) { client_user_ = std::make_unique<const std::string>(name); }
     // These three are valid only until the login is complete.
-    int64_t came_ms() const { return login_->came_ms(); } // when the client connected
+    int64_t connected_ms() const { return login_->connected_ms(); } // when the client connected
     int64_t refusal_due_ms() const { return login_->refusal_due_ms(); }
     bool has_asked_for_tls() const { return login_->has_asked_for_encryption(); }
 
@@ -42,16 +42,16 @@ class ClientLogin {
     void start_proxied(Session &session);
     void on_io(Session &session);
     void begin_tls(Session &session);
-    void shake_hands(Session &session); // called by TlsQueue when it is this session's turn
+    void do_handshake(Session &session); // called by TlsQueue when it is this session's turn
 
     // Handles the client's next login message. Returns the number of bytes consumed.
     size_t process(Session &session, std::string_view data);
     // Called with the result of auth_query, which fetches the user's password from a server.
     void on_fetched(Session &session, const FetchedSecret &answer);
-    // Called when a lookup that a pool_hba rule needs has finished; see Login::go_on().
+    // Called when a lookup that a pool_hba rule needs has finished; see Login::resume().
     void on_looked_up(Session &session, const std::string *host_name);
     // Called with the result of an external password check (LDAP or PAM).
-    void on_checked(Session &session, const LoginAnswer &answer);
+    void on_checked(Session &session, const PasswordCheckResult &answer);
     void send_refusal(Session &session);
     void ask_server(Session &session);
     void complete(Session &session);
@@ -115,9 +115,9 @@ class Registration {
     void set_cancel_key(uint64_t key);
 
     // Takes a place in the counter `slot` (kAllClients). Returns false if `limit` clients already have one.
-    [[nodiscard]] bool take_place(int slot, uint32_t limit);
-    // Takes a place in the limit of a user or a database. Returns the result of SharedState::take_named_place().
-    [[nodiscard]] int take_named_place(LimitKind kind, std::string_view name, uint32_t limit);
+    [[nodiscard]] bool admit_to_slot(int slot, uint32_t limit);
+    // Takes a place in the limit of a user or a database. Returns the result of SharedState::admit_by_name().
+    [[nodiscard]] int admit_by_name(LimitKind kind, std::string_view name, uint32_t limit);
     void release_places();
 
     Transferred transferred() const;
@@ -126,7 +126,7 @@ class Registration {
 
   private:
     static constexpr int16_t kNone = -1;
-    static_assert(kMostLimitedNames <= INT16_MAX);
+    static_assert(kMaxLimitedNames <= INT16_MAX);
 
     SharedState &shared_;
     uint64_t cancel_key_ = 0;

@@ -68,7 +68,7 @@ void ClientLogin::on_proxy_header(Session &session) {
     session.buffer.keep({scratch, static_cast<size_t>(n)});
     const auto header = read_proxy_header(session.buffer.kept());
     if (!header) {
-        session.worker.proxied().complain(login_->address(), header.error().message);
+        session.worker.proxied().warn(login_->address(), header.error().message);
         session.end({header.error().sqlstate, header.error().message});
         return;
     }
@@ -81,13 +81,13 @@ void ClientLogin::on_proxy_header(Session &session) {
 void ClientLogin::take_proxy_header(Session &session, const ProxyHeader &header) {
     if (const PeerSocket *client = client_behind(login_->address(), header)) {
         session.worker.proxied().add(session.index(), *client);
-        login_->came_from(client->address);
+        login_->set_address(client->address);
         if (const auto full = session.worker.too_many_from(client->address)) {
             session.end(*full);
             return;
         }
-        login_->enter(std::make_unique<DoorPlace>(session.worker.shared(), session.worker.index(), client->address,
-                                                  login_->came_ms()));
+        login_->take_slot(std::make_unique<LoginSlot>(session.worker.shared(), session.worker.index(), client->address,
+                                                      login_->connected_ms()));
     }
     session.buffer.clear();
     session.io_.disarm();
@@ -132,11 +132,11 @@ void ClientLogin::begin_tls(Session &session) {
     await_io(session, EV_READ);
 }
 
-void ClientLogin::shake_hands(Session &session) {
+void ClientLogin::do_handshake(Session &session) {
     if (session.phase() != Phase::handshake) {
         return;
     }
-    switch (static_cast<TlsStream &>(*session.tls_).shake_hands()) {
+    switch (static_cast<TlsStream &>(*session.tls_).do_handshake()) {
     case TlsStream::Progress::done: on_tls(session); return;
     case TlsStream::Progress::wants_to_read: await_io(session, EV_READ); return;
     case TlsStream::Progress::wants_to_write: await_io(session, EV_WRITE); return;
@@ -152,7 +152,7 @@ void ClientLogin::on_tls(Session &session) {
         fail_handshake(session, session.tls_->problem());
         return;
     }
-    if (!login_->has_asked_for_encryption() && !handshake.agreed_on_protocol()) {
+    if (!login_->has_asked_for_encryption() && !handshake.negotiated_alpn()) {
         fail_handshake(session, "direct SSL connection without ALPN protocol negotiation extension");
         return;
     }
@@ -192,7 +192,7 @@ void TlsQueue::on_turn() {
         Session *session = worker_.find(handshakes_.front());
         handshakes_.pop_front();
         if (session != nullptr) {
-            session->login.shake_hands(*session);
+            session->login.do_handshake(*session);
             one = true;
         }
     }

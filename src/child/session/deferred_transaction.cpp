@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-char VirtualTransaction::status() const {
+char DeferredTransaction::status() const {
     switch (state_) {
     case State::deferred:
     case State::lost: return 'T';
@@ -17,13 +17,13 @@ char VirtualTransaction::status() const {
     }
 }
 
-void VirtualTransaction::begin(PreparedStatementRef with) {
+void DeferredTransaction::begin(PreparedStatementRef with) {
     state_ = State::deferred;
     queried_ = false;
     begin_ = std::move(with);
 }
 
-VirtualTransaction::Answer VirtualTransaction::on_command(const Classification &what, std::string_view text) {
+DeferredTransaction::Answer DeferredTransaction::on_command(const Classification &what, std::string_view text) {
     if (what.kind == StatementKind::multiple && what.ends_transaction &&
         (state_ == State::failed_here || (state_ == State::lost && what.begins_with_rollback))) {
         state_ = State::failed; // let a server run this text; with ROLLBACK first, the loss need not be reported
@@ -63,12 +63,12 @@ VirtualTransaction::Answer VirtualTransaction::on_command(const Classification &
     return !begin_ && what.kind == StatementKind::savepoint ? Answer::lost : Answer::aborted;
 }
 
-VirtualTransaction::Opening VirtualTransaction::open() {
+DeferredTransaction::Opening DeferredTransaction::open() {
     state_ = State::none;
     return {.begin = std::exchange(begin_, {}), .queried = queried_, .bound = bound_};
 }
 
-void VirtualTransaction::note_failure() {
+void DeferredTransaction::note_failure() {
     if (deferred()) {
         state_ = State::failed;
     } else if (state_ == State::lost) {
@@ -78,7 +78,7 @@ void VirtualTransaction::note_failure() {
     }
 }
 
-Loss VirtualTransaction::refuse() {
+Loss DeferredTransaction::refuse() {
     if (failed()) {
         return Loss::aborted;
     }
@@ -90,13 +90,13 @@ Loss VirtualTransaction::refuse() {
 // -- Answers to the client, and messages to the server.
 
 // Answers a transaction command without a server, in `out` and without ReadyForQuery. Returns false if a server must.
-bool VirtualTransaction::run_command(Session &session, const StatementRef &statement, std::string_view text,
-                                     std::string &out) {
-    using Answer = VirtualTransaction::Answer;
+bool DeferredTransaction::run_command(Session &session, const StatementRef &statement, std::string_view text,
+                                      std::string &out) {
+    using Answer = DeferredTransaction::Answer;
     const Classification &what = statement->what();
     if (none()) {
         if (what.kind != StatementKind::begin || !session.worker.config().lazy_begin ||
-            !VirtualTransaction::keeps(text) || session.pins() != kNotPinned) {
+            !DeferredTransaction::keeps(text) || session.pins() != kNotPinned) {
             return false;
         }
         begin(intern_statement(session, text, std::string_view("\0\0", 2)));
@@ -122,7 +122,7 @@ bool VirtualTransaction::run_command(Session &session, const StatementRef &state
     return true;
 }
 
-bool VirtualTransaction::answer_query(Session &session, const StatementRef &statement, std::string_view text) {
+bool DeferredTransaction::answer_query(Session &session, const StatementRef &statement, std::string_view text) {
     if (none() && statement->what().kind != StatementKind::begin) {
         return false;
     }
@@ -139,9 +139,9 @@ bool VirtualTransaction::answer_query(Session &session, const StatementRef &stat
     return true;
 }
 
-void VirtualTransaction::send_begin(Session &session) {
+void DeferredTransaction::send_begin(Session &session) {
     ServerConnection &server = *session.server();
-    VirtualTransaction::Opening opening = open();
+    DeferredTransaction::Opening opening = open();
     session.this_lease.traces.follow(sent_kind(StatementKind::begin));
     // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
     std::string messages;
@@ -168,7 +168,7 @@ void VirtualTransaction::send_begin(Session &session) {
 // Opens a failed transaction on the primary, when the client continues a deferred transaction that failed on a standby.
 // PostgreSQL can then give its exact errors, such as a syntax error or an unknown savepoint. The client's message is
 // handled again afterwards.
-void VirtualTransaction::fail_on_server(Session &session) {
+void DeferredTransaction::fail_on_server(Session &session) {
     if (!ensure_server(session)) {
         return;
     }

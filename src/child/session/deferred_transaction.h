@@ -19,7 +19,7 @@ namespace pgbalancer {
 
 class Session;
 
-class VirtualTransaction {
+class DeferredTransaction {
   public:
     enum class State : uint8_t {
         none,

@@ -210,7 +210,7 @@ std::string signal_privilege_query(bool terminates, std::string_view role) {
            unconverted_literal(role) + ")";
 }
 
-using CommandKind = DatabaseCommand::Does;
+using CommandKind = DatabaseCommand::Action;
 
 // As in PostgreSQL's CountOtherDBBackends().
 constexpr int64_t kLongestWaitMs = 5000;
@@ -218,9 +218,9 @@ constexpr std::chrono::milliseconds kRetryInterval{100};
 
 // Builds a query for whether the database exists and the user has the privilege. If not, the server's error applies.
 std::string database_privilege_query(const DatabaseCommand &command) {
-    const char *templates = command.does == CommandKind::copy   ? " OR datistemplate"
-                            : command.does == CommandKind::drop ? " AND NOT datistemplate"
-                                                                : "";
+    const char *templates = command.action == CommandKind::copy   ? " OR datistemplate"
+                            : command.action == CommandKind::drop ? " AND NOT datistemplate"
+                                                                  : "";
     return fmt::format(
         "SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE (pg_catalog.pg_has_role(datdba, 'USAGE'){})"
         " AND datname OPERATOR(pg_catalog.=) {})",
@@ -328,7 +328,7 @@ Step check_signal(Session &session, const BackendSignal &signal, std::string_vie
     if (session.server() == nullptr && may_anyway && !session.settings.has_role()) {
         const bool all_taken = session.worker.counters().active_connections.load(std::memory_order_relaxed) >=
                                session.worker.shared().sizes().max_pool;
-        if (all_taken || session.worker.pools().bars(session.worker.pools().primary())) {
+        if (all_taken || session.worker.pools().is_held(session.worker.pools().primary())) {
             session.interception->checked = kAllowed;
             return retry_after(session, {});
         }
@@ -382,7 +382,7 @@ Step intercept_signal(Session &session, const SingleStatement &single, const Bac
 }
 
 Step intercept_database_command(Session &session, const SingleStatement &single, const DatabaseCommand &command) {
-    if (command.does == CommandKind::drop_by_force) {
+    if (command.action == CommandKind::drop_by_force) {
         // The server checks the privilege. If the drop succeeds, on_command_complete() ends the database's clients.
         if (awaits_answers(session) || !ensure_server(session)) {
             return Step::wait;
@@ -393,8 +393,8 @@ Step intercept_database_command(Session &session, const SingleStatement &single,
     const uint32_t clients = session.worker.shared().count_clients(command.database, session.registration.cancel_key());
     const bool in_block =
         session.transaction_status() != 'I' || session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
-    const bool server_refuses = (in_block && command.does != CommandKind::rename) ||
-                                (command.database == session.pool()->database() && command.does != CommandKind::copy);
+    const bool server_refuses = (in_block && command.action != CommandKind::rename) ||
+                                (command.database == session.pool()->database() && command.action != CommandKind::copy);
     if ((clients == 0 && !session.interception) || server_refuses) {
         return Step::next;
     }
@@ -412,7 +412,7 @@ Step intercept_database_command(Session &session, const SingleStatement &single,
         return retry_after(session, kRetryInterval);
     }
     const Error in_use{fmt::format("{}database \"{}\" is being accessed by other users",
-                                   command.does == CommandKind::copy ? "source " : "", command.database),
+                                   command.action == CommandKind::copy ? "source " : "", command.database),
                        "55006"};
     return answer_statement(session, single, {}, &in_use, users_detail(clients));
 }

@@ -304,7 +304,7 @@ struct Lease {
     }
     std::unique_ptr<PendingWork> pending; // null if there is nothing to settle
 
-    StatementsHere statements;
+    LeaseStatements statements;
     TableChanges changes;
     bool used_sequence = false; // a sequence may have been used since the last transaction boundary
     bool hidden_reset = false;  // a setting may have been reset although no text shows it, so a probe is needed

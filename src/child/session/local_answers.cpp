@@ -14,7 +14,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kMaxMessages = 6; // Parse, Describe, Bind, Describe, Execute, Sync
-constexpr size_t kMaxMessageBytes = VirtualTransaction::kMaxText + 64;
+constexpr size_t kMaxMessageBytes = DeferredTransaction::kMaxText + 64;
 
 // Returns the statement that this DEALLOCATE removes, if no server is needed for that. Returns null for any other
 // command, in a failed transaction, and if the statement is unknown or exists on a server under the client's name.
@@ -23,7 +23,7 @@ const NamedStatement *deallocated_here(Session &session, const Classification &w
         return nullptr;
     }
     const NamedStatement *named = session.statements.find_named(what.name);
-    return named != nullptr && !named->materialised ? named : nullptr;
+    return named != nullptr && !named->has_client_name ? named : nullptr;
 }
 
 // Marks a transaction that could not begin as failed, so that the client's next statements do not run outside it. That
@@ -411,18 +411,18 @@ bool LocalErrors::scan_refused(Session &session, MessageHeader header, std::stri
     FieldReader fields(body);
     const std::string_view first = fields.string();
     if (header.type == 'P') {
-        auto does = RefusedBatch::Does::nothing;
+        auto does = RefusedBatch::Effect::nothing;
         if (understood) {
-            does = RefusedBatch::does(classify_for(session, fields.string())->what());
+            does = RefusedBatch::effect_of(classify_for(session, fields.string())->what());
         }
         refused_->parse(first, does);
     } else if (header.type == 'B') {
         const std::string_view name = fields.string();
         const ClientStatement *before = session.statements.find(name);
-        if (const RefusedBatch::Does *parsed = refused_->parsed(name)) {
+        if (const RefusedBatch::Effect *parsed = refused_->parsed(name)) {
             refused_->bind(first, *parsed);
         } else if (before != nullptr && before->statement) {
-            refused_->bind(first, RefusedBatch::does(before->statement->statement()->what()));
+            refused_->bind(first, RefusedBatch::effect_of(before->statement->statement()->what()));
         }
     } else if (header.type == 'E') {
         refused_->execute(first);

@@ -44,7 +44,7 @@ inline void count_statements(NodeCountersShm &counters, const Classification &wh
 RouteSession &update_route_state(Session &session) {
     RouteSession &memory = session.destination.memory();
     memory.defaults_us = session.pool()->defaults_us();
-    memory.shown_lsn = session.options.in_use() ? session.worker.lsn_to_show(session.options.now().ticket) : 0;
+    memory.shown_lsn = session.options.in_use() ? session.worker.required_lsn(session.options.now().ticket) : 0;
     TransactionIsolation level = session.settings.now()->default_isolation();
     if (level == TransactionIsolation::unspecified) {
         level = session.pool()->default_isolation();
@@ -56,8 +56,8 @@ RouteSession &update_route_state(Session &session) {
     default: memory.isolation = DefaultIsolation::serializable; break; // also if the level is not known yet
     }
     memory.announced = session.transaction.deferred()
-                           ? announced_by(session.transaction.begun_with()->statement()->what(), memory.isolation)
-                           : Announced::no_transaction;
+                           ? deferred_kind_of(session.transaction.begun_with()->statement()->what(), memory.isolation)
+                           : DeferredKind::no_transaction;
     return memory;
 }
 
@@ -76,8 +76,8 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
         if (memory.read_from >= 0 && nodes.standbys() > 1 && how.fresh) {
             memory.changed_us = session.worker.last_change_us();
         }
-        route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.dice().roll());
-        if (route.node != nodes.primary() && session.worker.pools().out_of_reach(*session.pool(), route.node)) {
+        route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.rng().next());
+        if (route.node != nodes.primary() && session.worker.pools().is_unreachable(*session.pool(), route.node)) {
             route = {.node = nodes.primary(), .reason = RouteReason::unusable};
         }
         note_route(memory, route, nodes);
@@ -86,14 +86,14 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
     session.transaction.note_read(session.destination.is_chosen() && need.queries);
 }
 
-Tie tie(const Session &session) {
+StayReason tie(const Session &session) {
     if ((session.pins() & kPinnedByMode) != 0) {
-        return Tie::session_mode;
+        return StayReason::session_mode;
     }
     if (session.pins() != kNotPinned) {
-        return Tie::pinned;
+        return StayReason::pinned;
     }
-    return session.server() != nullptr ? Tie::transaction : Tie::none;
+    return session.server() != nullptr ? StayReason::transaction : StayReason::none;
 }
 
 RoutingNeed need_of_prepared(Session &session, const PreparedStatementRef &statement) {
@@ -108,7 +108,7 @@ bool merge_need_of(Session &session, std::string_view name, const ParsedAhead &p
         return true; // the need was merged at the statement's Parse
     }
     const ClientStatement *named = session.statements.find(name);
-    if (named == nullptr || !named->statement || named->materialised) {
+    if (named == nullptr || !named->statement || named->has_client_name) {
         return false;
     }
     need.merge(need_of_prepared(session, named->statement));
@@ -261,7 +261,7 @@ void keep_route(Session &session) {
     }
     if (session.worker.topology().any_standby()) {
         RouteSession tied;
-        tied.tie = tie(session);
+        tied.stay_reason = tie(session);
         session.destination.go(decide_route({}, tied, session.worker.topology(), session.worker.routing().how(), 0, 0));
     } else {
         session.destination.go(session.destination.route());
@@ -269,9 +269,9 @@ void keep_route(Session &session) {
 }
 
 // Returns the session's state for SHOW POOL_… and EXPLAIN ROUTE.
-Asker console_view(Session &session) {
+CommandContext console_view(Session &session) {
     RouteSession state = update_route_state(session);
-    state.tie = tie(session);
+    state.stay_reason = tie(session);
     return {.worker = session.worker,
             .database = session.pool()->database(),
             .facts = current_facts(session),

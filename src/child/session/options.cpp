@@ -27,7 +27,7 @@ std::string place_text(std::string_view node, std::string_view role, std::string
     return out;
 }
 
-using Does = SettingCommand::Does;
+using Does = SettingCommand::Action;
 
 constexpr std::string_view kPoolTicket = "pool_ticket";
 constexpr std::string_view kTicket = "pgbalancer.ticket";
@@ -45,7 +45,7 @@ std::string wal_position_query(uint64_t system_identifier) {
 }
 
 // Parses the answer to wal_position_query(). Returns an empty ticket if the answer is invalid.
-LogTicket parse_ticket(std::string_view answer) {
+WalTicket parse_ticket(std::string_view answer) {
     std::array<std::string_view, 5> columns;
     for (std::string_view &column : columns) {
         column = take_until(answer, kNextColumn);
@@ -79,9 +79,9 @@ void append_text_column(std::string &out, std::string_view name) {
 
 } // namespace
 
-bool RouteReport::want(const ClientWishes &wishes) {
-    of_route_ = wishes.report_route;
-    of_ticket_ = wishes.report_ticket;
+bool RouteReport::want(const ClientOptions &client_options) {
+    of_route_ = client_options.report_route;
+    of_ticket_ = client_options.report_ticket;
     return of_route_ || of_ticket_;
 }
 
@@ -90,7 +90,7 @@ void RouteReport::note_place(std::string_view node, std::string_view role, const
                         std::exchange(writes_, false) ? "write" : "read");
 }
 
-void RouteReport::append(std::string &out, const LogTicket &ticket, bool session_unchanged) {
+void RouteReport::append(std::string &out, const WalTicket &ticket, bool session_unchanged) {
     if (std::exchange(ticket_due_, false)) {
         append_parameter_status(out, "pgbalancer.ticket", ticket_text(ticket));
     }
@@ -124,17 +124,17 @@ void PoolerOptions::adopt(Session &session, const PoolerSettings &settings, cons
     apply(session, settings.now());
 }
 
-void PoolerOptions::apply(Session &session, const ClientWishes &wishes) {
+void PoolerOptions::apply(Session &session, const ClientOptions &client_options) {
     if (!make_state().report) {
         make_state().report.emplace();
     }
-    if (!make_state().report->want(wishes)) {
+    if (!make_state().report->want(client_options)) {
         make_state().report.reset();
     }
-    if (wishes.report_ticket) {
+    if (client_options.report_ticket) {
         session.worker.note_changes_from_now();
     }
-    max_row_bytes_ = wishes.most_row_bytes;
+    max_row_bytes_ = client_options.max_row_bytes;
 }
 
 // Commits or rolls back changes to the pgbalancer.* settings at the end of a transaction or batch.
@@ -164,7 +164,7 @@ bool PoolerOptions::knows_ticket(const Session &session) const {
 }
 
 // Returns the newer of two tickets: the one that the client has set, and the one of the session's own commits.
-const LogTicket &PoolerOptions::current_ticket() {
+const WalTicket &PoolerOptions::current_ticket() {
     return make_state().ticket.newest(make_state().settings.now().ticket);
 }
 
@@ -176,7 +176,7 @@ void PoolerOptions::ask_for_ticket(Session &session) {
 // Called with the primary's answer to ask_for_ticket(). `answer` is null if the query failed with `error`.
 void PoolerOptions::on_ticket(Session &session, const std::string *answer, const Error &error) {
     session.buffer.end_wait(Wait::own_query);
-    LogTicket ticket = answer != nullptr ? parse_ticket(*answer) : LogTicket{};
+    WalTicket ticket = answer != nullptr ? parse_ticket(*answer) : WalTicket{};
     if (session.this_lease.own_query.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
         if (!ticket) {
             log_at(LogLevel::warning, "session {}: could not get the ticket of a commit: {}", session.index(),
@@ -204,7 +204,7 @@ void PoolerOptions::on_ticket(Session &session, const std::string *answer, const
     }
 }
 
-void PoolerOptions::note_ticket(Session &session, const LogTicket &ticket) {
+void PoolerOptions::note_ticket(Session &session, const WalTicket &ticket) {
     make_state().ticket.set(ticket);
     session.destination.memory().unnoted = false;
 }
@@ -272,12 +272,12 @@ PoolerOptions::Outcome PoolerOptions::run_command(Session &session, std::string_
         error = {"pgbalancer.* parameters can only be used in a query that is a single SET, RESET or SHOW", "0A000"};
         return Outcome::failed;
     }
-    const bool of_ticket = command->does == Does::show && (command->name == kTicket || command->name == kPoolTicket);
+    const bool of_ticket = command->action == Does::show && (command->name == kTicket || command->name == kPoolTicket);
     if (!of_ticket && !is_pooler_setting(command->name)) {
         error = {fmt::format("unrecognized configuration parameter \"{}\"", command->name), "42704"};
         return Outcome::failed;
     }
-    if (command->does != Does::show) {
+    if (command->action != Does::show) {
         return change(session, *command, simple, out, error);
     }
     if (of_ticket && !knows_ticket(session)) {
@@ -294,7 +294,7 @@ PoolerOptions::Outcome PoolerOptions::run_command(Session &session, std::string_
         append_notice(out, "WARNING", "01000", "the ticket does not include the changes of the open transaction");
     }
     const std::string value =
-        of_ticket ? ticket_text(current_ticket()) : shown_wish(make_state().settings.now(), command->name);
+        of_ticket ? ticket_text(current_ticket()) : show_client_option(make_state().settings.now(), command->name);
     if (simple) {
         append_text_column(out, command->name);
     }
@@ -306,11 +306,11 @@ PoolerOptions::Outcome PoolerOptions::run_command(Session &session, std::string_
 PoolerOptions::Outcome PoolerOptions::change(Session &session, const SettingCommand &command, bool simple,
                                              std::string &out, Error &error) {
     PoolerSettings &settings = make_state().settings;
-    ClientWishes changed = settings.now();
-    if (command.does == Does::reset) {
-        copy_wish(changed, settings.at_start(), command.name);
+    ClientOptions changed = settings.now();
+    if (command.action == Does::reset) {
+        copy_client_option(changed, settings.at_start(), command.name);
     } else if (const Status set =
-                   set_wish(changed, command.name, command.value, session.worker.shared().system_identifier());
+                   set_client_option(changed, command.name, command.value, session.worker.shared().system_identifier());
                !set) {
         error = set.error();
         return Outcome::failed;

@@ -27,15 +27,15 @@ class CommitTicket {
     // Whether the ticket covers all commits up to `mark_us` (monotonic microseconds; 0 if there was no commit).
     bool covers(int64_t mark_us) const { return mark_us <= received_us_; }
     void ask(int64_t now_us) { asked_us_ = now_us; }
-    void set(const LogTicket &ticket) {
+    void set(const WalTicket &ticket) {
         ticket_ = ticket;
         received_us_ = asked_us_;
     }
     // Returns the newer of the cached ticket and `given`, the ticket that the session's reads must see.
-    const LogTicket &newest(const LogTicket &given) const { return ticket_.covers(given) ? ticket_ : given; }
+    const WalTicket &newest(const WalTicket &given) const { return ticket_.covers(given) ? ticket_ : given; }
 
   private:
-    LogTicket ticket_;
+    WalTicket ticket_;
     int64_t received_us_ = 0;
     int64_t asked_us_ = 0;
 };
@@ -44,7 +44,7 @@ class CommitTicket {
 class RouteReport {
   public:
     // Records which reports the client wants. Returns false if it wants none.
-    bool want(const ClientWishes &wishes);
+    bool want(const ClientOptions &client_options);
     bool of_route() const { return of_route_; }
 
     void note_statement(bool writes) { writes_ = writes_ || writes; }
@@ -56,7 +56,7 @@ class RouteReport {
     bool ticket_due() const { return ticket_due_; }
 
     // Appends the reports as ParameterStatus messages. `ticket` is used only if ticket_due().
-    void append(std::string &out, const LogTicket &ticket, bool session_unchanged);
+    void append(std::string &out, const WalTicket &ticket, bool session_unchanged);
 
   private:
     bool of_route_ = false;
@@ -79,7 +79,7 @@ class PoolerOptions {
     };
     bool in_use() const { return state_ != nullptr; }
     const State *state() const { return state_.get(); }
-    const ClientWishes &now() const { return state_ ? state_->settings.now() : kDefaults; }
+    const ClientOptions &now() const { return state_ ? state_->settings.now() : kDefaults; }
     uint32_t max_row_bytes() const { return max_row_bytes_; }
     void adopt(Session &session, const PoolerSettings &settings, const CommitTicket &ticket);
     void reset_all(Session &session);
@@ -112,12 +112,12 @@ class PoolerOptions {
 
   private:
     enum class Outcome : uint8_t { done, failed, waits };
-    static constexpr ClientWishes kDefaults{};
+    static constexpr ClientOptions kDefaults{};
 
     State &make_state();
-    void apply(Session &session, const ClientWishes &wishes);
-    const LogTicket &current_ticket();
-    void note_ticket(Session &session, const LogTicket &ticket);
+    void apply(Session &session, const ClientOptions &client_options);
+    const WalTicket &current_ticket();
+    void note_ticket(Session &session, const WalTicket &ticket);
     bool is_session_unchanged(Session &session);
     Outcome run_command(Session &session, std::string_view text, bool simple, std::string &out, Error &error);
     Outcome change(Session &session, const SettingCommand &command, bool simple, std::string &out, Error &error);

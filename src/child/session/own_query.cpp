@@ -87,8 +87,8 @@ void apply_probe(Session &session) {
         }
     }
     const std::vector<std::string> &asked = session.database().custom_settings;
-    ParameterSet::Entries own =
-        server.established().settings_of_session(std::move(found.settings), *session.settings.at_start(), asked);
+    ParameterSet::Entries own = server.connection_settings().settings_of_session(std::move(found.settings),
+                                                                                 *session.settings.at_start(), asked);
     server.set_settings(session.settings.take_over(std::move(own), asked, server_has_startup_settings(session)));
     if (!found.digest.empty()) {
         server.note_digest(std::move(found.digest));

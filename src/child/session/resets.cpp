@@ -348,7 +348,7 @@ void require_startup_settings(Session &session) {
 
 // Whether RESET restores the client's startup values, because the server connection was opened with them.
 bool server_has_startup_settings(const Session &session) {
-    return session.server()->born_with() == session.settings.at_start();
+    return session.server()->startup_settings() == session.settings.at_start();
 }
 
 // Sets the client's startup values again for the settings in `names`, which the server has reset to its own defaults.

@@ -102,9 +102,9 @@ END $pgb$; FETCH ALL FROM pgb_numbers; CLOSE pgb_numbers)sql";
 
 } // namespace
 
-std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, bool in_transaction) {
+std::string restore_sequences_query(const SequenceNumbers &numbers, SequenceReads asked, bool in_transaction) {
     std::vector<SequenceNumber> current;
-    if (asked == Asked::any) {
+    if (asked == SequenceReads::any) {
         const size_t count = std::min(numbers.current.size(), kMostRestored);
         current.assign(numbers.current.end() - static_cast<std::ptrdiff_t>(count), numbers.current.end());
         // The sequence restored last determines lastval(). std::ranges is avoided, because clang 14 cannot compile it.
@@ -131,7 +131,7 @@ std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, b
     return sql.append(kRestoreEnd);
 }
 
-std::optional<RestoreResult> read_restored_numbers(std::string_view text) {
+std::optional<RestoreResult> parse_restore_result(std::string_view text) {
     RestoreResult restored;
     text.remove_suffix(text.ends_with(kNextColumn) ? 1 : 0);
     for (const char letter : text) {
@@ -148,14 +148,14 @@ std::optional<RestoreResult> read_restored_numbers(std::string_view text) {
 
 // Returns which sequence values a statement may read indirectly: in functions, views, defaults, DO blocks or stored
 // text. `statement` is null for an unread text. `unsearched` gets sources to look up in the catalog first.
-Asked values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
-                             std::string &unsearched) {
+SequenceReads values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
+                                     std::string &unsearched) {
     if (!statement) {
-        return may_read_sequences(session) ? Asked::any : Asked::nothing;
+        return may_read_sequences(session) ? SequenceReads::any : SequenceReads::nothing;
     }
     const Classification &what = statement->what();
     if (what.kind == StatementKind::multiple) {
-        Asked asked = Asked::nothing;
+        SequenceReads asked = SequenceReads::nothing;
         for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
             asked = std::max(asked, values_read_indirectly(session, classify_for(session, part), part, unsearched));
         }
@@ -163,18 +163,18 @@ Asked values_read_indirectly(const Session &session, const StatementRef &stateme
     }
     constexpr uint32_t kExecutes = kNamesPrepared | kOpaque;
     if ((what.effects & kExecutes) == kExecutes && may_read_sequences(session)) {
-        return Asked::any; // an EXECUTE, whose prepared statement may read any value
+        return SequenceReads::any; // an EXECUTE, whose prepared statement may read any value
     }
     const bool is_unread = what.kind == StatementKind::do_block || what.kind == StatementKind::unknown;
     const bool keeps_question = (what.effects & kReadsSequenceState) != 0 && !what.runs_query;
-    const Asked asked = is_unread || keeps_question ? asked_in(text) : Asked::nothing;
+    const SequenceReads asked = is_unread || keeps_question ? sequence_reads_in(text) : SequenceReads::nothing;
     const CatalogFacts &facts = session.database().facts;
-    if (facts.loaded() && (!facts.asks_sequences() || sequence_effects(session, statement) == 0)) {
+    if (facts.loaded() && (!facts.reads_sequence_values() || sequence_effects(session, statement) == 0)) {
         return asked;
     }
     const std::string sources = sources_of(what, kOpaque, text, session.settings.lex_rules());
     if (sources.empty()) {
-        return is_unread ? Asked::any : asked;
+        return is_unread ? SequenceReads::any : asked;
     }
     const auto *known = session.database().sequence_sources.find(sources);
     if (known == nullptr) {
@@ -186,8 +186,8 @@ Asked values_read_indirectly(const Session &session, const StatementRef &stateme
 
 // Restores the saved values on the server, for calls that cannot be replaced in the statement's text. `unsearched` is
 // as in values_read_indirectly().
-SequenceClaim SessionSequences::restore(Session &session, Asked asked, std::string unsearched) {
-    DrawnHere &there = session.server()->drawn_here();
+SequenceClaim SessionSequences::restore(Session &session, SequenceReads asked, std::string unsearched) {
+    SequenceState &there = session.server()->sequence_state();
     if ((unsearched.empty() && there.has_restored(asked)) || session.server()->transaction_status() == 'E' ||
         there.take_attempt(user(session))) {
         return SequenceClaim::own;
@@ -203,9 +203,9 @@ SequenceClaim SessionSequences::restore(Session &session, Asked asked, std::stri
         if (!add_sources(unsearched, values_->from)) {
             return SequenceClaim::own; // too many sources for one query
         }
-        session.worker.pools().ask_for_numbers(*session.server(), session, std::move(unsearched));
+        session.worker.pools().read_sequence_values(*session.server(), session, std::move(unsearched));
     } else {
-        session.worker.pools().restore_numbers(*session.server(), session, asked);
+        session.worker.pools().restore_sequence_values(*session.server(), session, asked);
     }
     session.buffer.await(Wait::own_query);
     return SequenceClaim::wait;
@@ -217,7 +217,7 @@ bool SessionSequences::restore_for_batch(Session &session, SequenceClaim sequenc
     if (sequences != SequenceClaim::ahead) {
         return sequences != SequenceClaim::wait;
     }
-    Asked asked = Asked::nothing;
+    SequenceReads asked = SequenceReads::nothing;
     std::string unsearched;
     while (rest.size() >= kHeaderBytes) {
         const MessageHeader header = read_header(rest.data());
@@ -239,14 +239,14 @@ bool SessionSequences::restore_for_batch(Session &session, SequenceClaim sequenc
         }
         rest.remove_prefix(header.total());
     }
-    return (asked == Asked::nothing && unsearched.empty()) ||
+    return (asked == SequenceReads::nothing && unsearched.empty()) ||
            restore(session, asked, std::move(unsearched)) != SequenceClaim::wait;
 }
 
 // Returns a hint for a currval() or lastval() error that arises because the value came from another server connection.
 std::string_view SessionSequences::hint_on(const ServerReport &report) const {
     if (report.sqlstate != "55000" || (report.routine != "currval_oid" && report.routine != "lastval") || !values_ ||
-        values_->told.empty()) {
+        values_->saved.empty()) {
         return {};
     }
     return "Call nextval() in the same transaction. Inside a function, view or default, currval() from an earlier "

@@ -34,12 +34,14 @@ std::string unsearched_sources(Session &session, const StatementRef &statement, 
 
 // Whether a function, view or default may read sequence values, and restoring them on a server is not known to work.
 bool needs_values_on_server(const Session &session) {
-    return session.database().facts.asks_sequences() && session.pool()->restores_numbers() != Pool::Restores::yes;
+    return session.database().facts.reads_sequence_values() &&
+           session.pool()->restores_sequences() != Pool::Restores::yes;
 }
 
 // Whether the statement may advance a sequence through something that it does not name.
 bool uses_unnamed_sequences(const Session &session, const Classification &what) {
-    return ((what.effects & kOpaque) != 0 && !what.only_place_hidden) || session.database().facts.hides_draws(what);
+    return ((what.effects & kOpaque) != 0 && !what.opaque_only_by_schema) ||
+           session.database().facts.may_advance_sequence_implicitly(what);
 }
 
 // Removes from `known` the values of the sequences that the statement itself may advance.
@@ -62,7 +64,7 @@ void drop_advanced(const Session &session, SequenceNumbers &known, const Stateme
 } // namespace
 
 bool may_read_sequences(const Session &session) {
-    return session.database().asks_sequences(session.settings.at_start());
+    return session.database().reads_sequence_values(session.settings.at_start());
 }
 
 // Returns the statement's effects among kMayMoveSequences, and with those also kRunsCode. While the catalog is unknown,
@@ -70,7 +72,7 @@ bool may_read_sequences(const Session &session) {
 uint32_t sequence_effects(const Session &session, const StatementRef &statement) {
     const Classification &what = statement->what();
     const CatalogFacts &facts = session.database().facts;
-    const uint32_t shown = what.only_place_hidden ? what.effects & ~kOpaque : what.effects;
+    const uint32_t shown = what.opaque_only_by_schema ? what.effects & ~kOpaque : what.effects;
     if (facts.loaded()) {
         const uint32_t effects = shown == what.effects ? statement->effects(facts) : shown | facts.effects_of(what);
         return (effects & kMayMoveSequences) != 0 ? effects & (kMayMoveSequences | kRunsCode) : kNoEffect;
@@ -81,9 +83,9 @@ uint32_t sequence_effects(const Session &session, const StatementRef &statement)
 
 // -- Before a statement is sent.
 
-DrawnNumbers &SessionSequences::make_values() {
+SessionSequenceValues &SessionSequences::make_values() {
     if (!values_) {
-        values_ = std::make_unique<DrawnNumbers>();
+        values_ = std::make_unique<SessionSequenceValues>();
     }
     return *values_;
 }
@@ -102,24 +104,24 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
     Lease &lease = session.this_lease;
     const bool asks = (effects & kReadsSequenceState) != 0;
     if (asks && !lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
-        session.database().sequence_askers.note_question(session.settings.at_start());
+        session.database().sequence_readers.note_question(session.settings.at_start());
     }
-    const bool here = lease.used_sequence || session.server()->has_numbers_of(session);
+    const bool here = lease.used_sequence || session.server()->has_sequences_of(session);
     if (values_ && values_->has_unsaved() && !here) {
-        if (session.worker.pools().fetch_numbers(session)) {
+        if (session.worker.pools().fetch_sequence_values(session)) {
             lease.own_query.set_goal(OwnQuery::Goal::sequences);
             session.buffer.await(Wait::own_query);
             return SequenceClaim::wait;
         }
         on_lost(session);
     }
-    const bool has_saved = values_ && !values_->told.empty();
-    const bool may_see_others = asks && !has_saved && !here && !session.server()->drawn_here().any() &&
-                                session.server()->drawn_here().written_by_another(session.identity());
+    const bool has_saved = values_ && !values_->saved.empty();
+    const bool may_see_others = asks && !has_saved && !here && !session.server()->sequence_state().any() &&
+                                session.server()->sequence_state().written_by_another(session.identity());
     if (may_see_others) {
         session.database().suspect_facts(session.worker.now_ms());
-    } else if (!session.server()->drawn_here().any() || here) {
-        if (!has_saved || session.server()->drawn_here().knows_all()) {
+    } else if (!session.server()->sequence_state().any() || here) {
+        if (!has_saved || session.server()->sequence_state().knows_all()) {
             return SequenceClaim::own;
         }
         const SequenceClaim caught_up =
@@ -128,8 +130,8 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
             return caught_up;
         }
         std::string unsearched;
-        const Asked asked = values_read_indirectly(session, statement, text, unsearched);
-        if (asked != Asked::nothing || !unsearched.empty()) {
+        const SequenceReads asked = values_read_indirectly(session, statement, text, unsearched);
+        if (asked != SequenceReads::nothing || !unsearched.empty()) {
             return restore(session, asked, std::move(unsearched));
         }
         return session.server()->quiet() && may_read_sequences(session) ? SequenceClaim::ahead : SequenceClaim::own;
@@ -147,8 +149,8 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
     if (session.server()->transaction_status() == 'E') {
         return SequenceClaim::own; // the transaction has failed, so the server refuses the statement anyway
     }
-    session.server()->drawn_here().forget();
-    session.server()->drawn_here().note_writer(0);
+    session.server()->sequence_state().forget();
+    session.server()->sequence_state().note_writer(0);
     lease.own_query.set_goal(OwnQuery::Goal::restore);
     run_own_query(session, "DISCARD SEQUENCES", Purpose::settings);
     return SequenceClaim::wait;
@@ -168,7 +170,7 @@ SequenceClaim SessionSequences::refresh(Session &session, bool asks, const State
         return SequenceClaim::own; // too many sources for one query
     }
     if (session.server()->quiet()) {
-        session.worker.pools().ask_for_numbers(*session.server(), session, std::move(sources));
+        session.worker.pools().read_sequence_values(*session.server(), session, std::move(sources));
         session.buffer.await(Wait::own_query);
         return SequenceClaim::wait;
     }
@@ -177,7 +179,7 @@ SequenceClaim SessionSequences::refresh(Session &session, bool asks, const State
         return SequenceClaim::wait;
     }
     if (asks) {
-        values_->told = still_valid(session);
+        values_->saved = still_valid(session);
     }
     return SequenceClaim::own;
 }
@@ -202,8 +204,8 @@ void SessionSequences::note_statement(Session &session, const StatementRef &stat
 // connection.
 void SessionSequences::note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
     if (what.kind == StatementKind::discard) {
-        session.server()->drawn_here().forget_restored();
-        session.server()->drawn_here().note_temporary(false);
+        session.server()->sequence_state().forget_restored();
+        session.server()->sequence_state().note_temporary(false);
     }
     if (what.kind == StatementKind::discard && (what.name == "all" || what.name == "sequences")) {
         values_.reset();
@@ -222,7 +224,7 @@ void SessionSequences::note_use(Session &session, const Classification &what, ui
             return;
         }
     }
-    DrawnNumbers &used = make_values();
+    SessionSequenceValues &used = make_values();
     used.hidden = !add_sources(used.from, sources) || hidden || used.hidden;
     session.this_lease.used_sequence = true;
 }
@@ -241,7 +243,7 @@ bool SessionSequences::need_saving(const Session &session) const {
 
 // Takes the values that were read from a server connection and then discarded there.
 void SessionSequences::on_saved(Session &session, SequenceNumbers numbers) {
-    make_values().told.add(std::move(numbers));
+    make_values().saved.add(std::move(numbers));
     values_->from.clear();
     values_->hidden = false;
     values_->earlier = false;
@@ -255,7 +257,7 @@ void SessionSequences::on_saved(Session &session, SequenceNumbers numbers) {
 // Called when the session's values on a server connection are lost before they could be read.
 void SessionSequences::on_lost(Session &session) {
     if (values_) {
-        values_->told = still_valid(session);
+        values_->saved = still_valid(session);
     }
     on_saved(session, {});
 }
@@ -265,11 +267,11 @@ void SessionSequences::on_lost(Session &session) {
 SequenceNumbers SessionSequences::still_valid(const Session &session) const {
     SequenceNumbers left;
     if (!values_->has_unsaved()) {
-        return values_->told;
+        return values_->saved;
     }
     const auto *known = values_->hidden ? nullptr : session.database().sequence_sources.find(values_->from);
     if (known != nullptr && known->complete) {
-        left = values_->told;
+        left = values_->saved;
         left.drop(known->sequences);
     }
     return left;
@@ -278,15 +280,15 @@ SequenceNumbers SessionSequences::still_valid(const Session &session) const {
 // Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
 std::string SessionSequences::substitute(const Session &session, const StatementRef &statement,
                                          std::string_view text) const {
-    if (values_->told.empty() || session.server()->drawn_here().knows_all()) {
+    if (values_->saved.empty() || session.server()->sequence_state().knows_all()) {
         return {};
     }
-    SequenceNumbers known = values_->told;
+    SequenceNumbers known = values_->saved;
     const auto answer = [&](const StatementRef &one, std::string_view its) {
         drop_advanced(session, known, one, its);
-        const AskedWhen when =
-            one->what().kind == StatementKind::declare_cursor ? AskedWhen::later : AskedWhen::at_once;
-        return one->what().runs_query ? with_answers(its, session.settings.lex_rules(), known, when) : std::string();
+        const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : CallTime::at_once;
+        return one->what().runs_query ? with_sequence_values(its, session.settings.lex_rules(), known, when)
+                                      : std::string();
     };
     if (statement->what().kind != StatementKind::multiple) {
         return answer(statement, text);
@@ -313,11 +315,11 @@ std::string SessionSequences::substitute_call(std::string_view body) const {
     std::optional<int64_t> value;
     const uint16_t formats = fields.u16();
     if (function == kLastval && formats == 0 && fields.u16() == 0) {
-        value = values_->told.last;
+        value = values_->saved.last;
     } else if (function == kCurrval && formats == 1 && fields.u16() == 1 /* binary */ && fields.u16() == 1 &&
                fields.u32() == sizeof(uint32_t)) {
-        const auto known = std::ranges::find(values_->told.current, fields.u32(), &SequenceNumber::sequence);
-        value = known != values_->told.current.end() ? std::optional(known->value) : std::nullopt;
+        const auto known = std::ranges::find(values_->saved.current, fields.u32(), &SequenceNumber::sequence);
+        value = known != values_->saved.current.end() ? std::optional(known->value) : std::nullopt;
     }
     const uint16_t format = fields.u16();
     std::string call;
@@ -361,7 +363,7 @@ void SessionSequences::end_transaction(Session &session) {
             values_->earlier = true;
         }
         uses_++;
-        session.server()->drawn_here().note_draw(user(session));
+        session.server()->sequence_state().note_draw(user(session));
         on_servers_ = true;
         session.pool()->not_plain();
     }

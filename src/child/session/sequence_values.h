@@ -34,7 +34,7 @@ enum class SequenceClaim : uint8_t {
 class SessionSequences {
   public:
     // What the session knows about its sequence values; null if it is not known to have used a sequence.
-    const DrawnNumbers *values() const { return values_.get(); }
+    const SessionSequenceValues *values() const { return values_.get(); }
     // Whether some server connection may still hold sequence values of this session.
     bool any_on_servers() const { return on_servers_; }
 
@@ -70,15 +70,15 @@ class SessionSequences {
     static void unpin(Session &session);
 
   private:
-    DrawnNumbers &make_values();
+    SessionSequenceValues &make_values();
     SequenceClaim claim_values(Session &session, uint32_t effects, const StatementRef &statement,
                                std::string_view text);
     SequenceClaim refresh(Session &session, bool asks, const StatementRef &statement, std::string_view text);
-    SequenceClaim restore(Session &session, Asked asked, std::string unsearched);
+    SequenceClaim restore(Session &session, SequenceReads asked, std::string unsearched);
     SequenceNumbers still_valid(const Session &session) const;
     void note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text);
 
-    std::unique_ptr<DrawnNumbers> values_;
+    std::unique_ptr<SessionSequenceValues> values_;
     uint32_t uses_ = 0; // how many transactions may have advanced a sequence
     bool on_servers_ = false;
     bool reading_ = false; // the current statement calls currval() or lastval()
@@ -95,13 +95,13 @@ bool sequences_pin_session(const Session &session);
 uint32_t release_unproven_pin(Session &session, uint32_t effects);
 
 // -- Restoring values on a server (restored_sequences.cpp).
-Asked values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
-                             std::string &unsearched);
+SequenceReads values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
+                                     std::string &unsearched);
 
 // Returns one Query that yields one row, for a server process that has no sequence values. An open transaction stays as
 // it was. Restarting a sequence needs a lock, which waits for all open transactions that have used the sequence, and
 // blocks other sessions meanwhile. So the query waits a few milliseconds at a time, and retries for one second.
-std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, bool in_transaction);
+std::string restore_sequences_query(const SequenceNumbers &numbers, SequenceReads asked, bool in_transaction);
 
 struct RestoreResult {
     bool last = true;       // lastval() is right; if false, the query ran DISCARD SEQUENCES, so currval() fails too
@@ -110,6 +110,6 @@ struct RestoreResult {
     bool temporary = false; // the value of lastval() comes from a temporary sequence
 };
 
-std::optional<RestoreResult> read_restored_numbers(std::string_view text);
+std::optional<RestoreResult> parse_restore_result(std::string_view text);
 
 } // namespace pgbalancer

@@ -100,16 +100,16 @@ struct Interrupted {
 Interrupted interrupted(const Session &session, const ServerConnection &server, const Owed &owed) {
     const Traces &traces = session.this_lease.traces;
     // Whether a COMMIT or ROLLBACK tag proves that the transaction ended. ROLLBACK TO has the same tag as ROLLBACK.
-    using ToldEnd = ServerConnection::ToldEnd;
+    using ReportedEnd = ServerConnection::ReportedEnd;
     const bool over_by_tag =
         traces.has_sent(kSentEnds) && !traces.may(kChain) && !traces.has_sent(sent_kind(StatementKind::savepoint));
     // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding back a ReadyForQuery
     // with status 'I'. The server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
-    const bool ended = over_by_tag && server.told_end() == ToldEnd::last && !owed.work;
+    const bool ended = over_by_tag && server.reported_end() == ReportedEnd::last && !owed.work;
     const bool holds_ready = session.this_lease.own_query.held_ready() != 0;
     const bool over = ended || (holds_ready && server.transaction_status() == 'I');
     // Statements that ran after the transaction's end, up to Sync, were a separate transaction.
-    const bool another = over_by_tag && server.told_end() == ToldEnd::before;
+    const bool another = over_by_tag && server.reported_end() == ReportedEnd::before;
 
     Interrupted was;
     was.in_block =
@@ -120,10 +120,10 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
     was.ends_block = owed.any && traces.has_sent(kSentPlainEnds) && !traces.may(kChain);
     was.rolls_back = was.failed || traces.has_sent(sent_kind(StatementKind::rollback));
     // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
-    was.several = traces.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
+    was.several = traces.has_sent(kSentSeveral) && owed.any && (owed.work || server.reported_end() == ReportedEnd::no);
     // A Query is committed when the last of its statements is answered.
-    const bool completed =
-        server.told_end() != ToldEnd::no || server.completed() >= (owed.one ? traces.query_size() : uint32_t{1});
+    const bool completed = server.reported_end() != ReportedEnd::no ||
+                           server.completed() >= (owed.one ? traces.query_size() : uint32_t{1});
     was.loss = decide_loss({.pinned = session.pins() != kNotPinned,
                             .probing = owed.probing || (ended && !was.rolls_back),
                             .in_block = was.in_block,
@@ -133,7 +133,7 @@ Interrupted interrupted(const Session &session, const ServerConnection &server, 
                             .copying = server.copying_in(),
                             .several = was.several,
                             .completed = completed,
-                            .farewell = server.farewell(),
+                            .termination = server.termination(),
                             .sent = traces.sent(),
                             .effects = traces.effects()});
     if (over && was.loss != Loss::session) {
@@ -172,11 +172,11 @@ void lose_transaction(Session &session, const Interrupted &was) {
 // Records the loss for a client that awaits no reply. The client's next statement gets the error.
 void remember_loss(Session &session, const Interrupted &was) {
     switch (was.loss) {
-    case Loss::unknown: session.transaction.lose(VirtualTransaction::State::doubtful_batch); break;
+    case Loss::unknown: session.transaction.lose(DeferredTransaction::State::doubtful_batch); break;
     case Loss::rolled_back:
         if (!was.failed) {
-            session.transaction.lose(was.in_block ? VirtualTransaction::State::lost
-                                                  : VirtualTransaction::State::lost_batch);
+            session.transaction.lose(was.in_block ? DeferredTransaction::State::lost
+                                                  : DeferredTransaction::State::lost_batch);
         }
         break;
     case Loss::unnoticed:
@@ -231,7 +231,7 @@ void send_owed_replies(Session &session, const ServerConnection &server, const L
         if (!std::exchange(has_error, true)) {
             if (loss == Loss::terminated) {
                 bump(session.worker.counters().errors);
-                append_error_as(out, "ERROR", server.last_words());
+                append_error_as(out, "ERROR", server.fatal_error());
             } else {
                 append_loss(session, out, loss);
             }
@@ -283,7 +283,7 @@ void on_server_lost(Session &session, const ServerConnection &server) {
     }
     const Owed owed(server.expected());
     if (const std::string *read = server.unanswered_read();
-        read != nullptr && owed.one && session.pins() == kNotPinned && server.farewell() != Farewell::alone) {
+        read != nullptr && owed.one && session.pins() == kNotPinned && server.termination() != Termination::alone) {
         const std::string batch = *read;
         run_again(session, batch, server.given_up());
         return;
@@ -368,11 +368,11 @@ Loss decide_loss(const LossView &view) {
         return Loss::aborted;
     }
     const bool may_be_done = view.in_block ? commits && wrote : commits || (wrote && !view.copying);
-    const bool undone = view.farewell != Farewell::none && !view.completed;
+    const bool undone = view.termination != Termination::none && !view.completed;
     if (commits_inside || (may_be_done && !undone)) {
         return Loss::unknown;
     }
-    return view.farewell == Farewell::alone ? Loss::terminated : Loss::rolled_back;
+    return view.termination == Termination::alone ? Loss::terminated : Loss::rolled_back;
 }
 
 // -- What the session does after the loss.

@@ -6,7 +6,7 @@
 //
 // decide_loss() is pure. The client then gets every reply that it is owed, as PostgreSQL would send it: one error per
 // batch or Query, and one ReadyForQuery per Query or Sync. A client that awaits no reply gets the error with its next
-// statement (VirtualTransaction::State::lost). Messages that were not sent yet stay in the buffer and are handled
+// statement (DeferredTransaction::State::lost). Messages that were not sent yet stay in the buffer and are handled
 // normally.
 #pragma once
 
@@ -50,10 +50,10 @@ bool may_have_written(SentKinds sent, uint32_t effects);
 bool may_commit(SentKinds sent);
 
 // What the server process reported before the connection ended.
-enum class Farewell : uint8_t {
-    none,            // nothing, or a crash
-    with_its_server, // the process was terminated, as all are when the server shuts down
-    alone,           // the process was terminated on purpose, and the server keeps running
+enum class Termination : uint8_t {
+    none,                 // nothing, or a crash
+    with_server_shutdown, // the process was terminated, as all are when the server shuts down
+    alone,                // the process was terminated on purpose, and the server keeps running
 };
 // Whether the work in progress is committed even if the client leaves now. PostgreSQL finishes what it has received
 // completely, and then rolls back an open transaction. `complete` means that the server waits for no more input.
@@ -69,13 +69,13 @@ struct LossView {
     bool copying = false;   // the client has not ended its COPY … FROM STDIN
     bool several = false;   // the client waits for more than one transaction
     bool completed = false; // a statement that commits on completion was answered, but ReadyForQuery is missing
-    Farewell farewell = Farewell::none;
+    Termination termination = Termination::none;
     SentKinds sent = 0;   // the statements since the transaction began
     uint32_t effects = 0; // the effects of those statements
 };
 
 // append_loss() writes the error for the client: at once if the client waits for a reply, otherwise at its
-// next statement, through VirtualTransaction::lose(). LISTEN and LOCK do not count as writes.
+// next statement, through DeferredTransaction::lose(). LISTEN and LOCK do not count as writes.
 enum class Loss : uint8_t {
     unnoticed,   // the session continues on another connection
     finished,    // the statement's outcome is certain: ROLLBACK, or COMMIT where nothing was written

@@ -47,7 +47,7 @@ bool is_unauthenticated(const Session &session) { return session.phase() <= Phas
 } // namespace
 
 ServingWorker::ServingWorker(WorkerContext context)
-    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().bell), tls_queue_(*this) {}
+    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().wakeup), tls_queue_(*this) {}
 
 ServingWorker::~ServingWorker() {
     for (auto &session : sessions_) {
@@ -64,20 +64,20 @@ void ServingWorker::start_serving() {
     changes_ = write_lease().watched() ? kNeverSeen : applied_;
     look_at_nodes();
     if (write_lease().watched()) {
-        write_lease().look();
+        write_lease().refresh();
     }
-    pools_.unannounced().start();
+    pools_.held_replies().start();
 }
 
 void ServingWorker::look_at_nodes() {
     topology().refresh(shared(), config(), true);
     pools_.on_nodes_changed();
-    pools_.take_up_hold();
+    pools_.refresh_hold();
 }
 
 void ServingWorker::apply_changes() {
     if (write_lease().watched()) {
-        write_lease().look();
+        write_lease().refresh();
         if (applied_ == shared().changes()) {
             return;
         }
@@ -89,8 +89,8 @@ void ServingWorker::apply_changes() {
     if (version != topology().version()) {
         pools_.on_nodes_changed();
     }
-    pools_.expire_unwanted();
-    pools_.take_up_hold();
+    pools_.replace_postponed();
+    pools_.refresh_hold();
 }
 
 void ServingWorker::on_write_lease() {
@@ -100,7 +100,7 @@ void ServingWorker::on_write_lease() {
     if (held) { // the primary may have changed, and waiting sessions must not be sent to the old one
         pools_.on_nodes_changed();
     }
-    pools_.take_up_hold();
+    pools_.refresh_hold();
     if (held) {
         pools_.thaw();
     } else {
@@ -122,7 +122,7 @@ void ServingWorker::on_looked_up(uint32_t session, uint64_t identity, const std:
     }
 }
 
-void ServingWorker::on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) {
+void ServingWorker::on_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) {
     if (Session *asker = find({session, identity})) {
         asker->login.on_checked(*asker, answer);
         to_clients().flush();
@@ -241,13 +241,13 @@ void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
 
 std::unique_ptr<Login> ServingWorker::make_login(const PeerAddress &address, bool has_asked_for_tls) {
     auto login = has_asked_for_tls ? Login::after_request(address) : std::make_unique<Login>(address);
-    login->enter(std::make_unique<DoorPlace>(shared(), index(), address, now_ms()));
+    login->take_slot(std::make_unique<LoginSlot>(shared(), index(), address, now_ms()));
     return login;
 }
 
 std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &address) {
     const int most = config().max_login_connections_per_address;
-    if (most == 0 || clients_at_door(shared(), address) < static_cast<uint64_t>(most)) {
+    if (most == 0 || clients_logging_in(shared(), address) < static_cast<uint64_t>(most)) {
         return std::nullopt;
     }
     note_refusal("max_login_connections_per_address", address);
@@ -262,7 +262,7 @@ bool ServingWorker::are_login_slots_full() {
 
 bool ServingWorker::is_full() {
     return are_login_slots_full() ||
-           shared().places_taken(kAllClients) >= static_cast<uint32_t>(config().max_client_conn);
+           shared().clients_in_slot(kAllClients) >= static_cast<uint32_t>(config().max_client_conn);
 }
 
 bool ServingWorker::has_login_slot() {
@@ -278,7 +278,7 @@ bool ServingWorker::evict_slow_login(bool counted) {
         next_to_evict_ = (next_to_evict_ + 1) % sessions_.size();
         Session *session = sessions_[next_to_evict_].get();
         if (session != nullptr && is_unauthenticated(*session) &&
-            now_ms() - session->login.came_ms() >= kSlowClientMs &&
+            now_ms() - session->login.connected_ms() >= kSlowClientMs &&
             (!counted || session->phase() >= Phase::authenticating)) {
             note_refusal(counted ? "max_client_conn" : "max_login_connections", PeerAddress());
             session->end(too_many_logins());
@@ -289,11 +289,11 @@ bool ServingWorker::evict_slow_login(bool counted) {
 }
 
 void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) {
-    bump(counters().door_refusals);
+    bump(counters().login_limit_refusals);
     if (refusals_.allow()) {
         log_at(LogLevel::warning, "{} reached: refused a client{}{} before login ({} refused so far)", limit,
                address.is_local_socket() ? "" : " from ", address.is_local_socket() ? "" : address.text().c_str(),
-               counters().door_refusals.load(std::memory_order_relaxed));
+               counters().login_limit_refusals.load(std::memory_order_relaxed));
     }
 }
 

@@ -93,7 +93,7 @@ class ServingWorker : public Worker {
     void on_write_lease() override;
     void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;
     void on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) override;
-    void on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) override;
+    void on_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) override;
 
   protected:
     explicit ServingWorker(WorkerContext context);

@@ -68,7 +68,7 @@ void Session::on_blocked() {
 }
 
 void Session::on_io(short what) {
-    if (what == EV_READ && read_with_others(worker.turn_receives())) {
+    if (what == EV_READ && join_read_batch(worker.turn_receives())) {
         return;
     }
     if ((what & EV_WRITE) != 0 && (blocked() || phase_ == Phase::closing)) {
@@ -79,7 +79,7 @@ void Session::on_io(short what) {
         activity_ms_ = worker.now_ms();
         if (!blocked()) {
             if (phase_ == Phase::closing) {
-                if (has_left()) {
+                if (is_flushed()) {
                     close();
                 }
                 return;
@@ -123,7 +123,7 @@ void Session::on_received(const char *bytes, ssize_t result) {
     const bool takes = is_open() && !broken();
     if (takes && result > 0) {
         receive({bytes, static_cast<size_t>(result)}); // buffers the bytes if the session must wait by now
-        if (reads_much() && is_open()) {
+        if (last_read_was_large() && is_open()) {
             read_some();
         }
     } else if (takes && result != -EINTR && buffer.can_proceed()) {
@@ -195,7 +195,7 @@ void Session::resume(Wait reason) {
     if (!buffer.end_wait(reason) || !buffer.can_proceed() || !is_open()) {
         return;
     }
-    buffer.go_on();
+    buffer.resume();
     process_buffered();
     if (phase_ != Phase::closed) {
         update_interest();
@@ -362,7 +362,7 @@ void Session::on_client_gone() {
     }
     worker.to_clients().flush(); // send the answers that are already queued
     send_at_once();
-    if ((blocked() || !has_left()) && !broken()) {
+    if ((blocked() || !is_flushed()) && !broken()) {
         end_with({}); // the client may still be reading, so close only after the output is sent
         return;
     }
@@ -435,7 +435,7 @@ void Session::close() {
     io_.disarm();
     if (tls_ != nullptr) {
         if (!blocked()) { // with output pending, the TLS close alert would land in the middle of a record
-            tls_->say_goodbye();
+            tls_->send_close_notify();
         }
         tls_.reset();
         drop(worker.counters().tls_clients);
@@ -468,10 +468,10 @@ void Session::end_with(std::string_view messages) {
     if (ServerConnection *server = detach()) {
         server->abandon();
     }
-    if ((!blocked() && has_left()) || broken()) {
+    if ((!blocked() && is_flushed()) || broken()) {
         // Drain the client's input. Closing with unread bytes sends a reset, which can overtake the last message.
         if (tls_ != nullptr) {
-            tls_->say_goodbye();
+            tls_->send_close_notify();
         }
         shutdown(fd_.get(), SHUT_WR);
         char rest[4096];

@@ -62,8 +62,8 @@ class Session final : public Endpoint {
     ClientBuffer buffer;
     ClientSettings settings;
     ClientStatements statements; // as they will be once the server has run all messages sent so far
-    VirtualTransaction transaction;
-    Destination destination;
+    DeferredTransaction transaction;
+    NodeChoice destination;
     Lease this_lease; // has its default values between leases
     SessionSequences sequences;
     LocalErrors errors;

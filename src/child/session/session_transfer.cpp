@@ -23,13 +23,13 @@ struct PlainState {
     int64_t waiting_since_ms; // since when the session waits for a server connection; 0 if it does not wait
     RouteSession route;
     Registration::Transferred registration;
-    uint64_t nodes;      // the Topology::nodes_generation() for which route.chosen is valid; 0 if it is outdated
-    bool asks_sequences; // the session's application is known to call currval() or lastval()
-    bool has_own;        // `settings` and `ticket` are in use
+    uint64_t nodes;             // the Topology::nodes_generation() for which route.chosen is valid; 0 if it is outdated
+    bool reads_sequence_values; // the session's application is known to call currval() or lastval()
+    bool has_own;               // `settings` and `ticket` are in use
     PoolerSettings settings;
     CommitTicket ticket;
-    EncryptionTerms encryption; // describes the kernel's TLS connection; empty without TLS
-    bool logging_in;            // the login waits for a server connection, which supplies the parameters to report
+    TlsDescription encryption; // describes the kernel's TLS connection; empty without TLS
+    bool logging_in;           // the login waits for a server connection, which supplies the parameters to report
 };
 
 // Serializes a session's state. Stops copying text beyond `most` bytes; take() then returns an empty string.
@@ -135,16 +135,16 @@ class StateReader {
 // that only this worker knows: state on a server connection, OpenSSL's state, or custom settings. A session that waits
 // for a server connection can move, because its message is simply handled again, as in look_again().
 bool SessionTransfer::may_leave(Session &session) {
-    const bool waits_only =
-        session.buffer.waits_only_for(Wait::lease) && session.worker.pools().away_since_ms(session.wanted_node()) == 0;
+    const bool waits_only = session.buffer.waits_only_for(Wait::lease) &&
+                            session.worker.pools().unavailable_since_ms(session.wanted_node()) == 0;
     const bool idle = (session.phase() == Phase::ready || (session.phase() == Phase::login && waits_only)) &&
                       session.server() == nullptr && session.transaction.none() && !session.blocked() &&
                       !session.waits_to_send() &&
                       (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) &&
                       !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
                       session.buffer.rest() == 0 && !session.destination.is_retried();
-    return idle && (session.tls_ == nullptr || session.tls_->terms() != nullptr) && session.pins() == kNotPinned &&
-           !session.sequences.any_on_servers() && !session.statements.real_names() &&
+    return idle && (session.tls_ == nullptr || session.tls_->kernel_description() != nullptr) &&
+           session.pins() == kNotPinned && !session.sequences.any_on_servers() && !session.statements.real_names() &&
            !session.settings.requires_startup_settings() && !session.settings.chose_role() &&
            session.statements.named().size() <= kMostStatements && session.statements.settled() &&
            !session.settings.has_custom();
@@ -155,19 +155,20 @@ std::string SessionTransfer::serialize(Session &session, size_t most) {
     const PeerSocket *proxied = session.worker.proxied().find(session.index());
     const PoolerOptions::State *own = session.options.state();
     const bool chosen = session.destination.memory().chosen_version == session.worker.topology().version();
-    out.plain(PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
-                         .proxied = proxied != nullptr,
-                         .activity_ms = session.activity_ms(),
-                         .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
-                         .route = session.destination.memory(),
-                         .registration = session.registration.transferred(),
-                         .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
-                         .asks_sequences = session.database().sequence_askers.has_asked(session.settings.at_start()),
-                         .has_own = own != nullptr,
-                         .settings = own ? own->settings : PoolerSettings(),
-                         .ticket = own ? own->ticket : CommitTicket(),
-                         .encryption = session.tls_ != nullptr ? *session.tls_->terms() : EncryptionTerms(),
-                         .logging_in = session.phase() == Phase::login});
+    out.plain(
+        PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
+                   .proxied = proxied != nullptr,
+                   .activity_ms = session.activity_ms(),
+                   .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
+                   .route = session.destination.memory(),
+                   .registration = session.registration.transferred(),
+                   .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
+                   .reads_sequence_values = session.database().sequence_readers.has_asked(session.settings.at_start()),
+                   .has_own = own != nullptr,
+                   .settings = own ? own->settings : PoolerSettings(),
+                   .ticket = own ? own->ticket : CommitTicket(),
+                   .encryption = session.tls_ != nullptr ? *session.tls_->kernel_description() : TlsDescription(),
+                   .logging_in = session.phase() == Phase::login});
     out.text(session.pool()->database());
     out.text(session.pool()->user());
     out.text(session.login.client_user() ? *session.login.client_user() : std::string());
@@ -268,8 +269,8 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     session.registration.show();
     session.pool()->session_added();
     session.worker.pools().check_standbys(*session.pool());
-    if (plain.asks_sequences) {
-        session.database().sequence_askers.note_question(session.settings.at_start());
+    if (plain.reads_sequence_values) {
+        session.database().sequence_readers.note_question(session.settings.at_start());
     }
     for (const std::string_view name : custom) {
         (void)session.database().add_custom_setting(std::string(name)); // if the list is full, setting this name pins

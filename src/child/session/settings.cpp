@@ -55,7 +55,7 @@ std::string in_ascii(std::string_view name, int version) {
 // Takes over what a login trigger has done on the server connection.
 [[gnu::cold]] void take_login_state(Session &session) {
     ServerConnection &server = *session.server();
-    session.settings.follow_login_trigger(server.established().login_settings());
+    session.settings.follow_login_trigger(server.connection_settings().login_settings());
     if (server.inspection().login_left_state) {
         server.mark_stale();
         session.set_pins(session.pins() | (session.destination.is_read() ? kNotPinned : kPinnedByUnknown));
@@ -95,7 +95,7 @@ bool send_settings_ahead(Session &session) {
 // Records the names of the custom settings in a statement, because a probe can read them only by name.
 void note_custom_settings(Session &session, const Classification &what, std::string_view text) {
     for (std::string &name : custom_settings_in(what, text)) {
-        if (session.pins() != kNotPinned || session.server()->established().distrusts_settings()) {
+        if (session.pins() != kNotPinned || session.server()->connection_settings().distrusts_settings()) {
             session.server()->note_custom_setting(name); // there may be no later probe to record this name
         }
         if (!session.database().add_custom_setting(std::move(name))) {
@@ -117,8 +117,8 @@ void note_setting(Session &session, const Classification &what, uint32_t effects
                            session.this_lease.traces.effects() == effects;
         setting = std::make_unique<PendingSetting>();
         const std::string bare = first && !what.name.empty() ? without_comments(text) : std::string();
-        setting->alone = first && tells_what_it_sets(what, effects, bare, session.settings.has_role()) &&
-                         ((effects & kResets) == 0 || !session.server()->established().has_login_settings());
+        setting->alone = first && is_simple_set(what, effects, bare, session.settings.has_role()) &&
+                         ((effects & kResets) == 0 || !session.server()->connection_settings().has_login_settings());
         if (setting->alone) {
             setting->name = what.name;
             setting->statement = (effects & kResets) == 0 ? bare : std::string();

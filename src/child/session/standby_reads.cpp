@@ -80,22 +80,22 @@ void learn_refusal(Session &session, std::string_view batch) {
 Refusal refusal_of(std::string_view sqlstate) {
     // 25006: read-only. 0A000: not supported in recovery or for unlogged relations. 55000: not possible in recovery.
     if (sqlstate == "25006" || sqlstate == "0A000" || sqlstate == "55000") {
-        return Refusal::lasting;
+        return Refusal::permanent;
     }
     // The read conflicts with WAL replay.
     if (sqlstate == "40001" || sqlstate == "40P01") {
-        return Refusal::passing;
+        return Refusal::temporary;
     }
     // The server is shutting down or starting. Cancel requests and timeouts have 57014, and do not match.
     if (sqlstate.starts_with("57P")) {
-        return Refusal::passing;
+        return Refusal::temporary;
     }
     const std::string_view sqlclass = sqlstate.substr(0, 2);
     // Errors about names (42, 3D, 3F) may mean that the standby's catalog lags. Connection, resource, system and
     // internal errors (08, 53, 58, XX) are problems of that server alone.
     for (const std::string_view its_own : {"42", "3D", "3F", "08", "53", "58", "XX"}) {
         if (sqlclass == its_own) {
-            return Refusal::passing;
+            return Refusal::temporary;
         }
     }
     return Refusal::none;
@@ -260,7 +260,7 @@ void run_on_primary(Session &session, ServerConnection &server) {
     if (guard.completed() > 0) {
         note_standby_read(session, server);
     }
-    if (guard.why() == Refusal::lasting) {
+    if (guard.why() == Refusal::permanent) {
         learn_refusal(session, std::string_view(guard.batch()).substr(answered));
     }
     session.buffer.put_back(guard.rest(session.settings.lex_rules(), session.settings.uses_utf8()), left);

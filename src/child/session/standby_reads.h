@@ -1,6 +1,6 @@
 // standby_reads.h: running a read on a standby, and retrying it on the primary.
 //
-// A lease on a standby covers one Query, or one batch up to Sync, that only reads (Destination::is_read()). The lease
+// A lease on a standby covers one Query, or one batch up to Sync, that only reads (NodeChoice::is_read()). The lease
 // ends with ReadyForQuery, even if the client is in a transaction, and no later message is sent before that. If the
 // standby cannot run the read, its messages return to the front of the input, and run on the primary (run_on_primary).
 #pragma once
@@ -20,9 +20,9 @@ class Session;
 
 // What a standby's error means for the read that caused it.
 enum class Refusal : uint8_t {
-    none,    // not specific to the standby, such as a data error, a cancel request or a timeout
-    passing, // a temporary problem of the standby; the primary may succeed
-    lasting, // the statement will never run on a standby
+    none,      // not specific to the standby, such as a data error, a cancel request or a timeout
+    temporary, // a temporary problem of the standby; the primary may succeed
+    permanent, // the statement will never run on a standby
 };
 Refusal refusal_of(std::string_view sqlstate);
 
@@ -53,7 +53,7 @@ class ReadGuard {
     // Holds a reply back. Returns false if the held replies would exceed kMaxHeldBytes.
     [[nodiscard]] bool hold(std::string_view message);
     std::string_view held() const { return held_; }
-    void let_go() {
+    void release() {
         state_ = State::passing;
         held_.clear();
     }

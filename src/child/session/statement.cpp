@@ -189,7 +189,7 @@ bool Session::must_wait(char type) {
         return true;
     }
     // During a hold, a pinned session keeps its server connection, but starts nothing new on it.
-    if (server_ != nullptr && worker.pools().bars(server_->node()) && !server_->busy() && !server_->mid_reply() &&
+    if (server_ != nullptr && worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply() &&
         starts_work(type)) {
         waiting_since_ms_ = worker.now_ms();
         buffer.await(Wait::hold);

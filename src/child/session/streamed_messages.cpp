@@ -129,7 +129,7 @@ size_t on_large_message(Session &session, MessageHeader header, std::string_view
         if (data[kHeaderBytes] == '\0') {
             note = session.server()->change_unnamed(session.statements.unnamed(), {.exists = true, .statement = {}});
             session.statements.remove({});
-            session.statements.unnamed().materialised = true;
+            session.statements.unnamed().has_client_name = true;
         }
         session.server()->expect(Reply::parse, Purpose::client, note);
     } else {

@@ -46,18 +46,18 @@ void limit_waiting(Session &session, int64_t now_ms) {
     const Config &config = session.worker.config();
     const Pools &pools = session.worker.pools();
     const int64_t away =
-        pools.away_since_ms(session.server() != nullptr ? session.server()->node() : session.wanted_node());
-    const int64_t since_ms = std::max(session.waiting_since_ms(), away != 0 ? away : pools.back_since_ms());
+        pools.unavailable_since_ms(session.server() != nullptr ? session.server()->node() : session.wanted_node());
+    const int64_t since_ms = std::max(session.waiting_since_ms(), away != 0 ? away : pools.available_since_ms());
     const auto too_long = [&](std::chrono::milliseconds limit) {
-        return is_over(now_ms, since_ms, limit) || now_ms - since_ms >= session.options.now().most_wait_ms;
+        return is_over(now_ms, since_ms, limit) || now_ms - since_ms >= session.options.now().max_wait_ms;
     };
     const auto expired = [&](const char *limit) {
-        const bool own = now_ms - since_ms >= session.options.now().most_wait_ms;
+        const bool own = now_ms - since_ms >= session.options.now().max_wait_ms;
         return fmt::format("The session waited as long as {} allows.", own ? "pgbalancer.max_wait" : limit);
     };
     if (away != 0) {
         if (too_long(config.failover_hold_timeout)) {
-            session.give_up_waiting(pools.why_away(expired("failover_hold_timeout")));
+            session.give_up_waiting(pools.unavailable_error(expired("failover_hold_timeout")));
         }
     } else if (too_long(config.query_wait_timeout)) {
         session.give_up_waiting(
@@ -140,8 +140,8 @@ bool at_boundary(const Session &session) {
 // For shutdown: whether the session waits for a pause to end, or for a node that no running operation brings back.
 bool waits_in_vain(const Session &session) {
     return is_kept_waiting(session) &&
-           session.worker.pools().stays_away(session.server() != nullptr ? session.server()->node()
-                                                                         : session.wanted_node());
+           session.worker.pools().stays_unavailable(session.server() != nullptr ? session.server()->node()
+                                                                                : session.wanted_node());
 }
 
 // Enforces the time limits. The worker calls this at every tick.
@@ -152,7 +152,7 @@ void check_limits(Session &session, int64_t now_ms) {
     case Phase::startup:
     case Phase::handshake:
     case Phase::authenticating:
-        if (is_over(now_ms, session.login.came_ms(), config.authentication_timeout)) {
+        if (is_over(now_ms, session.login.connected_ms(), config.authentication_timeout)) {
             log_at(LogLevel::info, "session {}: client {} did not authenticate in time", session.index(),
                    session.client_address());
             session.close(); // like PostgreSQL, without an error message

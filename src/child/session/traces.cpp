@@ -37,7 +37,7 @@ bool changes_parse_context(const Classification &what, uint32_t effects, std::st
 
 std::set<uint64_t> defaults_keys(const Classification &what) {
     if (what.kind != StatementKind::ddl || what.concerned.empty()) {
-        return {SharedState::kEverybody};
+        return {SharedState::kAllNames};
     }
     std::set<uint64_t> keys;
     std::ranges::transform(what.concerned, std::inserter(keys, keys.end()), SharedState::name_key);
@@ -210,7 +210,7 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     note_parse_context(session, what, effects, text);
     note_commit_prepared(session, what.kind);
     if (what.writes_relations || (effects & kRunsCode) != 0) {
-        session.server()->drawn_here().note_writer(session.identity());
+        session.server()->sequence_state().note_writer(session.identity());
     }
     if (effects == 0) {
         return;
@@ -358,7 +358,7 @@ void publish_altered_defaults(Session &session) {
     if (session.this_lease.pending) {
         for (const uint64_t key : std::exchange(session.this_lease.pending->altered_defaults, {})) {
             session.worker.shared().renew(Renewal::role, key);
-            if (key == SharedState::kEverybody) { // pg_reload_conf() is among these statements
+            if (key == SharedState::kAllNames) { // pg_reload_conf() is among these statements
                 session.worker.shared().note_server_reload();
                 // At once, since the client's next read may have arrived already.
                 session.worker.topology().note_server_reload();

@@ -235,8 +235,8 @@ void Database::add_settings_of_functions(const std::vector<std::string> &names) 
     }
 }
 
-bool Database::asks_sequences(const ParameterSetRef &startup) const {
-    return facts.asks_sequences() || sequence_askers.all_read() || sequence_askers.has_asked(startup);
+bool Database::reads_sequence_values(const ParameterSetRef &startup) const {
+    return facts.reads_sequence_values() || sequence_readers.all_read() || sequence_readers.has_asked(startup);
 }
 
 } // namespace pgbalancer

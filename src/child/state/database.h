@@ -153,11 +153,11 @@ struct Database {
     void add_settings_of_functions(const std::vector<std::string> &names);
     bool too_many_settings = false; // functions set more than a probe can ask for
     FunctionWatch functions;
-    SequenceReaders sequence_askers;
+    SequenceReaders sequence_readers;
     SequenceSources sequence_sources;
     // Whether a session with these startup settings may call currval() or lastval(): another session with the same
     // settings (the same application) has done so, or an object in the catalog calls them.
-    bool asks_sequences(const ParameterSetRef &startup) const;
+    bool reads_sequence_values(const ParameterSetRef &startup) const;
 };
 
 } // namespace pgbalancer

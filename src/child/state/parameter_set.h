@@ -39,7 +39,7 @@ class ParameterSet {
     bool empty() const { return entries_.empty(); }
     // For a set of settings: those that affect how a statement's names and literals are parsed, joined into one string.
     // Sets that agree in these settings have the same string.
-    const std::string &meaning() const { return parse_context_; }
+    const std::string &parse_context() const { return parse_context_; }
     // For a set of settings: its default_transaction_isolation, or `unspecified` if the set has none.
     TransactionIsolation default_isolation() const { return default_isolation_; }
 
@@ -123,7 +123,7 @@ std::string quote_literal(std::string_view text);
 // Quotes bytes of a startup packet with hex escapes, so that the server does not convert them from client_encoding.
 std::string unconverted_literal(std::string_view bytes);
 std::string quote_setting_name(std::string_view name);
-// Whether the setting is part of ParameterSet::meaning(). `name` must be in lower case.
+// Whether the setting is part of ParameterSet::parse_context(). `name` must be in lower case.
 bool affects_parsing(std::string_view name);
 // Returns the statement that sets a parameter. `value` has the form that PostgreSQL prints, or accepts at startup.
 std::string setting_statement(std::string_view name, std::string_view value);

@@ -134,11 +134,11 @@ void ServerStatements::set_shape(const PreparedStatement &statement, uint64_t sh
     }
 }
 
-void ServerStatements::reserve(const PreparedStatement &statement, uint64_t meaning) {
+void ServerStatements::reserve(const PreparedStatement &statement, uint64_t parse_context) {
     const auto at = nodes_.find(statement.id());
-    if (at != nodes_.end() && at->second.prepared.reserved_for != meaning) {
+    if (at != nodes_.end() && at->second.prepared.reserved_for != parse_context) {
         Prepared &prepared = at->second.prepared;
-        prepared.reserved_for = meaning;
+        prepared.reserved_for = parse_context;
         prepared.reserved_version = std::exchange(prepared.version, 0);
     }
 }
@@ -232,7 +232,7 @@ void UnnamedChanges::take_back(size_t count, Lost lost, ClientStatement &clients
         changes_.front().servers = std::move(servers_before);
         return;
     }
-    clients.materialised = clients_before.exists && !clients_before.statement;
+    clients.has_client_name = clients_before.exists && !clients_before.statement;
     clients.statement = std::move(clients_before.statement);
     clients.version = clients_before.version;
     clients.shape = clients_before.shape;
@@ -268,7 +268,7 @@ namespace {
 
 bool named_before(const NamedStatement &statement, std::string_view name) { return statement.name < name; }
 
-bool is_settled(const NamedStatement &named) { return !named.materialised && !named.closed && named.undecided == 0; }
+bool is_settled(const NamedStatement &named) { return !named.has_client_name && !named.closed && named.undecided == 0; }
 
 } // namespace
 
@@ -321,7 +321,7 @@ void ClientStatements::put_back(NamedStatement &&before) {
     }
 }
 
-bool ClientStatements::settled() const { return !unnamed_.materialised && std::ranges::all_of(named_, is_settled); }
+bool ClientStatements::settled() const { return !unnamed_.has_client_name && std::ranges::all_of(named_, is_settled); }
 
 void ClientStatements::decided(std::string_view name, uint32_t note) {
     NamedStatement *named = find_named(name);
@@ -334,15 +334,15 @@ void ClientStatements::decided(std::string_view name, uint32_t note) {
     }
 }
 
-void ClientStatements::failed(const Note &parse) {
+void ClientStatements::failed(const ReplyNote &parse) {
     if (!parse.materialise) {
         remove(parse.name);
     } else if (NamedStatement *named = find_named(parse.name)) {
-        named->materialised = false;
+        named->has_client_name = false;
     }
 }
 
-void ClientStatements::kept(const Note &close) {
+void ClientStatements::kept(const ReplyNote &close) {
     if (close.statement) {
         NamedStatement named(close.name, close.statement);
         named.shape = close.shape;
@@ -351,24 +351,24 @@ void ClientStatements::kept(const Note &close) {
     }
 }
 
-void ClientStatements::described(const Note &note, uint64_t shape) {
+void ClientStatements::described(const ReplyNote &note, uint64_t shape) {
     ClientStatement *known = note.unnamed ? &unnamed_ : find_named(note.name);
     if (known != nullptr && known->statement == note.statement) {
         known->shape = shape;
     }
 }
 
-void StatementsHere::use_private_context() {
+void LeaseStatements::use_private_context() {
     const uint64_t number = random_u64();
     private_context_ = std::make_unique<std::string>(1, kPrivateMark);
     private_context_->append(reinterpret_cast<const char *>(&number), sizeof number);
 }
 
-uint32_t StatementsHere::version_of(const ClientStatement &known) const {
+uint32_t LeaseStatements::version_of(const ClientStatement &known) const {
     return !private_context_ || known.statement->settings() == *private_context_ ? known.version : 0;
 }
 
-StatementsHere::Need StatementsHere::need_of(const ClientStatement &known, There there) {
+LeaseStatements::Need LeaseStatements::need_of(const ClientStatement &known, OnServer there) {
     // After a comparison, version 0 is enough, because the statement was just parsed for this use.
     const uint32_t enough = std::exchange(compared_, nullptr) == &*known.statement ? 0 : known.version;
     if (!there.exists || there.version < enough) {

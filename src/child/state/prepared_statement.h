@@ -101,7 +101,7 @@ class PreparedStatementTable {
 
     // What a Parse depends on besides its text.
     struct Context {
-        std::string_view settings; // the session's parsing settings (ParameterSet::meaning)
+        std::string_view settings; // the session's parsing settings (ParameterSet::parse_context)
         LexRules rules;
         uint64_t catalog_generation; // grows with DDL seen by any worker
         int64_t now_ms;
@@ -137,7 +137,7 @@ struct ClientStatement {
     PreparedStatementRef statement;
     uint64_t shape = 0; // ShapeHash of the description that the client has seen; 0 if it has seen none
     uint32_t version = 0;
-    bool materialised = false; // exists on the leased server connection under the client's own name
+    bool has_client_name = false; // exists on the leased server connection under the client's own name
 
     ClientStatement() = default;
     // Refers to a statement that the client has just parsed.
@@ -176,8 +176,8 @@ class ServerStatements {
         uint64_t reserved_for = 0;
         uint32_t reserved_version = 0;
 
-        uint32_t version_for(uint64_t meaning) const {
-            return meaning != 0 && meaning == reserved_for ? reserved_version : version;
+        uint32_t version_for(uint64_t parse_context) const {
+            return parse_context != 0 && parse_context == reserved_for ? reserved_version : version;
         }
     };
     // Returns the entry, valid until the next change, and marks it most recently used. Null if it is not prepared here.
@@ -185,10 +185,10 @@ class ServerStatements {
     void add(PreparedStatementRef statement, uint32_t version, uint32_t undecided = 0, uint32_t batch = 0);
     void decide(const PreparedStatement &statement, uint32_t note);
     void set_shape(const PreparedStatement &statement, uint64_t shape);
-    // The statement is used with other settings than it was prepared with (StatementsHere::other_meaning()). The
+    // The statement is used with other settings than it was prepared with (LeaseStatements::other_parse_context()). The
     // server may parse it again at any use, which gives its literals another meaning. So from now on it has version 0
     // for all sessions with other settings, and they prepare it again.
-    void reserve(const PreparedStatement &statement, uint64_t meaning);
+    void reserve(const PreparedStatement &statement, uint64_t parse_context);
     void remove(const PreparedStatement &statement);
     // Removes and returns the least recently used statement, to be closed before another is added. The result is empty
     // while there is room.
@@ -234,7 +234,7 @@ class ShapeHash {
 // then an entry in UnnamedChanges or BoundNames. These two queues run parallel to the queue of expected replies.
 
 // Rarely needed details of an expected reply.
-struct Note {
+struct ReplyNote {
     std::string name;               // the client's statement name
     PreparedStatementRef statement; // the statement parsed, described or closed
     uint64_t shape = 0;
@@ -262,9 +262,10 @@ class UnnamedChanges {
     // Whether the last change is unanswered and belongs to an earlier batch, so that the server may still skip it.
     bool in_doubt(uint32_t batch) const { return !changes_.empty() && changes_.back().batch != batch; }
     void add(const ClientStatement &clients, Unnamed servers, uint32_t batch) {
-        changes_.push({{clients.statement || clients.materialised, clients.statement, clients.version, clients.shape},
-                       std::move(servers),
-                       batch});
+        changes_.push(
+            {{clients.statement || clients.has_client_name, clients.statement, clients.version, clients.shape},
+             std::move(servers),
+             batch});
     }
     // Drops the oldest change, which the server has carried out.
     void confirm() {
@@ -337,24 +338,25 @@ class ClientStatements {
 
     // -- Recording the server's replies.
     void decided(std::string_view name, uint32_t note); // the Parse or Close was answered
-    void failed(const Note &parse);                     // undoes a Parse that failed or was skipped
-    void kept(const Note &close);                       // undoes a Close that was skipped
-    void described(const Note &note, uint64_t shape);
+    void failed(const ReplyNote &parse);                // undoes a Parse that failed or was skipped
+    void kept(const ReplyNote &close);                  // undoes a Close that was skipped
+    void described(const ReplyNote &note, uint64_t shape);
 
   private:
     std::vector<NamedStatement> named_;
-    ClientStatement unnamed_; // if `materialised` is set, the text is not known because it was too large to keep
+    ClientStatement unnamed_; // if `has_client_name` is set, the text is not known because it was too large to keep
     PreparedStatementRef last_scanned_;
     bool real_names_ = false;
 };
 
 // How a client's prepared statements relate to its leased server connection: what a text means
 // there, and what must be sent before a statement can be used. Discarded when the lease ends.
-class StatementsHere {
+class LeaseStatements {
   public:
-    // Returns the key under which texts are parsed now: the session's private key, or else ParameterSet::meaning().
-    const std::string &meaning(const ParameterSet &settings) const {
-        return private_context_ ? *private_context_ : settings.meaning();
+    // Returns the key under which texts are parsed now: the session's private key, or else
+    // ParameterSet::parse_context().
+    const std::string &parse_context(const ParameterSet &settings) const {
+        return private_context_ ? *private_context_ : settings.parse_context();
     }
     // Takes a new private key, because the session has set or defined something that other sessions do not see.
     void use_private_context();
@@ -366,8 +368,8 @@ class StatementsHere {
 
     // Identifies the meaning that texts have now, if the statement was prepared with another one; otherwise 0. Also 0
     // for a statement that no other session can share.
-    uint64_t other_meaning(const PreparedStatement &statement, const ParameterSet &settings) const {
-        const std::string &now = meaning(settings);
+    uint64_t other_parse_context(const PreparedStatement &statement, const ParameterSet &settings) const {
+        const std::string &now = parse_context(settings);
         return now == statement.settings() || statement.settings().starts_with(kPrivateMark)
                    ? 0
                    : std::hash<std::string>()(now) | 1;
@@ -381,12 +383,12 @@ class StatementsHere {
         compare,
         refusal, // the descriptions differ, so the client gets an error
     };
-    struct There {
+    struct OnServer {
         bool exists = false; // the statement is prepared on this connection
         uint32_t version = 0;
         uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
     };
-    Need need_of(const ClientStatement &known, There there);
+    Need need_of(const ClientStatement &known, OnServer there);
     // Notes that the statement waits for its comparison. The next need_of_prepared() then accepts any version of it.
     void note_compared(const PreparedStatement &statement) { compared_ = &statement; }
 

@@ -147,7 +147,7 @@ template <class Number> bool take(std::string_view &text, Number &value, char en
 
 } // namespace
 
-std::string search_numbers_query(std::string_view sources, bool in_transaction) {
+std::string search_sequences_query(std::string_view sources, bool in_transaction) {
     const auto names = [sources](SourceKind kind) {
         std::string list;
         for_each_source(sources, [&list, kind](SourceKind its, std::string_view name) {
@@ -165,7 +165,7 @@ std::string search_numbers_query(std::string_view sources, bool in_transaction) 
     return sql.append(kEverywhere).append(in_transaction ? kLocked : "").append(kEach).append(kEnd);
 }
 
-std::string careful_numbers_query(const std::vector<uint32_t> &sequences) {
+std::string safe_sequence_query(const std::vector<uint32_t> &sequences) {
     std::string sql(kBegin);
     for (const uint32_t sequence : sequences) {
         sql.append("\n  BEGIN\n    found := pg_catalog.concat(found, '")
@@ -177,7 +177,7 @@ std::string careful_numbers_query(const std::vector<uint32_t> &sequences) {
     return sql.append(kEnd);
 }
 
-std::string sure_numbers_query(const std::vector<uint32_t> &sequences) {
+std::string quick_sequence_query(const std::vector<uint32_t> &sequences) {
     std::string sql = "SELECT pg_catalog.set_config('lock_timeout', '100', true)";
     for (const uint32_t sequence : sequences) {
         append_currval(sql.append(", "), sequence);
@@ -185,25 +185,25 @@ std::string sure_numbers_query(const std::vector<uint32_t> &sequences) {
     return sql.append(", pg_catalog.lastval()");
 }
 
-std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences) {
-    SavedNumbers saved;
+std::optional<SavedSequenceValues> parse_quick_values(std::string_view text, const std::vector<uint32_t> &sequences) {
+    SavedSequenceValues saved;
     int64_t value = 0;
     text.remove_prefix(std::min(text.size(), text.find(kNextColumn) + 1)); // skip the lock_timeout column
     for (const uint32_t sequence : sequences) {
         if (!take(text, value, kNextColumn)) {
             return std::nullopt;
         }
-        saved.drawn.current.push_back({.sequence = sequence, .value = value});
+        saved.values.current.push_back({.sequence = sequence, .value = value});
     }
     if (!take(text, value, kNextColumn)) {
         return std::nullopt;
     }
-    saved.drawn.last = value;
+    saved.values.last = value;
     return saved;
 }
 
-std::optional<SavedNumbers> read_saved_numbers(std::string_view text) {
-    SavedNumbers saved;
+std::optional<SavedSequenceValues> parse_saved_values(std::string_view text) {
+    SavedSequenceValues saved;
     text.remove_suffix(text.ends_with(kNextColumn) ? 1 : 0);
     while (!text.empty()) {
         uint32_t sequence = 0;
@@ -211,23 +211,23 @@ std::optional<SavedNumbers> read_saved_numbers(std::string_view text) {
             return std::nullopt;
         }
         int64_t value = 0;
-        const bool drawn = !text.starts_with(';');
-        if (drawn && !take(text, value, ';')) {
+        const bool values = !text.starts_with(';');
+        if (values && !take(text, value, ';')) {
             return std::nullopt;
         }
-        text.remove_prefix(drawn ? 0 : 1);
+        text.remove_prefix(values ? 0 : 1);
         if (sequence == kComplete) {
             saved.complete = true;
         } else if (sequence == kMissing) {
             saved.missing = true;
         } else if (sequence == kAsksLast || sequence == kAsksCurrent) {
-            saved.asked = std::max(saved.asked, sequence == kAsksLast ? Asked::last : Asked::any);
+            saved.asked = std::max(saved.asked, sequence == kAsksLast ? SequenceReads::last : SequenceReads::any);
         } else if (sequence == kLast) {
-            saved.drawn.last = value;
+            saved.values.last = value;
         } else {
             saved.sequences.push_back(sequence);
-            if (drawn) {
-                saved.drawn.current.push_back({.sequence = sequence, .value = value});
+            if (values) {
+                saved.values.current.push_back({.sequence = sequence, .value = value});
             }
         }
     }
@@ -303,11 +303,11 @@ const SequenceSources::Known *SequenceSources::find(const std::string &sources) 
     return at == known_.end() ? nullptr : &at->second;
 }
 
-void SequenceSources::learn(const std::string &sources, const SavedNumbers &saved) {
+void SequenceSources::learn(const std::string &sources, const SavedSequenceValues &saved) {
     if (known_.size() == kMost) {
         known_.clear();
     }
-    const bool sure = saved.complete && saved.drawn.last && saved.drawn.current.size() == saved.sequences.size() &&
+    const bool sure = saved.complete && saved.values.last && saved.values.current.size() == saved.sequences.size() &&
                       !unreliable_.contains(sources);
     known_[sources] = {.sequences = saved.sequences,
                        .complete = saved.complete,
@@ -316,10 +316,10 @@ void SequenceSources::learn(const std::string &sources, const SavedNumbers &save
                        .asked = saved.asked};
 }
 
-void SequenceSources::confirm(const std::string &sources, const SequenceNumbers &drawn) {
+void SequenceSources::confirm(const std::string &sources, const SequenceNumbers &values) {
     const auto at = known_.find(sources);
-    if (at != known_.end() && at->second.complete && !at->second.sure && drawn.last &&
-        drawn.current.size() == at->second.sequences.size()) {
+    if (at != known_.end() && at->second.complete && !at->second.sure && values.last &&
+        values.current.size() == at->second.sequences.size()) {
         at->second.sure = !unreliable_.contains(sources);
     }
 }

@@ -28,27 +28,27 @@ namespace pgbalancer {
 // rules and function texts, and finds out whether these call currval() or lastval(). Takes a few milliseconds. If the
 // search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction, this
 // fallback tries only the sequences that the transaction has locked.
-std::string search_numbers_query(std::string_view sources, bool in_transaction);
+std::string search_sequences_query(std::string_view sources, bool in_transaction);
 // Reads the values of `sequences`. Catches each error, so that errors neither fill the log nor abort a transaction.
-std::string careful_numbers_query(const std::vector<uint32_t> &sequences);
+std::string safe_sequence_query(const std::vector<uint32_t> &sequences);
 // Returns a much cheaper statement, to be prepared. It fails if the process has no value for one of the sequences, so
 // it must not run in an open transaction.
-std::string sure_numbers_query(const std::vector<uint32_t> &sequences);
+std::string quick_sequence_query(const std::vector<uint32_t> &sequences);
 
-struct SavedNumbers {
-    SequenceNumbers drawn;
+struct SavedSequenceValues {
+    SequenceNumbers values;
     std::vector<uint32_t> sequences; // the sequences that were found or asked for
     bool complete = false;           // there are no other sequences: no function uses dynamic SQL or computed names
     bool missing = false;            // a relation that was named does not exist
-    Asked asked = Asked::nothing;    // what the functions, views and defaults that were found ask for
+    SequenceReads asked = SequenceReads::nothing; // what the functions, views and defaults that were found ask for
 };
 
 // The character that follows each column of the result row.
 inline constexpr char kNextColumn = '\n';
 
-std::optional<SavedNumbers> read_saved_numbers(std::string_view text);
-// Parses the answer to sure_numbers_query().
-std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences);
+std::optional<SavedSequenceValues> parse_saved_values(std::string_view text);
+// Parses the answer to quick_sequence_query().
+std::optional<SavedSequenceValues> parse_quick_values(std::string_view text, const std::vector<uint32_t> &sequences);
 
 // -- Which sequences a statement may have used, judged by its *sources*: the objects that it names.
 //
@@ -77,12 +77,12 @@ std::string sources_of(const Classification &what, uint32_t effects, std::string
 bool add_sources(std::string &to, std::string_view more);
 void remove_source(std::string &sources, SourceKind kind, std::string_view name);
 
-// What a session knows about its sequence values. `told` holds the values that were read from servers.
-struct DrawnNumbers {
-    std::string from;     // the sources of the statements that used sequences since `told` was updated
+// What a session knows about its sequence values. `saved` holds the values that were read from servers.
+struct SessionSequenceValues {
+    std::string from;     // the sources of the statements that used sequences since `saved` was updated
     bool hidden = false;  // those statements may have used sequences that `from` does not lead to
     bool earlier = false; // some of the unread values date from before the open transaction
-    SequenceNumbers told;
+    SequenceNumbers saved;
 
     bool has_unsaved() const { return hidden || !from.empty(); }
 };
@@ -91,19 +91,19 @@ class SequenceSources {
   public:
     struct Known {
         std::vector<uint32_t> sequences;
-        bool complete; // the sources lead to no other sequences
-        bool missing;  // a named relation does not exist yet, so a later search may find more
-        bool sure;     // so far, statements with these sources have always used all of `sequences`
-        Asked asked;   // which values the sources ask for indirectly, as in a function
+        bool complete;       // the sources lead to no other sequences
+        bool missing;        // a named relation does not exist yet, so a later search may find more
+        bool sure;           // so far, statements with these sources have always used all of `sequences`
+        SequenceReads asked; // which values the sources ask for indirectly, as in a function
 
         bool nothing() const { return complete && !missing && sequences.empty(); }
     };
 
     // Returns null if the catalog has not been searched for these sources.
     const Known *find(const std::string &sources) const;
-    void learn(const std::string &sources, const SavedNumbers &saved);
-    // Sets Known::sure if `drawn` has values for all sequences of these sources, unless doubt() was called for them.
-    void confirm(const std::string &sources, const SequenceNumbers &drawn);
+    void learn(const std::string &sources, const SavedSequenceValues &saved);
+    // Sets Known::sure if `values` has values for all sequences of these sources, unless doubt() was called for them.
+    void confirm(const std::string &sources, const SequenceNumbers &values);
     // Clears Known::sure, because a statement with these sources has not used all of their sequences.
     void doubt(const std::string &sources);
     void forget() { known_.clear(); } // unreliable_ is kept

@@ -254,7 +254,7 @@ bool sets_unknown_custom_setting(std::string_view text) {
     return unknown;
 }
 
-bool tells_what_it_sets(const Classification &what, uint32_t effects, std::string_view text, bool has_role) {
+bool is_simple_set(const Classification &what, uint32_t effects, std::string_view text, bool has_role) {
     constexpr size_t kLongest = 1024; // a longer statement is not stored
     // A probe is needed to set a role, or to change another setting while a role is set. See probe_query().
     const bool plain = what.kind == StatementKind::set     ? !has_role && (effects & kSetsRole) == 0

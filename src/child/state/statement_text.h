@@ -82,8 +82,7 @@ struct PendingSetting {
 
 // Whether the text of a SET or RESET shows its whole effect on the session, so that no probe is needed. `has_role`
 // means that the session has set a role, or started with one.
-[[nodiscard]] bool tells_what_it_sets(const Classification &what, uint32_t effects, std::string_view text,
-                                      bool has_role);
+[[nodiscard]] bool is_simple_set(const Classification &what, uint32_t effects, std::string_view text, bool has_role);
 
 // -- Whether all nodes give the same answer to a SHOW or current_setting().
 //

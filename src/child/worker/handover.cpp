@@ -128,7 +128,7 @@ std::vector<uint64_t> Handover::count(CounterShm WorkerCountersShm::*clients) co
 
 bool Handover::shares_processors() const {
     return std::ranges::all_of(worker_.config().backends, [](const BackendConfig &node) {
-        return node.removed || node.hostname.empty() || names_own_machine(node.hostname);
+        return node.removed || node.hostname.empty() || is_local_host(node.hostname);
     });
 }
 

@@ -62,7 +62,7 @@ void WorkerProcess::start() {
     start_serving();
     configure_io_uring();
     renewals_ = shared().renewals();
-    connections_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
+    connections_wanted_ = shared().connections_wanted().load(std::memory_order_acquire);
     handover_.start();
     acceptor_.start();
     if (!control().send(ControlType::ready)) {
@@ -81,7 +81,7 @@ bool WorkerProcess::turn() {
     }
     // If only one socket is ready, batching gains nothing, so send at once. The exception is a watched write lease,
     // which send_all() must check before anything goes to the primary.
-    turn_sends().send_at_once(turn_receives().one_waits() && turn_sends().empty() && !write_lease().watched());
+    turn_sends().send_at_once(turn_receives().holds_one_socket() && turn_sends().empty() && !write_lease().watched());
     turn_receives().deliver();
     between_turns();
     turn_sends().send_at_once(false);
@@ -101,13 +101,13 @@ void WorkerProcess::between_turns() {
     }
     catch_up();
     // Acknowledge a hold right after catch_up(): a hold waits for every worker, and the next turn may be far off.
-    pools().settle_hold();
+    pools().enforce_hold();
     forget_closed_sessions();
     if (const uint64_t renewals = shared().renewals(); renewals_ != renewals) {
         pools().renew(shared().renewed(std::exchange(renewals_, renewals), renewals));
     }
-    if (connections_wanted_ != shared().room_wanted().load(std::memory_order_acquire)) {
-        connections_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
+    if (connections_wanted_ != shared().connections_wanted().load(std::memory_order_acquire)) {
+        connections_wanted_ = shared().connections_wanted().load(std::memory_order_acquire);
         pools().close_oldest_idle();
         pools().yield_busy_connections();
     }
@@ -119,7 +119,7 @@ void WorkerProcess::send_all() {
     to_servers().flush();
     to_clients().flush();
     if (write_lease().watched() && !turn_sends().empty()) {
-        write_lease().look(); // if the write lease has expired, this holds back the output for the primary
+        write_lease().refresh(); // if the write lease has expired, this holds back the output for the primary
     }
     turn_sends().deliver();
 }
@@ -177,7 +177,7 @@ void WorkerProcess::update_scheduling(const ProcessorTime &passed, uint64_t wall
 
 bool WorkerProcess::on_message(const ControlMessage &message) {
     switch (message.type) {
-    case ControlType::look: return true; // only wakes the worker; between_turns() reads the changes
+    case ControlType::wake_up: return true; // only wakes the worker; between_turns() reads the changes
     case ControlType::cancel:
         return message.with_body<CancelBody>([this](const CancelBody &body) { on_cancel_message(body); });
     case ControlType::cancel_done:
@@ -198,7 +198,7 @@ void WorkerProcess::on_reload(ConfigLoad load) {
     if (load.config->stateless_function_list != config().stateless_function_list) {
         pools().outdate_facts();
     }
-    take_configuration(*load.config);
+    apply_configuration(*load.config);
     const LogOptions log = log_options(config());
     if (!log_configure(log)) {
         log_at(LogLevel::error, "reload: could not open the log destination");
@@ -212,7 +212,7 @@ void WorkerProcess::on_reload(ConfigLoad load) {
 void WorkerProcess::configure_io_uring() {
     std::shared_ptr<SocketRing> ring;
     std::string status = "off";
-    if (config().io_uring == UseOfRing::automatic) {
+    if (config().io_uring == IoUringMode::automatic) {
         auto made = SocketRing::make();
         status = made ? "on, so sends and receives are batched" : made.error().message;
         ring = made ? std::move(*made) : nullptr;

@@ -41,7 +41,7 @@ void Draft::remark(RemarkKind kind, std::string subject, std::string text) {
 
 bool Draft::refuse(std::string_view name, std::string subject, std::string text) {
     const bool accepted =
-        std::ranges::any_of(accepted_, [name](const std::string &one) { return same_word(one, name); });
+        std::ranges::any_of(accepted_, [name](const std::string &one) { return equals_ignoring_case(one, name); });
     remark(accepted ? RemarkKind::lost : RemarkKind::refused, std::move(subject),
            accepted ? std::move(text) : fmt::format("{} (--accept={} continues anyway)", text, name));
     return accepted;
@@ -122,8 +122,8 @@ bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
 std::string commented_text(const std::vector<DraftLine> &lines, const Config &config) {
     std::string text;
     for (const ParameterStatus &parameter : describe_parameters(config, Viewer::administrator)) {
-        const auto line =
-            std::ranges::find_if(lines, [&](const DraftLine &one) { return same_word(one.name, parameter.name); });
+        const auto line = std::ranges::find_if(
+            lines, [&](const DraftLine &one) { return equals_ignoring_case(one.name, parameter.name); });
         if (line == lines.end() ||
             ((line->why.empty() || line->is_renamed) && parameter.value == parameter.default_value)) {
             continue;
@@ -145,7 +145,7 @@ std::string commented_text(const std::vector<DraftLine> &lines, const Config &co
 std::string write_configuration(Draft &draft, const std::string &path, const std::string &source, int own_number) {
     for (;;) {
         const ConfigText text{
-            .file = plain_text(draft), .overrides = {}, .members = {}, .places = {}, .own_number = own_number};
+            .file = plain_text(draft), .overrides = {}, .members = {}, .slots = {}, .own_number = own_number};
         const ConfigLoad load = load_config_text(text.joined(), path);
         if (load.config) {
             return fmt::format("# Made from {} by \"pgbalancer import\".\n\n{}", source,

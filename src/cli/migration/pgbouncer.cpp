@@ -134,7 +134,7 @@ using Server = std::pair<std::string, std::string>; // host, port
 
 // localhost, 127.0.0.1 and a socket lead to one server.
 bool is_same_server(const Server &a, const Server &b) {
-    return a.second == b.second && (a.first == b.first || (names_own_machine(a.first) && names_own_machine(b.first)));
+    return a.second == b.second && (a.first == b.first || (is_local_host(a.first) && is_local_host(b.first)));
 }
 
 std::string entry_name(const PgbouncerEntry &entry) { return entry.place + ": " + printable(entry.name); }
@@ -245,7 +245,7 @@ class EntryTranslator {
         for (const PgbouncerEntry &entry : entries) {
             const std::string mode = entry.settings.value("pool_mode", fallback);
             if (!mode.empty() && entry.name != kAll) {
-                modes.emplace_back(entry.name, same_word(mode, "session") ? "session" : "transaction");
+                modes.emplace_back(entry.name, equals_ignoring_case(mode, "session") ? "session" : "transaction");
             }
         }
         if (!modes.empty()) {
@@ -323,7 +323,7 @@ class EntryTranslator {
                 continue;
             }
             const ForeignParameter *row = find_foreign_parameter(setting.name, ForeignProgram::pgbouncer);
-            const bool has_reason = row != nullptr && row->fate == Fate::missing;
+            const bool has_reason = row != nullptr && row->action == ImportAction::missing;
             out_.remark(RemarkKind::lost, entry_name(entry) + ": " + setting.name,
                         has_reason ? std::string(row->reason)
                                    : "this setting is not supported for an individual database or user");
@@ -475,7 +475,7 @@ void convert_auth_type(Translation &translation) {
     } else {
         const std::string method = type.value == "plain" ? "password" : type.value;
         translation.out.set("client_auth_method", method, "renamed from auth_type", &type);
-        if (method == "trust" && !names_own_machine(translation.in.value("listen_addr", "localhost"))) {
+        if (method == "trust" && !is_local_host(translation.in.value("listen_addr", "localhost"))) {
             translation.out.remark(RemarkKind::to_do, type.describe(),
                                    "to trust clients on other machines, set allow_trust_remote = on");
         }
@@ -585,7 +585,7 @@ void convert_connection_log(Translation &translation) {
 
 void convert_pool_mode(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("pool_mode");
-    if (setting != nullptr && same_word(setting->value, "statement")) {
+    if (setting != nullptr && equals_ignoring_case(setting->value, "statement")) {
         translation.out.set("pool_mode", "transaction",
                             "statement mode is not supported; transaction mode is the closest", setting);
     } else {

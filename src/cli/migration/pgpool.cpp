@@ -104,7 +104,8 @@ void convert_balance_after_write(Translation &translation) {
     if (setting == nullptr) {
         return;
     }
-    if (same_word(setting->value, "dml_adaptive") || same_word(setting->value, "dml_adaptive_global")) {
+    if (equals_ignoring_case(setting->value, "dml_adaptive") ||
+        equals_ignoring_case(setting->value, "dml_adaptive_global")) {
         translation.out.set(
             setting->name, "transaction",
             "dml_adaptive is not needed: read_your_writes = table sends reads to a node that has the latest writes",
@@ -169,7 +170,7 @@ void convert_connect_timeout(Translation &translation) {
             longest = own;
         }
     }
-    if (longest != nullptr && same_word(longest->name, "connect_timeout")) {
+    if (longest != nullptr && equals_ignoring_case(longest->name, "connect_timeout")) {
         translation.out.copy(*longest);
     } else if (longest != nullptr) {
         translation.out.set("connect_timeout", longest->value,
@@ -251,8 +252,8 @@ std::string converted_flags(const std::string &flags, bool may_fail_over) {
     std::string text;
     for (std::string_view rest = flags; !rest.empty();) {
         const std::string_view word = trimmed(take_until(rest, '|'));
-        const bool is_old_name = same_word(word, "ALWAYS_MASTER");
-        if (may_fail_over || !same_word(word, "ALLOW_TO_FAILOVER")) {
+        const bool is_old_name = equals_ignoring_case(word, "ALWAYS_MASTER");
+        if (may_fail_over || !equals_ignoring_case(word, "ALLOW_TO_FAILOVER")) {
             text += (text.empty() ? "" : "|") + std::string(is_old_name ? "ALWAYS_PRIMARY" : word);
         }
     }
@@ -476,7 +477,7 @@ void convert_tls(Translation &translation) {
 // Converts pcp_listen_addresses to the REST API's address, if PCP was reachable from other machines.
 void convert_pcp(Translation &translation) {
     const ForeignSetting *setting = translation.in.find_nonempty("pcp_listen_addresses");
-    if (setting == nullptr || names_own_machine(setting->value)) {
+    if (setting == nullptr || is_local_host(setting->value)) {
         return;
     }
     const std::string first = setting->value.substr(0, setting->value.find(','));
@@ -670,7 +671,7 @@ void convert_debug_level(Translation &translation) {
 // Also accepts PostgreSQL's values for log_statement, such as "all" and "none".
 void convert_log_statement(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("log_statement");
-    if (setting != nullptr && !same_value(setting->value, "off") && !same_word(setting->value, "none")) {
+    if (setting != nullptr && !same_value(setting->value, "off") && !equals_ignoring_case(setting->value, "none")) {
         translation.out.set("log_per_node_statement", "on", "replaces log_statement", setting);
     }
 }
@@ -763,7 +764,7 @@ void read_text(Translation &translation, std::string_view text, const std::strin
         if (setting.shape == ValueShape::unreadable) {
             continue;
         }
-        if (setting.bare && (is_enclosed_otherwise(value) || value.ends_with(';'))) {
+        if (setting.bare && (has_foreign_quotes(value) || value.ends_with(';'))) {
             translation.out.remark(RemarkKind::refused, place + ": " + setting.name,
                                    "put the value in single quotes, and do not end the line with a semicolon");
             continue;
@@ -773,7 +774,7 @@ void read_text(Translation &translation, std::string_view text, const std::strin
                 RemarkKind::to_do, place + ": " + setting.name,
                 "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
         }
-        if (!same_word(setting.name, "include")) {
+        if (!equals_ignoring_case(setting.name, "include")) {
             translation.in.add({.name = std::move(setting.name), .value = std::move(value), .place = place});
             continue;
         }

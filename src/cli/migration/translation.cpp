@@ -17,35 +17,35 @@ namespace {
 std::string_view canonical_value(std::string_view value) {
     constexpr std::string_view kOn[] = {"on", "true", "yes", "1", "t", "y"};
     constexpr std::string_view kOff[] = {"off", "false", "no", "0", "f", "n"};
-    const auto is = [value](std::string_view word) { return same_word(word, value); };
+    const auto is = [value](std::string_view word) { return equals_ignoring_case(word, value); };
     return std::ranges::any_of(kOn, is) ? "on" : std::ranges::any_of(kOff, is) ? "off" : value;
 }
 
 bool name_matches(std::string_view pattern, std::string_view name) {
     return pattern.ends_with('*') ? lower_case(name).starts_with(pattern.substr(0, pattern.size() - 1))
-                                  : same_word(pattern, name);
+                                  : equals_ignoring_case(pattern, name);
 }
 
 // Returns pgbalancer's name for a parameter, keeping the number at the end of the original name.
 std::string converted_name(const ForeignParameter &row, std::string_view name) {
     const std::string_view digits = name.substr(std::min(row.name.size(), name.size()));
-    return std::string(row.here) + std::string(digits);
+    return std::string(row.local_name) + std::string(digits);
 }
 
 void translate_foreign(Translation &translation, const ForeignParameter &row, const ForeignSetting &setting) {
     Draft &out = translation.out;
     const std::string reason(row.reason);
-    switch (row.fate) {
-    case Fate::translated:
-        if (row.here.empty()) {
+    switch (row.action) {
+    case ImportAction::translated:
+        if (row.local_name.empty()) {
             out.remark(RemarkKind::dropped, setting.name, reason);
         } else {
             out.rename(converted_name(row, setting.name), setting.value, setting);
         }
         break;
-    case Fate::obsolete: out.remark(RemarkKind::dropped, setting.name, reason); break;
-    case Fate::missing: out.remark(RemarkKind::lost, setting.describe(), reason); break;
-    case Fate::refused: out.refuse(setting, reason); break;
+    case ImportAction::obsolete: out.remark(RemarkKind::dropped, setting.name, reason); break;
+    case ImportAction::missing: out.remark(RemarkKind::lost, setting.describe(), reason); break;
+    case ImportAction::refused: out.refuse(setting, reason); break;
     }
 }
 
@@ -72,7 +72,9 @@ bool refers_to_files(std::string_view rules) {
 
 } // namespace
 
-bool same_value(std::string_view a, std::string_view b) { return same_word(canonical_value(a), canonical_value(b)); }
+bool same_value(std::string_view a, std::string_view b) {
+    return equals_ignoring_case(canonical_value(a), canonical_value(b));
+}
 
 bool ForeignSetting::is_on() const { return same_value(value, "on"); }
 
@@ -87,13 +89,13 @@ std::string ForeignSetting::describe() const {
 }
 
 void ForeignSettings::add(ForeignSetting setting) {
-    std::erase_if(list_, [&](const ForeignSetting &known) { return same_word(known.name, setting.name); });
+    std::erase_if(list_, [&](const ForeignSetting &known) { return equals_ignoring_case(known.name, setting.name); });
     list_.push_back(std::move(setting));
 }
 
 const ForeignSetting *ForeignSettings::find(std::string_view name) const {
-    const auto found =
-        std::ranges::find_if(list_, [name](const ForeignSetting &setting) { return same_word(setting.name, name); });
+    const auto found = std::ranges::find_if(
+        list_, [name](const ForeignSetting &setting) { return equals_ignoring_case(setting.name, name); });
     return found == list_.end() ? nullptr : &*found;
 }
 
@@ -116,7 +118,7 @@ std::vector<int> ForeignSettings::numbers(std::string_view name) const {
     std::vector<int> numbers;
     for (const ForeignSetting &setting : list_) {
         const bool fits = setting.name.size() > name.size() &&
-                          same_word(std::string_view(setting.name).substr(0, name.size()), name) &&
+                          equals_ignoring_case(std::string_view(setting.name).substr(0, name.size()), name) &&
                           !setting.value.empty();
         const auto number = fits ? parse_number<int>(std::string_view(setting.name).substr(name.size())) : std::nullopt;
         if (number) {

@@ -29,10 +29,10 @@ std::string name_of_server(const ServerAddress &server) {
 }
 
 // Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
-void inspect_passwords(GivenCluster &cluster) {
+void inspect_passwords(InspectedCluster &cluster) {
     const auto kinds = cluster.primary.query(
         "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
-    if (!kinds || !cluster.members.front().asked_by_superuser) {
+    if (!kinds || !cluster.members.front().login_is_superuser) {
         return;
     }
     cluster.passwords =
@@ -46,13 +46,13 @@ void inspect_passwords(GivenCluster &cluster) {
 
 class ClusterSearch {
   public:
-    ClusterSearch(GivenLogin &login, const Config &config) : login_(login), config_(config) {}
+    ClusterSearch(InitLogin &login, const Config &config) : login_(login), config_(config) {}
 
     Status inspect_named() {
         std::vector<ServerAddress> addresses = login_.servers();
         for (size_t i = 0; i < addresses.size(); i++) {
             auto link = login_.open(addresses[i]);
-            auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
             if (!info) {
                 problems_ += fmt::format("\n  {}: {}", name_of_server(addresses[i]), info.error().message);
                 note_if_unreachable(addresses[i], info.error());
@@ -76,7 +76,7 @@ class ClusterSearch {
     // and is a configured node, because the other nodes then belong to its cluster.
     void inspect_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
-            return std::ranges::find(silent_, named, &SilentServer::address) != silent_.end();
+            return std::ranges::find(silent_, named, &UnreachableServer::address) != silent_.end();
         };
         if (seen_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
                 return is_silent(named) && is_configured(named);
@@ -85,15 +85,15 @@ class ClusterSearch {
         }
         for (const BackendConfig &backend : config_.backends) {
             const ServerAddress address{.host = backend.hostname, .port = backend.port};
-            auto link = is_silent(address) ? Result<ServerLink>(Error{}) : open(backend);
-            auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            auto link = is_silent(address) ? Result<BlockingConnection>(Error{}) : open(backend);
+            auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
             if (info && (seen_.empty() || seen_.front().info.cluster == info->cluster)) {
                 add(std::move(*link), std::move(*info));
             }
         }
     }
 
-    Result<GivenCluster> finish() {
+    Result<InspectedCluster> finish() {
         const auto current = primary();
         if (current == seen_.end()) {
             return make_error("could not reach a primary:{}", problems_);
@@ -101,7 +101,7 @@ class ClusterSearch {
         if (const Status clear = check_choice(*current); !clear) {
             return clear.error();
         }
-        GivenCluster cluster;
+        InspectedCluster cluster;
         cluster.members.push_back(current->info);
         cluster.primary = std::move(current->link);
         for (Seen &one : seen_) {
@@ -118,11 +118,11 @@ class ClusterSearch {
 
   private:
     struct Seen {
-        ServerPortrait info;
-        ServerLink link;
+        ServerInfo info;
+        BlockingConnection link;
     };
 
-    void add(ServerLink link, ServerPortrait info) {
+    void add(BlockingConnection link, ServerInfo info) {
         if (std::ranges::none_of(seen_, [&](const Seen &one) { return one.info.instance == info.instance; })) {
             seen_.push_back({.info = std::move(info), .link = std::move(link)});
         }
@@ -136,12 +136,12 @@ class ClusterSearch {
 
     bool is_configured(const ServerAddress &named) const {
         return std::ranges::any_of(config_.backends, [&](const BackendConfig &backend) {
-            return lead_to_one_server(named, {.host = backend.hostname, .port = backend.port});
+            return is_same_server(named, {.host = backend.hostname, .port = backend.port});
         });
     }
 
     // Tries the given login first, and then pgbalancer's configured logins.
-    Result<ServerLink> open(const BackendConfig &backend) {
+    Result<BlockingConnection> open(const BackendConfig &backend) {
         const ServerAddress address{.host = backend.hostname, .port = backend.port};
         auto link = login_.open_without_prompt(address);
         for (const LoginPurpose purpose : {LoginPurpose::operations, LoginPurpose::health}) {
@@ -150,7 +150,7 @@ class ClusterSearch {
             }
             LoginAttempt attempt = log_in(backend, login_for(purpose, config_, backend), kConfiguredLoginTimeout);
             if (attempt.problem.empty()) {
-                link = ServerLink(std::move(attempt.connection), address);
+                link = BlockingConnection(std::move(attempt.connection), address);
             }
         }
         if (!link) {
@@ -172,7 +172,7 @@ class ClusterSearch {
 
     Status check_choice(const Seen &current) const {
         for (size_t i = 0; i < seen_.size(); i++) {
-            const ServerPortrait &other = seen_[i].info;
+            const ServerInfo &other = seen_[i].info;
             if (other.in_recovery || &seen_[i] == &current) {
                 continue;
             }
@@ -180,7 +180,7 @@ class ClusterSearch {
                 return make_error("both {} and {} are primaries", name_of_server(current.info.address),
                                   name_of_server(other.address));
             }
-            if (other.asked_by_superuser && !current.info.asked_by_superuser) {
+            if (other.login_is_superuser && !current.info.login_is_superuser) {
                 return make_error("{} has replaced {} as the primary, but does not accept this login as a superuser; "
                                   "give the new primary in the connection string",
                                   name_of_server(current.info.address), name_of_server(other.address));
@@ -189,16 +189,16 @@ class ClusterSearch {
         return Ok{};
     }
 
-    GivenLogin &login_;
+    InitLogin &login_;
     const Config &config_;
     std::vector<Seen> seen_; // one entry per server
     size_t named_ = 0;       // the first named_ entries of seen_ come from inspect_named()
-    std::vector<SilentServer> silent_;
+    std::vector<UnreachableServer> silent_;
     std::string problems_;
 };
 
 // Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
-std::set<uint16_t> other_local_ports(const ServerPortrait &server) {
+std::set<uint16_t> other_local_ports(const ServerInfo &server) {
     constexpr std::string_view kSocket = ".s.PGSQL.";
     std::set<uint16_t> ports;
     for (const std::string &directory : server.socket_directories) {
@@ -216,17 +216,16 @@ std::set<uint16_t> other_local_ports(const ServerPortrait &server) {
 }
 
 // Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
-bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaRow &replica) {
-    return std::ranges::any_of(members, [&](const ServerPortrait &member) {
+bool is_known_by_name(const std::vector<ServerInfo> &members, const ReplicaRow &replica) {
+    return std::ranges::any_of(members, [&](const ServerInfo &member) {
         return member.in_recovery && member.application_name == replica.name;
     });
 }
 
 // Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
-Result<ServerPortrait> inspect_candidate(const ServerAddress &place, const std::string &cluster,
-                                         const OpenServer &open) {
+Result<ServerInfo> inspect_candidate(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
     const auto link = open(place);
-    auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
+    auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
     if (info && info->cluster != cluster) {
         return make_error("a server of another cluster answers on port {}", place.port);
     }
@@ -249,7 +248,7 @@ bool patroni_answers(const std::string &url) {
 
 } // namespace
 
-Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &config) {
+Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config) {
     ClusterSearch search(login, config);
     if (Status named = search.inspect_named(); !named) {
         return named.error();
@@ -258,7 +257,7 @@ Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &config) {
     return search.finish();
 }
 
-ServerAddress address_for_roles(const ServerPortrait &server) {
+ServerAddress address_for_roles(const ServerInfo &server) {
     if (!server.address.host.starts_with('/')) {
         return server.address;
     }
@@ -274,7 +273,7 @@ ServerAddress address_for_roles(const ServerPortrait &server) {
     return {.host = first.empty() ? server.address.host : first, .port = server.address.port};
 }
 
-ServerAddress quickest_way(const ServerPortrait &server) {
+ServerAddress fastest_address(const ServerInfo &server) {
     const std::string name = fmt::format("/.s.PGSQL.{}", server.address.port);
     const auto there = std::ranges::find_if(server.socket_directories, [&](const std::string &directory) {
         return directory.starts_with('/') && access((directory + name).c_str(), F_OK) == 0;
@@ -283,9 +282,8 @@ ServerAddress quickest_way(const ServerPortrait &server) {
     return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
 }
 
-std::vector<ServerAddress> candidate_addresses(const ServerPortrait &reporter, const ReplicaRow &replica) {
-    const bool beside =
-        replica.host.empty() || names_own_machine(replica.host) || replica.host == reporter.address.host;
+std::vector<ServerAddress> candidate_addresses(const ServerInfo &reporter, const ReplicaRow &replica) {
+    const bool beside = replica.host.empty() || is_local_host(replica.host) || replica.host == reporter.address.host;
     std::vector<ServerAddress> addresses;
     if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
         for (const uint16_t port : reporter.is_here ? other_local_ports(reporter) : std::set<uint16_t>()) {
@@ -300,16 +298,16 @@ std::vector<ServerAddress> candidate_addresses(const ServerPortrait &reporter, c
     return addresses;
 }
 
-Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open) {
-    Membership found{.members = std::move(known), .hidden = {}};
+MemberSearchResult find_members(std::vector<ServerInfo> known, const OpenServer &open) {
+    MemberSearchResult found{.members = std::move(known), .hidden = {}};
     // Standbys may have standbys of their own, so the list grows during the loop.
     for (size_t i = 0; i < found.members.size(); i++) {
-        const ServerPortrait reporter = found.members[i];
+        const ServerInfo reporter = found.members[i];
         for (const ReplicaRow &replica : reporter.replicas) {
             bool reached = false;
-            HiddenMember hidden{.place = {.host = replica.host.empty() ? reporter.address.host : replica.host},
-                                .name = replica.name,
-                                .reason = "the standby's port is unknown"};
+            UnreachableStandby hidden{.place = {.host = replica.host.empty() ? reporter.address.host : replica.host},
+                                      .name = replica.name,
+                                      .reason = "the standby's port is unknown"};
             if (replica.host.empty() && replica.name.empty()) {
                 hidden.reason = "this login is not allowed to see the standby's address";
                 found.hidden.push_back(std::move(hidden));
@@ -322,7 +320,7 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
                     const bool refuses = !find_sqlstate(hidden.reason).empty();
                     hidden.place = refuses ? hidden.place : place;
                     hidden.reason = refuses ? hidden.reason : member.error().message;
-                } else if (std::ranges::count(found.members, member->instance, &ServerPortrait::instance) == 0) {
+                } else if (std::ranges::count(found.members, member->instance, &ServerInfo::instance) == 0) {
                     found.members.push_back(std::move(*member));
                     reached = true;
                 } else {

@@ -1,6 +1,6 @@
 // cluster_search.h: how `pgbalancer init` finds the servers of a cluster. Everything here blocks.
 //
-// look_at_cluster() runs first, with the user's login, and finds the primary. Once pgbalancer's own roles exist,
+// inspect_cluster() runs first, with the user's login, and finds the primary. Once pgbalancer's own roles exist,
 // find_members() finds the remaining standbys.
 #pragma once
 
@@ -15,16 +15,16 @@
 namespace pgbalancer {
 
 // A server that did not answer, or was not accepting connections.
-struct SilentServer {
+struct UnreachableServer {
     ServerAddress address;
     std::string reason;
 };
 
-struct GivenCluster {
-    ServerLink primary;
-    std::vector<ServerPortrait> members; // the primary first, then the named and configured standbys
-    std::vector<ServerPortrait> former;  // former primaries that the current primary has replaced
-    std::vector<SilentServer> silent;
+struct InspectedCluster {
+    BlockingConnection primary;
+    std::vector<ServerInfo> members; // the primary first, then the named and configured standbys
+    std::vector<ServerInfo> former;  // former primaries that the current primary has replaced
+    std::vector<UnreachableServer> silent;
     std::string manager; // the other tool that chooses the primary; empty if none was detected
     ClientPasswords passwords = ClientPasswords::in_pool_passwd;
     std::vector<std::string> without_password; // up to ten roles that may log in but have no password
@@ -32,36 +32,36 @@ struct GivenCluster {
 
 // Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
 // not, if the configured servers show a later failover.
-Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &config);
+Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config);
 
 // Returns an address for roles other than the user's login. A socket is replaced by TCP if the server listens on
 // TCP, because pg_hba.conf has other rules for sockets.
-ServerAddress address_for_roles(const ServerPortrait &server);
+ServerAddress address_for_roles(const ServerInfo &server);
 // Returns the server's Unix-domain socket, which is fastest, if all users may log in there; otherwise its address.
-ServerAddress quickest_way(const ServerPortrait &server);
+ServerAddress fastest_address(const ServerInfo &server);
 
 // A standby that receives WAL, but that the search could not reach.
-struct HiddenMember {
+struct UnreachableStandby {
     ServerAddress place; // the address that `reason` refers to
     std::string name;
     std::string reason;
 };
 
-struct Membership {
-    std::vector<ServerPortrait> members;
-    std::vector<HiddenMember> hidden;
+struct MemberSearchResult {
+    std::vector<ServerInfo> members;
+    std::vector<UnreachableStandby> hidden;
 };
 
-using OpenServer = std::function<Result<ServerLink>(const ServerAddress &)>;
+using OpenServer = std::function<Result<BlockingConnection>(const ServerAddress &)>;
 
 // Finds the servers of a cluster. `known` lists the members that are known already, with the primary first.
 //
 // A primary knows a standby's address, but not the port it listens on. So the search tries likely ports. A server that
 // answers is a member only if it has the cluster's system identifier.
-Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open);
+MemberSearchResult find_members(std::vector<ServerInfo> known, const OpenServer &open);
 
 // Returns the addresses at which a standby of `reporter` may listen. Reads socket directories on this machine.
-std::vector<ServerAddress> candidate_addresses(const ServerPortrait &reporter, const ReplicaRow &replica);
+std::vector<ServerAddress> candidate_addresses(const ServerInfo &reporter, const ReplicaRow &replica);
 
 // Looks for Patroni's REST API on these hosts. Returns a value for backend_discovery, or an empty string if no host
 // answers on Patroni's default port.

@@ -30,9 +30,9 @@ std::string errors_in(const ConfigLoad &load) {
 }
 
 // If `member` has a loopback or socket address, returns a standby on another machine, which cannot use that address.
-const ServerPortrait *member_elsewhere(const std::vector<ServerPortrait> &members, const ServerPortrait &member) {
-    const auto found = std::ranges::find_if(members, [&](const ServerPortrait &other) {
-        return names_own_machine(member.address.host) && !other.is_here && !other.source.host.empty();
+const ServerInfo *member_elsewhere(const std::vector<ServerInfo> &members, const ServerInfo &member) {
+    const auto found = std::ranges::find_if(members, [&](const ServerInfo &other) {
+        return is_local_host(member.address.host) && !other.is_here && !other.source.host.empty();
     });
     return found == members.end() ? nullptr : &*found;
 }
@@ -44,8 +44,8 @@ std::string plain_line(const std::string &name, const std::string &value, const 
 }
 
 // Whether exactly one member has this application_name. A shared name cannot identify a standby.
-bool is_unique_name(const std::vector<ServerPortrait> &members, const std::string &name) {
-    return !name.empty() && std::ranges::count(members, name, &ServerPortrait::application_name) == 1;
+bool is_unique_name(const std::vector<ServerInfo> &members, const std::string &name) {
+    return !name.empty() && std::ranges::count(members, name, &ServerInfo::application_name) == 1;
 }
 
 bool has_node(const Config &config, const ServerAddress &address) {
@@ -54,20 +54,20 @@ bool has_node(const Config &config, const ServerAddress &address) {
     });
 }
 
-void add_missing_directories(const Config &config, std::span<const ServerPortrait> servers, DraftPart &part) {
+void add_missing_directories(const Config &config, std::span<const ServerInfo> servers, ConfigSection &part) {
     for (const BackendConfig &backend : config.backends) {
         const ServerAddress address{.host = backend.hostname, .port = backend.port};
-        const auto server = std::ranges::find(servers, address, &ServerPortrait::address);
+        const auto server = std::ranges::find(servers, address, &ServerInfo::address);
         if (server != servers.end() && !server->data_directory.empty()) {
             part.settings.emplace_back(fmt::format("backend_data_directory{}", backend.id), server->data_directory);
         }
     }
 }
 
-void draft_free_port(const PresentConfiguration &existing, const char *parameter, uint16_t port,
-                     const std::string &address, DraftPart &part) {
+void draft_free_port(const ExistingConfig &existing, const char *parameter, uint16_t port, const std::string &address,
+                     ConfigSection &part) {
     constexpr uint16_t kMaxTries = 100;
-    if (existing.says(parameter) || listen_tcp(port, address)) {
+    if (existing.sets(parameter) || listen_tcp(port, address)) {
         return;
     }
     for (uint16_t next = port + 1; next < port + kMaxTries; next++) {
@@ -81,7 +81,7 @@ void draft_free_port(const PresentConfiguration &existing, const char *parameter
 } // namespace
 
 // A file without nodes is accepted here, because `pgbalancer init` will add them.
-Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text) {
+Result<ExistingConfig> parse_existing_config(const std::string &path, std::string text) {
     ConfigLoad load = load_config_text(text, path);
     if (!load.config) {
         ConfigLoad with_node = load_config_text(text + "\nbackend_hostname0 = localhost\n", path);
@@ -92,12 +92,12 @@ Result<PresentConfiguration> understand_configuration(const std::string &path, s
         with_node.sources.erase("backend_hostname0");
         load = std::move(with_node);
     }
-    return PresentConfiguration{
+    return ExistingConfig{
         .path = path, .text = std::move(text), .config = std::move(*load.config), .sources = std::move(load.sources)};
 }
 
-DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &draft) {
-    DraftPart part{.comment = "The servers of the cluster."};
+ConfigSection draft_nodes(const ExistingConfig &existing, const NodeDraft &draft) {
+    ConfigSection part{.comment = "The servers of the cluster."};
     if (!draft.manager.empty()) {
         part.comment += fmt::format("\nThe primary is chosen by {}. pgbalancer follows that choice and never promotes "
                                     "a standby (DISALLOW_TO_FAILOVER).",
@@ -109,11 +109,11 @@ DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &dra
         add_missing_directories(existing.config, draft.former, part);
     }
     int number = 0;
-    for (const ServerPortrait &member : draft.members) {
+    for (const ServerInfo &member : draft.members) {
         if (has_node(existing.config, member.address)) {
             continue;
         }
-        while (existing.says(fmt::format("backend_hostname{}", number))) {
+        while (existing.sets(fmt::format("backend_hostname{}", number))) {
             number++;
         }
         const std::string n = std::to_string(number++);
@@ -125,7 +125,7 @@ DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &dra
         if (manages && !member.data_directory.empty()) {
             set("backend_data_directory", member.data_directory);
         }
-        if (const ServerPortrait *other = member_elsewhere(draft.members, member);
+        if (const ServerInfo *other = member_elsewhere(draft.members, member);
             other != nullptr && !member.in_recovery) {
             set("backend_replication_hostname", other->source.host);
             set("backend_replication_port", std::to_string(other->source.port));
@@ -140,30 +140,31 @@ DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &dra
     return part;
 }
 
-DraftPart draft_commands(const PresentConfiguration &existing, const std::string &program) {
-    DraftPart part{.comment = "The commands that recover, demote and restart a server; see pgbalancer-server(8).\nWith "
-                              "auto_recovery = on, an old primary that comes back is recovered without a request.",
-                   .settings = {{"recovery_command", server_command(program, "recover")},
-                                {"restart_command", server_command(program, "restart")}}};
+ConfigSection draft_commands(const ExistingConfig &existing, const std::string &program) {
+    ConfigSection part{.comment =
+                           "The commands that recover, demote and restart a server; see pgbalancer-server(8).\nWith "
+                           "auto_recovery = on, an old primary that comes back is recovered without a request.",
+                       .settings = {{"recovery_command", server_command(program, "recover")},
+                                    {"restart_command", server_command(program, "restart")}}};
     if (!existing.config.switchover_via_sql) {
         part.settings.emplace_back("demote_command", server_command(program, "%a"));
     }
     return part;
 }
 
-bool manages_servers(const PresentConfiguration &existing, const std::string &manager) {
+bool manages_servers(const ExistingConfig &existing, const std::string &manager) {
     const std::vector<BackendConfig> &nodes = existing.config.backends;
     return manager.empty() && existing.config.backend_discovery.empty() &&
            (nodes.empty() || std::ranges::any_of(nodes, &BackendConfig::allow_to_failover));
 }
 
-Result<std::string> with_parts(const PresentConfiguration &existing, const std::vector<DraftPart> &parts) {
+Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &parts) {
     std::string text = existing.text;
     text += text.empty() || text.ends_with('\n') ? "" : "\n";
-    for (const DraftPart &part : parts) {
+    for (const ConfigSection &part : parts) {
         std::string lines;
         for (const auto &[name, value] : part.settings) {
-            if (existing.says(name)) {
+            if (existing.sets(name)) {
                 continue;
             }
             const auto line = configuration_line(name, value);
@@ -182,12 +183,12 @@ Result<std::string> with_parts(const PresentConfiguration &existing, const std::
     return load.config ? Result<std::string>(std::move(text)) : Error{errors_in(load)};
 }
 
-DraftPart draft_logins(const PresentConfiguration &existing, const OwnRoles &own, bool needs_admin) {
-    DraftPart part{.comment = "How pgbalancer itself logs in to the servers."};
-    if (!existing.says("health_check_user")) {
+ConfigSection draft_logins(const ExistingConfig &existing, const OwnRoles &own, bool needs_admin) {
+    ConfigSection part{.comment = "How pgbalancer itself logs in to the servers."};
+    if (!existing.sets("health_check_user")) {
         part.settings = {{"health_check_user", own.user}, {"health_check_password", own.user_password}};
     }
-    if (!existing.says("cluster_admin_user") && needs_admin) {
+    if (!existing.sets("cluster_admin_user") && needs_admin) {
         part.settings.emplace_back("cluster_admin_user", own.admin());
         part.settings.emplace_back("cluster_admin_password", own.admin_password);
     }
@@ -200,13 +201,13 @@ DraftPart draft_logins(const PresentConfiguration &existing, const OwnRoles &own
     return part;
 }
 
-DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
+ConfigSection draft_server_tls(const std::vector<ConninfoOption> &options) {
     constexpr std::array<std::pair<std::string_view, const char *>, 5> kNames{{{"sslmode", "backend_sslmode"},
                                                                                {"sslrootcert", "backend_ssl_ca_cert"},
                                                                                {"sslcrl", "backend_ssl_crl_file"},
                                                                                {"sslcert", "backend_ssl_cert"},
                                                                                {"sslkey", "backend_ssl_key"}}};
-    DraftPart part{.comment = "TLS to the servers, copied from the connection that \"pgbalancer init\" used."};
+    ConfigSection part{.comment = "TLS to the servers, copied from the connection that \"pgbalancer init\" used."};
     for (const ConninfoOption &option : options) {
         for (const auto &[keyword, parameter] : kNames) {
             if (option.keyword == keyword) {
@@ -218,12 +219,12 @@ DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
 }
 
 // Drafts client authentication. Adds nothing if the configuration already sets pool_passwd, auth_user or pool_hba_file.
-DraftPart draft_clients(const PresentConfiguration &existing, const OwnRoles &own, ClientPasswords passwords) {
-    DraftPart part;
-    if (existing.says("pool_passwd") || existing.says("auth_user") || existing.says("pool_hba_file")) {
+ConfigSection draft_clients(const ExistingConfig &existing, const OwnRoles &own, ClientPasswords passwords) {
+    ConfigSection part;
+    if (existing.sets("pool_passwd") || existing.sets("auth_user") || existing.sets("pool_hba_file")) {
         return part;
     }
-    const bool is_own = !existing.says("health_check_user") || existing.config.health_check_user == own.user;
+    const bool is_own = !existing.sets("health_check_user") || existing.config.health_check_user == own.user;
     part.settings.emplace_back("pool_passwd", "pool_passwd");
     if (passwords == ClientPasswords::in_pool_passwd || !is_own) {
         part.comment = "Only users listed in this file can log in. To add one: pgbalancer passwd --plain USER";
@@ -231,7 +232,7 @@ DraftPart draft_clients(const PresentConfiguration &existing, const OwnRoles &ow
     }
     part.comment =
         "Clients log in with their PostgreSQL passwords, which auth_query fetches. pool_passwd lists exceptions.";
-    const bool knows = existing.says("health_check_password");
+    const bool knows = existing.sets("health_check_password");
     part.settings.emplace_back("auth_user", own.user);
     part.settings.emplace_back("auth_password", knows ? existing.config.health_check_password : own.user_password);
     part.settings.emplace_back("auth_query", kPasswordFunctionQuery);
@@ -241,11 +242,11 @@ DraftPart draft_clients(const PresentConfiguration &existing, const OwnRoles &ow
     return part;
 }
 
-DraftPart draft_api(const PresentConfiguration &existing, const std::string &work_dir, const std::string &secret) {
-    DraftPart part{
+ConfigSection draft_api(const ExistingConfig &existing, const std::string &work_dir, const std::string &secret) {
+    ConfigSection part{
         .comment =
             "The REST API, which bctl and the dashboard use. Run \"bctl login admin\" before other bctl commands."};
-    if (!existing.says("rest_api_auth") && !existing.says("rest_api_users_file")) {
+    if (!existing.sets("rest_api_auth") && !existing.sets("rest_api_users_file")) {
         part.settings = {{"rest_api_auth", "on"},
                          {"rest_api_secret_key", secret},
                          {"rest_api_users_file", work_dir + "/api_users"},
@@ -273,18 +274,18 @@ Result<ServiceOwner> find_service_owner(const std::string &work_dir) {
     return ServiceOwner{.name = account->pw_name, .user = account->pw_uid, .group = account->pw_gid};
 }
 
-DraftPart draft_own_places() {
+ConfigSection draft_state_paths() {
     return {.comment = "pgbalancer keeps its state next to this file.",
             .settings = {{"work_dir", "state"}, {"pid_file_name", "state/pgbalancer.pid"}}};
 }
 
 bool may_write(const ServiceOwner &owner, const std::string &directory) {
-    const BorrowedAccount borrowed(owner.user, owner.group);
+    const ScopedAccount borrowed(owner.user, owner.group);
     return is_writable_directory(directory);
 }
 
-DraftPart draft_sockets(const PresentConfiguration &existing, const ServiceOwner &owner) {
-    DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine."};
+ConfigSection draft_sockets(const ExistingConfig &existing, const ServiceOwner &owner) {
+    ConfigSection part{.comment = "The last directory is where psql looks for sockets on this machine."};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
     std::vector<std::string> directories = existing.config.unix_socket_directories;
     if (std::ranges::find(directories, usual) == directories.end() && may_write(owner, usual)) {
@@ -294,15 +295,15 @@ DraftPart draft_sockets(const PresentConfiguration &existing, const ServiceOwner
     return part;
 }
 
-DraftPart draft_free_ports(const PresentConfiguration &existing) {
-    DraftPart part{.comment = "The default port was already in use."};
+ConfigSection draft_free_ports(const ExistingConfig &existing) {
+    ConfigSection part{.comment = "The default port was already in use."};
     const Config &config = existing.config;
     draft_free_port(existing, "port", config.port, "localhost", part);
     draft_free_port(existing, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
     return part;
 }
 
-Status provide_parent(const std::string &file) {
+Status create_parent_directory(const std::string &file) {
     const std::filesystem::path directory = std::filesystem::path(file).parent_path();
     std::error_code error;
     std::filesystem::create_directories(directory, error);
@@ -312,7 +313,7 @@ Status provide_parent(const std::string &file) {
     return make_error("\"{}\" is not writable: run this command as root, or with --directory=DIR", directory.string());
 }
 
-Status provide_directory(const std::string &path, const ServiceOwner &owner) {
+Status create_service_directory(const std::string &path, const ServiceOwner &owner) {
     std::error_code error; // ignored: mkdir() then fails, too
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
     if (mkdir(path.c_str(), 0750) != 0) {
@@ -324,7 +325,7 @@ Status provide_directory(const std::string &path, const ServiceOwner &owner) {
 }
 
 // Restricts an existing file that all users may access, because the file may now contain passwords.
-Status write_for_service(const std::string &name, std::string_view text, const ServiceOwner &owner, FileRight right) {
+Status write_for_service(const std::string &name, std::string_view text, const ServiceOwner &owner, FileAccess right) {
     std::error_code error;
     const std::string path = std::filesystem::weakly_canonical(name, error); // resolve a symbolic link, so it is kept
     struct stat before {};
@@ -335,7 +336,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     if (keeps) {
         return Ok{};
     }
-    const bool is_roots = geteuid() == 0 && right == FileRight::read;
+    const bool is_roots = geteuid() == 0 && right == FileAccess::read;
     const bool given = (geteuid() != 0 || chown(path.c_str(), is_roots ? 0 : owner.user, owner.group) == 0) &&
                        chmod(path.c_str(), is_roots ? 0640 : 0600) == 0;
     return given ? Status(Ok{}) : system_error("could not change the owner of", path);

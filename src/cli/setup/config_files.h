@@ -1,6 +1,6 @@
 // config_files.h: the files that `pgbalancer init` writes: their contents, locations and owners.
 //
-// Each draft_…() function proposes one section of pgbalancer.conf, and with_parts() appends the sections. Existing
+// Each draft_…() function proposes one section of pgbalancer.conf, and append_sections() appends the sections. Existing
 // settings stay unchanged and in place. Only missing settings are added, at the end of the file.
 #pragma once
 
@@ -18,38 +18,38 @@
 namespace pgbalancer {
 
 // The configuration file before `pgbalancer init` changes it.
-struct PresentConfiguration {
+struct ExistingConfig {
     std::string path;
     std::string text; // empty if there is no file
     Config config;    // has defaults for unset parameters; no nodes if the file lists none
     std::map<std::string, std::string, std::less<>> sources; // has an entry for each parameter that the file sets
 
-    bool says(const std::string &name) const { return sources.contains(name); }
+    bool sets(const std::string &name) const { return sources.contains(name); }
 };
 // Parses the file's text. An error lists all its mistakes, one per line.
-Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text);
+Result<ExistingConfig> parse_existing_config(const std::string &path, std::string text);
 
-struct DraftPart {
+struct ConfigSection {
     std::string comment; // comment lines, without the leading #
     std::vector<std::pair<std::string, std::string>> settings = {};
 };
 
 // Input of draft_nodes(), which adds the servers and data directories that the configuration lacks.
 struct NodeDraft {
-    const std::vector<ServerPortrait> &members;
-    std::string manager;                         // the other tool that chooses the primary; empty if pgbalancer does
-    std::span<const ServerPortrait> former = {}; // configured nodes that are former primaries
+    const std::vector<ServerInfo> &members;
+    std::string manager;                     // the other tool that chooses the primary; empty if pgbalancer does
+    std::span<const ServerInfo> former = {}; // configured nodes that are former primaries
 };
-DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &draft);
+ConfigSection draft_nodes(const ExistingConfig &existing, const NodeDraft &draft);
 
 // Drafts the commands for recovery, switchover and restart. `program` is the path of pgbalancer-server.
-DraftPart draft_commands(const PresentConfiguration &existing, const std::string &program);
+ConfigSection draft_commands(const ExistingConfig &existing, const std::string &program);
 
 // Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
-bool manages_servers(const PresentConfiguration &existing, const std::string &manager);
+bool manages_servers(const ExistingConfig &existing, const std::string &manager);
 
 // Returns the file's text with the settings of `parts` that it lacks, or the errors that this text would have.
-Result<std::string> with_parts(const PresentConfiguration &existing, const std::vector<DraftPart> &parts);
+Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &parts);
 
 // ---- pgbalancer's own logins, its clients and its API ----
 
@@ -63,14 +63,14 @@ struct OwnRoles {
     std::string admin() const { return user + "_admin"; }
 };
 
-DraftPart draft_logins(const PresentConfiguration &existing, const OwnRoles &own, bool needs_admin);
+ConfigSection draft_logins(const ExistingConfig &existing, const OwnRoles &own, bool needs_admin);
 // Converts the TLS options of a connection string to pgbalancer's backend_ssl* parameters.
-DraftPart draft_server_tls(const std::vector<ConninfoOption> &options);
+ConfigSection draft_server_tls(const std::vector<ConninfoOption> &options);
 
 enum class ClientPasswords : uint8_t { from_servers, from_servers_with_md5, in_pool_passwd };
-DraftPart draft_clients(const PresentConfiguration &existing, const OwnRoles &own, ClientPasswords passwords);
+ConfigSection draft_clients(const ExistingConfig &existing, const OwnRoles &own, ClientPasswords passwords);
 
-DraftPart draft_api(const PresentConfiguration &existing, const std::string &work_dir, const std::string &secret);
+ConfigSection draft_api(const ExistingConfig &existing, const std::string &work_dir, const std::string &secret);
 
 // ---- Locations and owners ----
 
@@ -88,20 +88,21 @@ Result<ServiceOwner> find_service_owner(const std::string &work_dir);
 bool may_write(const ServiceOwner &owner, const std::string &directory);
 
 // Drafts the settings that put pgbalancer's state and PID file next to its configuration file.
-DraftPart draft_own_places();
+ConfigSection draft_state_paths();
 // Adds libpq's default directory to unix_socket_directories, if the parameter is unset and the service may write there.
-DraftPart draft_sockets(const PresentConfiguration &existing, const ServiceOwner &owner);
+ConfigSection draft_sockets(const ExistingConfig &existing, const ServiceOwner &owner);
 // Drafts a free port for each unset port parameter whose default is in use. Opens the ports briefly to test them.
-DraftPart draft_free_ports(const PresentConfiguration &existing);
+ConfigSection draft_free_ports(const ExistingConfig &existing);
 
 // Creates the directory that will hold `file`, and checks that it is writable.
-Status provide_parent(const std::string &file);
+Status create_parent_directory(const std::string &file);
 // Creates a directory that the service account owns. An existing directory is left unchanged.
-Status provide_directory(const std::string &path, const ServiceOwner &owner);
-// write_for_service() gives a new file to the service account; when run as root, a file with FileRight::read belongs to
-// root and the service's group instead. An existing file keeps its owner and mode, unless all users have access to it.
-enum class FileRight : uint8_t { read, write };
-Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileRight right);
+Status create_service_directory(const std::string &path, const ServiceOwner &owner);
+// write_for_service() gives a new file to the service account; when run as root, a file with FileAccess::read belongs
+// to root and the service's group instead. An existing file keeps its owner and mode, unless all users have access to
+// it.
+enum class FileAccess : uint8_t { read, write };
+Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileAccess right);
 
 // Returns 16 random bytes as hexadecimal digits.
 std::string new_password();

@@ -18,7 +18,7 @@ namespace {
 std::string login_role(const std::string &name, const std::string &attributes, const std::string &verifier) {
     return fmt::format("DO $do$ BEGIN CREATE ROLE {0}; EXCEPTION WHEN duplicate_object THEN NULL; END $do$;\n"
                        "ALTER ROLE {0} {1} PASSWORD {2};\n",
-                       sql_name(name), attributes, sql_literal(verifier));
+                       sql_identifier(name), attributes, sql_literal(verifier));
 }
 
 // The function that auth_query calls, as in doc/SECURITY.md. It returns one user's password and cannot list users.
@@ -46,7 +46,7 @@ const char *const kUnusedRoleNameQuery =
 
 } // namespace
 
-std::string role_script(const RoleNeeds &needs) {
+std::string role_script(const RequiredRoles &needs) {
     // The commit must not wait for a synchronous standby that is down.
     std::string script = "BEGIN;\nSET LOCAL synchronous_commit = local;\n";
     if (!needs.user.empty()) {
@@ -54,7 +54,7 @@ std::string role_script(const RoleNeeds &needs) {
         // pg_monitor shows more about replication. Ignore a failure: a non-superuser may not be allowed to grant it.
         script += fmt::format("DO $do$ BEGIN GRANT pg_monitor TO {}; "
                               "EXCEPTION WHEN insufficient_privilege THEN NULL; END $do$;\n",
-                              sql_name(needs.user));
+                              sql_identifier(needs.user));
     }
     if (!needs.admin.empty()) {
         script += login_role(needs.admin, "LOGIN SUPERUSER", needs.admin_verifier);
@@ -63,13 +63,13 @@ std::string role_script(const RoleNeeds &needs) {
         script += kPasswordFunction;
         script += fmt::format("GRANT USAGE ON SCHEMA pgbalancer TO {0};\n"
                               "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO {0};\n",
-                              sql_name(needs.user));
+                              sql_identifier(needs.user));
     }
     return script + "COMMIT;\n";
 }
 
-RoleNeeds role_needs(const Config &config, const OwnRoles &own) {
-    RoleNeeds needs;
+RequiredRoles required_roles(const Config &config, const OwnRoles &own) {
+    RequiredRoles needs;
     if (config.health_check_user == own.user) {
         needs.user = own.user;
         needs.user_verifier = format_verifier(new_verifier(config.health_check_password));
@@ -82,23 +82,23 @@ RoleNeeds role_needs(const Config &config, const OwnRoles &own) {
     return needs;
 }
 
-bool accepts_all(const Config &config, const ServerAddress &server) {
+bool accepts_all_logins(const Config &config, const ServerAddress &server) {
     return std::ranges::all_of(config.backends, [&](const BackendConfig &backend) {
-        const auto works = [&](const NeededLogin &needed) {
+        const auto works = [&](const RequiredLogin &needed) {
             return try_login(config, backend, needed, kTestLoginTimeout).verdict == LoginVerdict::accepted;
         };
         return backend.hostname != server.host || backend.port != server.port ||
-               std::ranges::all_of(needed_logins(config, backend), works);
+               std::ranges::all_of(required_logins(config, backend), works);
     });
 }
 
-std::string name_free_of_standbys(const ServerLink &primary, const std::string &user) {
+std::string role_name_unused_by_standbys(const BlockingConnection &primary, const std::string &user) {
     const auto other = primary.query(kUnusedRoleNameQuery, {user});
     return other && !other->empty() ? other->front().front() : user;
 }
 
-Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Passwords passwords) {
-    if (passwords == Passwords::made_now) {
+Status create_or_alter_roles(const BlockingConnection &primary, const RequiredRoles &needs, Passwords passwords) {
+    if (passwords == Passwords::newly_generated) {
         const auto others = primary.query(kRoleUsersQuery, {needs.user, needs.admin});
         if (others && !others->empty()) {
             return make_error("another pgbalancer, at {}, uses the role \"{}\", whose password is not known here. "
@@ -113,7 +113,7 @@ Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Password
     return done;
 }
 
-void await_replicas(const ServerLink &primary) {
+void wait_for_standbys(const BlockingConnection &primary) {
     const auto written = primary.query("SELECT pg_catalog.pg_current_wal_flush_lsn()");
     if (!written) {
         return;

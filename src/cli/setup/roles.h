@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-struct RoleNeeds {
+struct RequiredRoles {
     std::string user; // the role for health checks; empty if it is not pgbalancer's own
     std::string user_verifier;
     std::string admin; // the role that promotes standbys; empty if none is needed
@@ -22,23 +22,24 @@ struct RoleNeeds {
 inline constexpr const char *kPasswordFunctionQuery = "SELECT * FROM pgbalancer.login($1)";
 
 // Returns one transaction that is safe to repeat. It contains SCRAM verifiers, never passwords.
-std::string role_script(const RoleNeeds &needs);
+std::string role_script(const RequiredRoles &needs);
 
 // Returns those of pgbalancer's own roles that this configuration uses, with verifiers of its passwords.
-RoleNeeds role_needs(const Config &config, const OwnRoles &own);
+RequiredRoles required_roles(const Config &config, const OwnRoles &own);
 
 // Whether all logins of the configuration work on `server`, which must be one of its nodes.
-bool accepts_all(const Config &config, const ServerAddress &server);
+bool accepts_all_logins(const Config &config, const ServerAddress &server);
 
 // For roles whose passwords are unknown. Returns another role name if only standbys use `user` or its admin role,
 // because a new password would lock them out. Otherwise returns `user`.
-std::string name_free_of_standbys(const ServerLink &primary, const std::string &user);
+std::string role_name_unused_by_standbys(const BlockingConnection &primary, const std::string &user);
 
-// provide_roles() creates or alters the roles. With new passwords, it fails if another pgbalancer is using the roles.
-enum class Passwords : uint8_t { known_before, made_now };
-Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Passwords passwords);
+// create_or_alter_roles() creates or alters the roles. With new passwords, it fails if another pgbalancer is using the
+// roles.
+enum class Passwords : uint8_t { from_configuration, newly_generated };
+Status create_or_alter_roles(const BlockingConnection &primary, const RequiredRoles &needs, Passwords passwords);
 
 // Waits until the standbys have replayed the new roles, but at most a few seconds.
-void await_replicas(const ServerLink &primary);
+void wait_for_standbys(const BlockingConnection &primary);
 
 } // namespace pgbalancer

@@ -20,7 +20,6 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kInitLoginTimeout = 5s;
 constexpr uint16_t kDefaultServerPort = 5432;
 constexpr const char *kDefaultDatabase = "postgres";
 constexpr const char *kNoPassword = "28P01"; // also used when libpq itself reports a missing password
@@ -67,7 +66,7 @@ std::string without_conninfo(std::string message, const std::string &conninfo) {
 
 // Whether the host is a TCP address or name of this machine.
 bool is_here(const std::string &host) {
-    return !host.starts_with('/') && (names_own_machine(host) || is_own_name(host) || is_own_address(host));
+    return !host.starts_with('/') && (is_local_host(host) || is_own_name(host) || is_own_address(host));
 }
 
 // Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
@@ -127,7 +126,7 @@ const char *const kManagerQuery =
 // Returns the name that libpq sends: application_name, or else the last fallback_application_name.
 std::string name_in(const std::string &conninfo) {
     std::string fallback;
-    const auto options = options_in(conninfo);
+    const auto options = parse_conninfo(conninfo);
     for (const ConninfoOption &option : options ? *options : std::vector<ConninfoOption>()) {
         if (option.keyword == "application_name" && !option.value.empty()) {
             return option.value;
@@ -166,16 +165,16 @@ bool both_mean_own_machine(const std::string &one, const std::string &other) {
 
 } // namespace
 
-BorrowedAccount::BorrowedAccount(uid_t user, gid_t group)
+ScopedAccount::ScopedAccount(uid_t user, gid_t group)
     : borrowed_(geteuid() == 0 && getuid() == 0 && setegid(group) == 0 && seteuid(user) == 0) {}
 
-BorrowedAccount::~BorrowedAccount() {
+ScopedAccount::~ScopedAccount() {
     if (borrowed_ && (seteuid(0) != 0 || setegid(getgid()) != 0)) {
         abort();
     }
 }
 
-Status GivenLogin::check() const {
+Status InitLogin::check() const {
     char *message = nullptr;
     const Options options(PQconninfoParse(conninfo_.c_str(), &message));
     const CHandle<char, PQfreemem> owned(message);
@@ -183,7 +182,7 @@ Status GivenLogin::check() const {
                                                     : Error{tidy_message(without_conninfo(message, conninfo_))};
 }
 
-GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
+InitLogin::InitLogin(std::string conninfo, AskPassword ask_password)
     : conninfo_(std::move(conninfo)), ask_password_(std::move(ask_password)) {
     const Options options = effective_options(conninfo_);
     servers_ = servers_in(options);
@@ -205,7 +204,7 @@ GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
     }
 }
 
-LoginAttempt GivenLogin::attempt(const ServerAddress &server, const std::string &database) const {
+LoginAttempt InitLogin::attempt(const ServerAddress &server, const std::string &database) const {
     return log_in(conninfo_,
                   {{"host", server.host},
                    {"port", std::to_string(server.port)},
@@ -216,7 +215,7 @@ LoginAttempt GivenLogin::attempt(const ServerAddress &server, const std::string 
                   kInitLoginTimeout);
 }
 
-Result<ServerLink> GivenLogin::open(const ServerAddress &server) {
+Result<BlockingConnection> InitLogin::open(const ServerAddress &server) {
     LoginAttempt tried = attempt(server, kDefaultDatabase);
     // Try the local socket: packages create a superuser that has no password and logs in by peer authentication. Do so
     // after a wrong password, too, because PGPASSWORD may be meant for another user.
@@ -237,11 +236,11 @@ Result<ServerLink> GivenLogin::open(const ServerAddress &server) {
     return finish(server, std::move(tried));
 }
 
-Result<ServerLink> GivenLogin::open_without_prompt(const ServerAddress &server) {
+Result<BlockingConnection> InitLogin::open_without_prompt(const ServerAddress &server) {
     return finish(server, attempt(server, kDefaultDatabase));
 }
 
-Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt tried) {
+Result<BlockingConnection> InitLogin::finish(const ServerAddress &server, LoginAttempt tried) {
     if (find_sqlstate(tried.problem) == "3D000") {
         tried = attempt(server, own_database_);
     }
@@ -249,7 +248,7 @@ Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt 
     if (by_socket && find_sqlstate(tried.problem).starts_with("28")) {
         const passwd *account = getpwnam(PQuser(tried.connection.get())); // peer authentication needs this account
         if (account != nullptr) {
-            if (const BorrowedAccount borrowed(account->pw_uid, account->pw_gid); borrowed) {
+            if (const ScopedAccount borrowed(account->pw_uid, account->pw_gid); borrowed) {
                 tried = attempt(server, kDefaultDatabase);
             }
         }
@@ -259,33 +258,33 @@ Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt 
                      .sqlstate = tried.needs_password ? kNoPassword : std::string(find_sqlstate(tried.problem))};
     }
     const char *host = PQhost(tried.connection.get());
-    return ServerLink(std::move(tried.connection), {.host = host, .port = server.port});
+    return BlockingConnection(std::move(tried.connection), {.host = host, .port = server.port});
 }
 
-Result<ServerPortrait> portray(const ServerLink &link) {
+Result<ServerInfo> inspect_server(const BlockingConnection &link) {
     const auto answer = link.query(kServerInfoQuery);
     const auto replicas = answer ? link.query(kReplicasQuery) : answer;
     if (!replicas) {
         return replicas.error();
     }
     const std::vector<std::string> &row = answer->front();
-    ServerPortrait info{.address = link.address(),
-                        .cluster = row[kCluster],
-                        .instance = row[kCluster] + " " + row[kInstance],
-                        .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
-                        .in_recovery = row[kInRecovery] == "t",
-                        .is_here = row[kIsHere] == "t",
-                        .asked_by_superuser = row[kBySuperuser] == "t",
-                        .data_directory = row[kDataDirectory],
-                        .listen_addresses = row[kListenAddresses],
-                        .socket_directories = {},
-                        .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
-                        .application_name = name_in(row[kReceiverConninfo]),
-                        .replicas = {}};
+    ServerInfo info{.address = link.address(),
+                    .cluster = row[kCluster],
+                    .instance = row[kCluster] + " " + row[kInstance],
+                    .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
+                    .in_recovery = row[kInRecovery] == "t",
+                    .is_here = row[kIsHere] == "t",
+                    .login_is_superuser = row[kBySuperuser] == "t",
+                    .data_directory = row[kDataDirectory],
+                    .listen_addresses = row[kListenAddresses],
+                    .socket_directories = {},
+                    .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
+                    .application_name = name_in(row[kReceiverConninfo]),
+                    .replicas = {}};
     for (std::string_view rest = row[kSocketDirectories]; !rest.empty();) {
         info.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
     }
-    if (info.is_here && info.asked_by_superuser) { // only a superuser may read pg_hba_file_rules
+    if (info.is_here && info.login_is_superuser) { // only a superuser may read pg_hba_file_rules
         const auto rules = link.query(kSocketRulesQuery);
         info.sockets_for_all = rules && rules->front().front() == "t";
     }
@@ -295,12 +294,12 @@ Result<ServerPortrait> portray(const ServerLink &link) {
     return info;
 }
 
-std::string detect_cluster_manager(const ServerLink &link) {
+std::string detect_cluster_manager(const BlockingConnection &link) {
     const auto answer = link.query(kManagerQuery);
     return answer ? answer->front().front() : std::string();
 }
 
-bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other) {
+bool is_same_server(const ServerAddress &one, const ServerAddress &other) {
     if (one.port != other.port) {
         return false;
     }
@@ -315,7 +314,7 @@ bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other) {
 
 // SQLSTATE 28000 means that no pg_hba.conf rule admits the login, or that a method without passwords has failed; some
 // packages use such methods for local connections. A wrong password is 28P01 instead.
-std::optional<std::string> missing_admission(const ServerAddress &server, const std::string &reason) {
+std::optional<std::string> hba_advice(const ServerAddress &server, const std::string &reason) {
     if (find_sqlstate(reason) != "28000" || server.host.starts_with('/')) {
         return std::nullopt;
     }

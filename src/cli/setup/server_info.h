@@ -7,6 +7,7 @@
 #include "pgclient/connection.h"
 #include "pgclient/conninfo.h"
 
+#include <chrono>
 #include <cstdint>
 #include <functional>
 #include <optional>
@@ -16,13 +17,15 @@
 
 namespace pgbalancer {
 
+constexpr std::chrono::seconds kInitLoginTimeout{5};
+
 // While this object exists, root acts as another account, for file access and for peer authentication.
-class BorrowedAccount {
+class ScopedAccount {
   public:
-    BorrowedAccount(uid_t user, gid_t group);
-    ~BorrowedAccount();
-    BorrowedAccount(const BorrowedAccount &) = delete;
-    BorrowedAccount &operator=(const BorrowedAccount &) = delete;
+    ScopedAccount(uid_t user, gid_t group);
+    ~ScopedAccount();
+    ScopedAccount(const ScopedAccount &) = delete;
+    ScopedAccount &operator=(const ScopedAccount &) = delete;
 
     // Whether the process now acts as that account. Only root can switch accounts.
     explicit operator bool() const { return borrowed_; }
@@ -33,12 +36,12 @@ class BorrowedAccount {
 
 // The login that the user gives `pgbalancer init`: a connection string, completed as psql would complete it from PG…
 // variables, ~/.pgpass and a service file.
-class GivenLogin {
+class InitLogin {
   public:
     // Prompts for the password of that user. Returns an error if prompting is not possible.
     using AskPassword = std::function<Result<SecretText>(const std::string &user)>;
 
-    GivenLogin(std::string conninfo, AskPassword ask_password);
+    InitLogin(std::string conninfo, AskPassword ask_password);
 
     // Checks the syntax of the connection string.
     Status check() const;
@@ -49,13 +52,13 @@ class GivenLogin {
     const std::vector<ConninfoOption> &tls() const { return tls_; }
 
     // Logs in, and prompts for a password if needed. An error has the SQLSTATE if the server sent one.
-    Result<ServerLink> open(const ServerAddress &server);
+    Result<BlockingConnection> open(const ServerAddress &server);
     // Like open(), but never prompts for a password. Used for servers that the user has not named.
-    Result<ServerLink> open_without_prompt(const ServerAddress &server);
+    Result<BlockingConnection> open_without_prompt(const ServerAddress &server);
 
   private:
     LoginAttempt attempt(const ServerAddress &server, const std::string &database) const;
-    Result<ServerLink> finish(const ServerAddress &server, LoginAttempt tried);
+    Result<BlockingConnection> finish(const ServerAddress &server, LoginAttempt tried);
 
     std::string conninfo_;
     AskPassword ask_password_;
@@ -73,14 +76,14 @@ struct ReplicaRow {
 };
 
 // The facts that `pgbalancer init` collects about a server.
-struct ServerPortrait {
+struct ServerInfo {
     ServerAddress address; // as reached from this machine
     std::string cluster;   // system identifier
     std::string instance;  // unique per server: system identifier, start time and port
     uint32_t timeline = 0; // primaries only; of two primaries, the higher timeline is the newer
     bool in_recovery = false;
     bool is_here = false; // the server runs on this machine
-    bool asked_by_superuser = false;
+    bool login_is_superuser = false;
     std::string data_directory; // empty if the login may not see it
     std::string listen_addresses;
     std::vector<std::string> socket_directories;
@@ -90,16 +93,16 @@ struct ServerPortrait {
     std::vector<ReplicaRow> replicas;
 };
 
-Result<ServerPortrait> portray(const ServerLink &link);
+Result<ServerInfo> inspect_server(const BlockingConnection &link);
 // Returns the name of the tool that chooses the primary, such as "Patroni", or an empty string if none is detected.
-std::string detect_cluster_manager(const ServerLink &link);
+std::string detect_cluster_manager(const BlockingConnection &link);
 
 // Decides whether two addresses lead to the same server. Resolves host names, but does not connect.
-bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other);
+bool is_same_server(const ServerAddress &one, const ServerAddress &other);
 
 // `reason` is the server's error message. Returns the pg_hba.conf line that admits all users from this machine and
 // where to add it, or advice on a client certificate. Returns nullopt if the refusal has another cause, or if `server`
 // is a Unix-domain socket.
-std::optional<std::string> missing_admission(const ServerAddress &server, const std::string &reason);
+std::optional<std::string> hba_advice(const ServerAddress &server, const std::string &reason);
 
 } // namespace pgbalancer

@@ -19,7 +19,8 @@ struct AuthenticatorContext {
     ControlChannel control; // to the supervisor
     int requests;           // receives one socket per login request from the workers, by take_descriptor()
     // src/main supplies these three, because only that folder starts, signals and reaps processes.
-    std::function<Result<pid_t>(int socket)> fork_check; // forks a process that keeps `socket` and runs answer_login()
+    std::function<Result<pid_t>(int socket)>
+        fork_check; // forks a process that keeps `socket` and runs run_password_check()
     void (*kill_check)(pid_t pid);
     pid_t (*reap_check)(); // returns a process that has exited, or a value below 1 if there is none
 };

@@ -42,36 +42,36 @@ struct PamRule {
 
 using ExternalRule = std::variant<LdapRule, PamRule>;
 
-struct LoginQuestion {
+struct PasswordCheckRequest {
     ExternalRule rule;
     std::string client = {}; // the client's address; empty for a local client
     std::string user = {};
     SecretText password = {};
-    std::chrono::milliseconds patience{0}; // how long the worker waits for the answer
-    bool checks_spelling = false;          // also check the spelling of `user`; see check_user_spelling()
+    std::chrono::milliseconds timeout{0}; // how long the worker waits for the answer
+    bool checks_spelling = false;         // also check the spelling of `user`; see check_user_spelling()
 };
 
-struct LoginAnswer {
-    bool right = false;
+struct PasswordCheckResult {
+    bool accepted = false;
     std::string why_not = {}; // reason for a refusal, for the log; may quote a server's message
 };
 
 // Decides the login of a user whose password is correct. A directory accepts `Anna` and ` anna` for `anna`, but rules
 // and limits compare names exactly, so only one spelling may log in. `user` must equal one of `spellings`, the
 // account's stored names. If none of them matches even ignoring case, `user` must be lower-case ASCII without spaces.
-LoginAnswer check_user_spelling(const std::string &user, const std::vector<std::string> &spellings);
+PasswordCheckResult check_user_spelling(const std::string &user, const std::vector<std::string> &spellings);
 
-SecretText write_question(const LoginQuestion &question);
-std::optional<LoginQuestion> decode_check_request(std::string_view packet);
+SecretText encode_check_request(const PasswordCheckRequest &request);
+std::optional<PasswordCheckRequest> decode_check_request(std::string_view packet);
 
-std::string encode_check_result(const LoginAnswer &answer);
-LoginAnswer read_answer(std::string_view packet);
+std::string encode_check_result(const PasswordCheckResult &answer);
+PasswordCheckResult decode_check_result(std::string_view packet);
 
 // ---- The short-lived process that checks one password ----
 
-// Reads a LoginQuestion from the socket (SOCK_SEQPACKET), asks LDAP or PAM, and sends the answer back. Returns the
-// process's exit code. The call blocks; SIGALRM ends the process shortly after the request's timeout has passed.
-int answer_login(int socket);
+// Reads a PasswordCheckRequest from the socket (SOCK_SEQPACKET), asks LDAP or PAM, and sends the answer back. Returns
+// the process's exit code. The call blocks; SIGALRM ends the process shortly after the request's timeout has passed.
+int run_password_check(int socket);
 
 // Copies the parts of an RFC 4516 URL into `rule`. Error messages match PostgreSQL's. Does not block.
 Status read_ldap_url(const std::string &url, LdapRule &rule);
@@ -80,10 +80,10 @@ int ldap_subtree_scope();
 
 // Works like PostgreSQL's method ldap. Blocks until a server answers, for up to the request's timeout. The settings of
 // ldap.conf(5) and its environment variables apply: certificates, referrals, timeouts.
-LoginAnswer check_with_ldap(const LdapRule &rule, const LoginQuestion &question);
+PasswordCheckResult check_with_ldap(const LdapRule &rule, const PasswordCheckRequest &request);
 
 // Works like PostgreSQL's method pam. Blocks for as long as a PAM module takes. Any state that the modules create stays
 // in the process.
-LoginAnswer check_with_pam(const PamRule &rule, const LoginQuestion &question);
+PasswordCheckResult check_with_pam(const PamRule &rule, const PasswordCheckRequest &request);
 
 } // namespace pgbalancer

@@ -24,14 +24,14 @@ struct CredentialProblems {
 CredentialProblems check_credentials(const Config &config);
 
 // Whether a pool_hba rule has an external service check the password (method ldap or pam).
-bool has_rules_for_others(const Config &config);
+bool has_external_auth(const Config &config);
 
 // Returns why kernel TLS (ssl_ktls) cannot be used, or "" if it can, or if the configuration does not ask for it.
-std::string kernel_tls_obstacle(const Config &config);
+std::string why_no_kernel_tls(const Config &config);
 
 // ---- For `pgbalancer hba-test` ----
 
-struct ImaginedClient {
+struct HbaTestClient {
     std::string user;
     std::string database;
     PeerAddress address;
@@ -48,7 +48,7 @@ struct HbaVerdict {
 
 // Finds the line that matches the client. Blocks on the disk and, if a line needs them, on DNS and on a server query
 // for role members. An error has one line for each problem.
-Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &client);
+Result<HbaVerdict> find_hba_line(const Config &config, const HbaTestClient &client);
 
 // ---- For `pgbalancer passwd`. Pure, except for the random salt; a key derivation takes a millisecond ----
 

@@ -30,10 +30,10 @@ struct WorkerContext {
     std::vector<int> outboxes = {};
     // With use_watchdog: the watchdog process wakes workers by `wakeup`; they wake it by `watchdog_wakeup`
     // (common/descriptors.h).
-    int bell = -1;
-    int watchdog_bell = -1;
+    int wakeup = -1;
+    int watchdog_wakeup = -1;
     // The socket to the authenticator (see pass_descriptor()); -1 if there is no authenticator.
-    int questions = -1;
+    int authenticator = -1;
 };
 
 int run_worker(WorkerContext context);

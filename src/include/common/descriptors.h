@@ -70,16 +70,16 @@ UniqueFd accept_privately(int listener, bool &refused);
 // A wakeup is an eventfd with which one process wakes the event loop of another. It is created before both are forked.
 // The work to do is described in shared memory. Sending a wakeup to -1 does nothing.
 
-inline UniqueFd make_bell() { return UniqueFd(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)); }
+inline UniqueFd make_wakeup() { return UniqueFd(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)); }
 
-inline void ring(int bell) {
+inline void send_wakeup(int wakeup) {
     const uint64_t once = 1;
-    (void)!::write(bell, &once, sizeof once);
+    (void)!::write(wakeup, &once, sizeof once);
 }
 // The woken process calls this to reset the wakeup. Until then the descriptor stays readable.
-inline void answer_bell(int bell) {
+inline void clear_wakeup(int wakeup) {
     uint64_t times = 0;
-    (void)!::read(bell, &times, sizeof times);
+    (void)!::read(wakeup, &times, sizeof times);
 }
 
 } // namespace pgbalancer

@@ -108,16 +108,16 @@ class ResolverTicket {
 // any name. Never blocks, except to read /etc/hosts. Answers are cached for kCacheTime.
 class HostNames {
   public:
-    class Asker {
+    class Listener {
       public:
         // `name` is empty if the address has no name that resolves back to it.
         virtual void on_host_name(const PeerAddress &address, const std::string &name) = 0;
 
       protected:
-        ~Asker() = default;
+        ~Listener() = default;
     };
 
-    HostNames(EventLoop &loop, Asker &listener) : listener_(listener), dns_(loop) {}
+    HostNames(EventLoop &loop, Listener &listener) : listener_(listener), dns_(loop) {}
 
     // Returns the name (empty if there is none), valid until the next call. Returns null if a lookup is pending; the
     // listener gets its result.
@@ -138,7 +138,7 @@ class HostNames {
     void confirm(Entry &entry, std::string name);
     void answer(Entry &entry, bool confirmed);
 
-    Asker &listener_;
+    Listener &listener_;
     std::map<Key, Entry> entries_; // entries must not move while their lookup is pending
     DnsClient dns_;                // declared last, so that it drops its queries before the entries are destroyed
 };

@@ -86,7 +86,7 @@ inline std::string_view host_of(std::string_view text) {
 
 // Returns true for a loopback address, "localhost", or the directory of a Unix-domain socket. These always mean the
 // local machine; any other name may resolve to anything.
-bool names_own_machine(std::string_view host);
+bool is_local_host(std::string_view host);
 
 // Whether one of this machine's interfaces has that numeric address.
 bool is_own_address(const std::string &address);

@@ -182,7 +182,7 @@ bool is_pgpass_line(std::string_view line);
 inline constexpr std::string_view kMask = "********";
 
 // Returns true if the text contains a password in the form used by connection strings, URLs or pg_hba.conf.
-bool holds_password(std::string_view text);
+bool contains_password(std::string_view text);
 
 // The first `max_bytes` bytes of an SQL text, for the log. A text that mentions a password, a secret or encryption is
 // masked from its first string constant on. It is not parsed: a password may be in a DO block, or in a text with a

@@ -20,7 +20,7 @@ bool may_set_addresses();
 // Drops both network rights, for this process and the programs that it starts (programs run as root regain them).
 void drop_network_capabilities();
 // Drops the other rights that become_account() kept: reading any file and binding any port. Does nothing for root.
-void give_up_file_rights();
+void drop_file_capabilities();
 
 // Switches permanently from root to an account and its groups. With `network`, the network rights are kept, also for
 // programs that this process starts.
@@ -51,7 +51,7 @@ Result<EditedFile> read_private_key(const std::string &path);
 std::string private_key_name(const std::string &path);
 
 // Serialises the keys that only root may read, without zero bytes. load_root_keys() loads them in another process.
-std::string guarded_keys_text();
+std::string root_keys_text();
 void load_root_keys(std::string_view text);
 
 // ---- Processors ----

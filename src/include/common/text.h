@@ -25,7 +25,7 @@ class SecretText;
 bool is_space(char c);
 char lower(char c);
 std::string_view trimmed(std::string_view text);
-bool same_word(std::string_view a, std::string_view b); // without regard to case
+bool equals_ignoring_case(std::string_view a, std::string_view b); // without regard to case
 std::string lower_case(std::string_view text);
 
 // Removes and returns the text before the first `end`, and drops that character. Takes all of `text` if it has no
@@ -70,7 +70,7 @@ std::string with_plain_spaces(std::string_view text, char quote);
 std::string_view without_outer_blanks(std::string_view text);
 
 // Returns true if the text is enclosed in " or `, as strings are in other languages.
-bool is_enclosed_otherwise(std::string_view text);
+bool has_foreign_quotes(std::string_view text);
 
 // Returns true if the text begins with a typographic quotation mark, as word processors insert.
 bool begins_with_typographic_quote(std::string_view text);

@@ -61,7 +61,7 @@ class NodeTags {
 };
 
 enum class PoolMode : uint8_t { transaction, session };
-enum class UseOfRing : uint8_t { automatic, off };
+enum class IoUringMode : uint8_t { automatic, off };
 // Which reads stay on the primary after a session has written.
 enum class DisableOnWrite : uint8_t { off, transaction, trans_transaction, always };
 enum class LoadBalancePolicy : uint8_t { random, least_connections };
@@ -151,7 +151,7 @@ struct PeerConfig {
     bool operator==(const PeerConfig &) const = default;
 };
 
-inline constexpr int kMostPeers = 16; // peer numbers start at 0
+inline constexpr int kMaxPeers = 16; // peer numbers start at 0
 
 // Members without an initializer are empty by default, except where the table gives a default (with_default()).
 struct Config {
@@ -165,7 +165,7 @@ struct Config {
     std::string unix_socket_group; // empty = unchanged
     int num_init_children = 0;     // workers; `auto` is already resolved to the number of cores
     std::chrono::milliseconds child_response_timeout{10000}; // 0 = an unresponsive child is never replaced
-    UseOfRing io_uring = UseOfRing::automatic;
+    IoUringMode io_uring = IoUringMode::automatic;
     int max_pool = 32;                   // server connections per worker, over all nodes together
     int max_client_conn = 10000;         // clients, over all workers
     int max_user_client_connections = 0; // 0 = no limit
@@ -181,8 +181,8 @@ struct Config {
     // Backends, loaded in ascending id. A reload keeps each node at its index (its slot), so an index means the same
     // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
-    size_t backend_places = 0; // the most entries possible without a restart, including removed nodes
-    std::vector<int> places;   // at load time: the supervisor's node number for each index; see ConfigText
+    size_t backend_slots = 0; // the most entries possible without a restart, including removed nodes
+    std::vector<int> slots;   // at load time: the supervisor's node number for each index; see ConfigText
 
     // Time-outs; 0 = never
     std::chrono::milliseconds connect_timeout{10000};        // to a server, login included

@@ -38,7 +38,7 @@ struct ConfigLoad {
     std::optional<Config> config; // set when no problem is an error
     // Set instead of `config` if work_dir and pid_file_name are certain despite the errors, so that a running instance
     // can be found. All other fields are meaningless.
-    std::optional<Config> flawed;
+    std::optional<Config> partial_config;
     std::vector<ConfigProblem> problems; // in the order of their lines
     std::string text;                    // the text that was read, for load_config_text() in other processes
     // Where each parameter was set: "file:line", a variable's name, or "API" for a change at run time. Parameters
@@ -121,7 +121,7 @@ struct ConfigText {
     std::string overrides; // the file at overrides_path()
     std::string members;   // see discovery.h
     // The node number at each index, -1 = none; if empty, the loading process assigns the indexes.
-    std::vector<int> places;
+    std::vector<int> slots;
     int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
     std::string variables = {}; // see config_variables_text()
     std::string keys = {};      // see common/privileges.h
@@ -132,7 +132,7 @@ struct ConfigText {
 };
 
 // Returns the node number at each index of a running configuration; -1 for a removed node.
-std::vector<int> places_of(const Config &config);
+std::vector<int> slots_of(const Config &config);
 
 // --- Overrides: parameters changed at run time ---
 //

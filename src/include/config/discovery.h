@@ -13,7 +13,7 @@
 namespace pgbalancer {
 
 // The message that explains why pgbalancer changes no server while backend_discovery is set.
-inline constexpr std::string_view kOthersDecide = "Patroni manages the primary and the standbys: use patronictl";
+inline constexpr std::string_view kManagedByPatroni = "Patroni manages the primary and the standbys: use patronictl";
 
 // Returns the URLs in 'patroni:http://db1:8008,https://db2:8008', without trailing slashes. An error says what is wrong
 // with the text.

@@ -14,7 +14,7 @@ namespace pgbalancer {
 enum class ForeignProgram : uint8_t { pgpool, pgbouncer, postgresql };
 
 // What happens to a foreign setting on import.
-enum class Fate : uint8_t {
+enum class ImportAction : uint8_t {
     translated, // pgbalancer has it with another name, form or meaning
     obsolete,   // pgbalancer does not need it
     missing,    // pgbalancer lacks the feature
@@ -25,9 +25,9 @@ struct ForeignParameter {
     // The name without a trailing number. A name that ends in '*' matches all names with that prefix.
     std::string_view name;
     ForeignProgram program;
-    Fate fate;
-    std::string_view here;   // pgbalancer's name for it; empty if no parameter takes the same values
-    std::string_view reason; // an explanation, printed after the name and a colon
+    ImportAction action;
+    std::string_view local_name; // pgbalancer's name for it; empty if no parameter takes the same values
+    std::string_view reason;     // an explanation, printed after the name and a colon
     std::optional<std::string_view> harmless = {}; // a value with which ignoring the setting loses nothing
 };
 

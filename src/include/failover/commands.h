@@ -29,9 +29,10 @@ struct CommandNodes {
 };
 
 // Replaces the placeholders in `command`. A % before an unknown letter is left unchanged.
-ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action = {});
+ShellCommand expand_command(std::string_view command, const CommandNodes &nodes, std::string_view action = {});
 
-// Formats the values of a fill_in() result, as in ` with %h = "db1", %p = "5432"`. Empty if there is no placeholder.
+// Formats the values of a expand_command() result, as in ` with %h = "db1", %p = "5432"`. Empty if there is no
+// placeholder.
 std::string values_for_log(const ShellCommand &command);
 
 // Returns the last percentage ("NN%") in a program's progress line, or -1 if the line has none.
@@ -44,7 +45,7 @@ struct CommandSubject {
     const BackendConfig *node = nullptr;    // the server that the command works on; may be null
     const BackendConfig *primary = nullptr; // the server that `node` is to receive from; may be null
     uint64_t system_identifier = 0;         // the cluster's system identifier; 0 if unknown
-    // The primary_conninfo of another server, for a node without a replication login. See may_lend_login().
+    // The primary_conninfo of another server, for a node without a replication login. See may_copy_conninfo().
     std::string standby_conninfo = {};
     int listen_port = 0;   // the server's own port setting, which may differ from backend_portN; 0 if unknown
     bool diverged = false; // the node is known to have WAL that the primary lacks
@@ -52,7 +53,7 @@ struct CommandSubject {
 };
 
 // Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
-Environment command_environment(const Config &config, const CommandSubject &subject);
+EnvironmentVariables command_environment(const Config &config, const CommandSubject &subject);
 
 // Returns the address at which the other servers reach `server`.
 ServerAddress replication_address(const BackendConfig &server);
@@ -62,7 +63,7 @@ bool names_server_command(const std::string &command);
 
 // Returns true if `conninfo` may be copied to another server. Returns false if it is empty or malformed, or holds the
 // password of cluster_admin_user.
-bool may_lend_login(const Config &config, const std::string &conninfo);
+bool may_copy_conninfo(const Config &config, const std::string &conninfo);
 // Returns the value of the option, or an empty text if it is not set.
 std::string option_value(const std::vector<ConninfoOption> &options, std::string_view keyword);
 

@@ -32,17 +32,17 @@ enum Hindrance : unsigned {
 // A server's answers by condition name. A missing key means no answer. An empty value means NULL or an empty text.
 using Answers = std::map<std::string, std::string, std::less<>>;
 
-struct AskedNode {
+struct ServerAnswers {
     bool present = false; // the server answers and belongs to this cluster
     NodeRole role = NodeRole::unknown;
     Answers answers = {}; // a server that is down keeps its last answers
 };
 
-struct AskedCluster {
+struct ClusterAnswers {
     const Config &config;
-    const SharedState *shared = nullptr; // null in a command-line tool, which has no shared memory
-    int primary = -1;                    // index of the primary, or of the one that was lost; -1 = not known
-    std::vector<AskedNode> nodes = {};   // same order as config.backends
+    const SharedState *shared = nullptr;   // null in a command-line tool, which has no shared memory
+    int primary = -1;                      // index of the primary, or of the one that was lost; -1 = not known
+    std::vector<ServerAnswers> nodes = {}; // same order as config.backends
 };
 
 struct Problem {
@@ -58,12 +58,12 @@ struct Problem {
 };
 
 // Selects the conditions that a query includes in addition to the cheap ones that any user may read.
-struct QuestionScope {
+struct QueryScope {
     bool superuser = true;
     bool costly = true;
 };
 // Returns one SQL statement for all conditions in `scope`. Each result row is a condition's name and its answer.
-std::string conditions_question(const BackendConfig &server, QuestionScope scope);
+std::string conditions_query(const BackendConfig &server, QueryScope scope);
 Answers read_answers(std::span<const std::vector<std::string>> rows);
 // The role that the server had when it answered.
 NodeRole role_in(const Answers &answers);
@@ -75,14 +75,14 @@ bool has_no_source(const Answers &answers);
 bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers);
 
 // The answers that the health process has stored.
-AskedCluster last_answers(const SharedState &shared, const Config &config);
+ClusterAnswers last_answers(const SharedState &shared, const Config &config);
 Answers last_answers(const SharedState &shared, int node);
 // Writes the answers to shared memory, omitting those that do not fit. Only the health process may call this.
 void store_answers(SharedState &shared, int node, const Answers &answers);
 
 // Returns all problems, ordered by node and then by table row. A problem lists only the operations that pgbalancer may
 // perform on that node in its current role.
-std::vector<Problem> find_problems(const AskedCluster &cluster);
+std::vector<Problem> find_problems(const ClusterAnswers &cluster);
 
 // The texts of the node's problems that prevent one of `hindrances`, joined; empty if there is none.
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances);

@@ -39,7 +39,7 @@ struct PrimaryPast {
     int primary = -1; // index of the node that takes writes, -1 = none
     int former = -1;  // index of the previous primary; -1 if there was none since the start
     // A switchover was interrupted. If the former primary is now a standby, only a failover will promote a node.
-    bool left_half_way = false;
+    bool switchover_interrupted = false;
 };
 
 // `backends` has an entry for each of `nodes`.
@@ -69,12 +69,12 @@ class PrimaryWatch {
 
 // One voting pgbalancer's opinion of the server.
 struct PeerVote {
-    bool said = false; // false if that pgbalancer is silent or does not know the server
+    bool voted = false; // false if that pgbalancer is silent or does not know the server
     bool lost = false;
 };
 
 // For a server that this pgbalancer finds lost. `others` holds all other voters. Without `consensus`, returns true.
 // With it, more than half of all voters, including this one, must agree. A silent voter does not count as agreeing.
-bool is_lost_to_all(std::span<const PeerVote> others, bool consensus);
+bool is_lost_by_majority(std::span<const PeerVote> others, bool consensus);
 
 } // namespace pgbalancer

@@ -32,7 +32,7 @@ std::string unmet_condition(const RestartConditions &conditions, const RestartFa
 std::string conditions_text(const RestartConditions &conditions);
 
 // The options of a restart request.
-struct RestartTerms {
+struct RestartOptions {
     RestartConditions conditions = {};
     std::chrono::milliseconds patience{0}; // time within which the server must accept connections again
 };
@@ -48,8 +48,8 @@ struct OperationContext {
     CommandRunner &commands;
     uint64_t system_identifier = 0; // the cluster's system identifier; 0 if unknown
     uint32_t timeline = 0;          // the latest timeline seen on a primary of the cluster
-    RestartTerms restart = {};      // used only by a restart
-    bool asks_leave = false;        // other pgbalancers have to agree before a server is promoted
+    RestartOptions restart = {};    // used only by a restart
+    bool needs_permission = false;  // other pgbalancers have to agree before a server is promoted
     bool resumes = false;           // resumes an agreed promotion of `operation.node`, which may already be complete
     std::string obstacle = {};      // if not empty, the operation fails at once with this message
 };

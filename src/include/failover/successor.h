@@ -39,7 +39,7 @@ struct NodeFacts {
     std::string query_error = {}; // why the server has not answered; empty if it has not been asked
     // The standby keeps up with the primary, so it is assumed to have all WAL when the failover happens.
     bool caught_up = false;
-    ServerStanding reported = {}; // valid only if `answered`
+    ServerStatus reported = {}; // valid only if `answered`
     // The next two are messages from the table of conditions (conditions.h). They are empty if there is no problem.
     std::string obstacle = {};  // what prevents the node's promotion
     std::string no_writes = {}; // what would keep clients from writing after the node's promotion
@@ -63,7 +63,7 @@ struct SuccessionRules {
     SynchronousDoubt doubt = SynchronousDoubt::none;
     uint64_t require_lag_below = 0; // most bytes of WAL that the successor may lack; 0 means no limit
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
-    bool orderly = false;           // a switchover: the successor receives all WAL before it is promoted
+    bool is_switchover = false;     // a switchover: the successor receives all WAL before it is promoted
     int wanted = -1;                // index of the node that an operator has chosen, or -1
     bool force = false;             // the operator accepts the loss of writes
     std::vector<TimelineEnd> timeline_ends = {}; // where the cluster left its former timelines; empty = not known
@@ -104,8 +104,8 @@ NodeSnapshot current_snapshot(const SharedState &shared, int node);
 // Returns node_facts() for the node's current state.
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
 
-// Copies into `facts` the node's problems that hinder its promotion. `orderly` is true for a switchover.
-void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly);
+// Copies into `facts` the node's problems that hinder its promotion. `is_switchover` is true for a switchover.
+void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool is_switchover);
 
 // Returns the rules for choosing a new primary. The caller adds system_identifier, timeline and the operator's options.
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary);

@@ -34,7 +34,7 @@ enum class ControlType : uint16_t {
     reload = 2,      // no body; one descriptor (SCM_RIGHTS): a sealed memfd with the configuration's text
     reopen_logs = 3, // no body
     cancel = 4,      // CancelBody: also worker → supervisor, which passes it to the owner
-    look = 5,        // no body; wakes a worker, because nodes or `hold` in shared memory have changed
+    wake_up = 5,     // no body; wakes a worker, because nodes or `hold` in shared memory have changed
     cancel_done = 6, // CancelSender: the reply to `cancel`, sent when the request has taken effect
     // child → supervisor
     ready = 16,          // no body: the child has started and is serving
@@ -130,13 +130,13 @@ struct MemberBody {
 };
 
 // The maximum number of discovered members; no real cluster has more.
-inline constexpr size_t kMostMembers = 64;
+inline constexpr size_t kMaxMembers = 64;
 
 struct MembersBody {
     uint32_t complete; // 1 = the list is complete, so an unlisted member has been removed
     int32_t leader;    // index in `members`; -1 = no leader, or not known
     uint32_t count;
-    MemberBody members[kMostMembers];
+    MemberBody members[kMaxMembers];
 };
 
 enum class RequestKind : uint16_t {

@@ -1,7 +1,7 @@
 // connection.h: how pgbalancer connects to a server with libpq, for its own queries.
 //
 // Every such connection is a PgConnection. That class never waits: its user watches the socket. NodeConnection
-// (node_connection.h) does so in an event loop. log_in() and ServerLink block, and are for command-line tools.
+// (node_connection.h) does so in an event loop. log_in() and BlockingConnection block, and are for command-line tools.
 // connect_options() is the list of libpq keywords for all logins that the configuration describes.
 #pragma once
 
@@ -24,12 +24,12 @@ namespace pgbalancer {
 
 // ---- The defaults that libpq takes from the process ----
 
-using Environment = std::vector<std::pair<std::string, std::string>>;
+using EnvironmentVariables = std::vector<std::pair<std::string, std::string>>;
 
 // Removes all PG… variables, so that connections get their settings only from the configuration. Also replaces an unset
 // or inaccessible HOME. Call it once per process, before the first connection. Returns the removed variables, for the
 // commands that this process starts.
-Environment forget_libpq_environment();
+EnvironmentVariables forget_libpq_environment();
 
 // Returns the user to log in as: `configured`, or else the operating system user. Returns "pgbalancer" if the user ID
 // has no entry in the password file, as in some containers, because libpq would then refuse to connect.
@@ -46,7 +46,7 @@ struct ServerTls {
     std::string key = {};
     bool operator==(const ServerTls &) const = default;
 };
-ServerTls tls_to(const BackendConfig &server);
+ServerTls server_tls_of(const BackendConfig &server);
 
 // How long a login waits for its password. Always compares equal, so a new limit does not make a NodeTarget differ.
 struct PasswordTimeout {
@@ -65,14 +65,14 @@ struct NodeTarget {
     // The target's owner resolves the host name (health/address_book.h) into `addresses`: numeric, separated by commas.
     enum class Lookup : uint8_t { not_needed, pending, done } lookup = Lookup::not_needed;
     std::string addresses = {};
-    // If the socket is set, the password comes from password_command (logins.h). After password_patience,
+    // If the socket is set, the password comes from password_command (logins.h). After password_timeout,
     // NodeConnection tries the login without a password, so that a faulty command does not look like a failed server.
     std::string password_socket = {};
-    PasswordTimeout password_patience = {};
+    PasswordTimeout password_timeout = {};
     bool operator==(const NodeTarget &) const = default;
 
     // Returns the request for this login's password, to be sent to password_socket.
-    PasswordQuestion password_request(uint64_t refused = 0) const;
+    PasswordRequest password_request(uint64_t refused = 0) const;
 };
 NodeTarget node_target(const BackendConfig &server, const ServerLogin &login);
 
@@ -111,7 +111,7 @@ class SessionOptions {
 // Returns pointers to `values`, as libpq takes the parameters of a statement.
 std::vector<const char *> c_strings(std::span<const std::string> values);
 
-using LibpqAnswer = CHandle<PGresult, PQclear>;
+using LibpqResult = CHandle<PGresult, PQclear>;
 
 // In these functions SQL NULL becomes an empty string.
 using Rows = std::vector<std::vector<std::string>>;
@@ -174,10 +174,10 @@ LoginAttempt log_in(const std::string &conninfo, const std::vector<ConninfoOptio
 LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::chrono::milliseconds timeout);
 
 // Runs queries over a connection from log_in(). Blocks without a time limit, so it is only for command-line tools.
-class ServerLink {
+class BlockingConnection {
   public:
-    ServerLink() = default;
-    ServerLink(PgConnection connection, ServerAddress address)
+    BlockingConnection() = default;
+    BlockingConnection(PgConnection connection, ServerAddress address)
         : connection_(std::move(connection)), address_(std::move(address)) {}
 
     // Runs one statement with text values for $1, $2, …

@@ -26,10 +26,10 @@ struct ConninfoOption {
 
 // Parses a connection string in either form: "keyword = 'value' …" or a postgresql:// URI. The result has each keyword
 // once, with the last value given.
-Result<std::vector<ConninfoOption>> options_in(const std::string &conninfo);
+Result<std::vector<ConninfoOption>> parse_conninfo(const std::string &conninfo);
 
 // Formats options as a connection string in the keyword form.
-std::string conninfo_of(const std::vector<ConninfoOption> &options);
+std::string format_conninfo(const std::vector<ConninfoOption> &options);
 
 // Returns `conninfo` with the host and port of `primary`; hostaddr is removed, and other options are kept. A non-empty
 // `application_name` replaces the one in `conninfo`.
@@ -37,6 +37,6 @@ Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerA
                                       const std::string &application_name = {});
 
 // Returns the host and port in `conninfo`. The host is empty, or the port is 0, if the string does not specify it.
-Result<ServerAddress> address_in(const std::string &conninfo);
+Result<ServerAddress> conninfo_address(const std::string &conninfo);
 
 } // namespace pgbalancer

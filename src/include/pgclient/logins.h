@@ -38,38 +38,38 @@ bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig
 // ---- Testing a login ----
 
 // One login, with all purposes that pgbalancer uses it for.
-struct NeededLogin {
+struct RequiredLogin {
     ServerLogin login;
     std::vector<LoginPurpose> purposes;
 
     bool is_for_operations() const { return purposes.back() == LoginPurpose::operations; }
     bool uses_auth_query() const { return purposes.back() == LoginPurpose::passwords; }
 };
-std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend);
+std::vector<RequiredLogin> required_logins(const Config &config, const BackendConfig &backend);
 
-struct LoginOpinion {
+struct LoginTestResult {
     LoginVerdict verdict = LoginVerdict::unknown;
     std::string reason = {};
     bool is_silent = false; // the server accepts no logins now, so the failure is not specific to this login
 };
 // Classifies a failed login by libpq's error text.
-LoginOpinion judge_refusal(std::string_view message, bool needs_password);
+LoginTestResult classify_login_failure(std::string_view message, bool needs_password);
 // Classifies the error of a test query that ran after a successful login.
-LoginOpinion classify_query_error(const NeededLogin &needed, const Error &error);
+LoginTestResult classify_query_error(const RequiredLogin &needed, const Error &error);
 // Decides whether the login for operations has the privileges that a failover needs.
-LoginOpinion check_failover_privileges(const Config &config, bool may_configure, bool may_promote);
+LoginTestResult check_failover_privileges(const Config &config, bool may_configure, bool may_promote);
 
 // Tries the login and runs the test queries for its purposes. Blocks, so it is only for command-line tools.
-LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
-                       std::chrono::milliseconds timeout);
+LoginTestResult try_login(const Config &config, const BackendConfig &backend, const RequiredLogin &needed,
+                          std::chrono::milliseconds timeout);
 
 // ---- password_command ----
 //
 // One process runs the command and caches its output (PasswordService in src/main/process). Any other process asks it
-// through a socket in work_dir. AskedPassword does not block: its caller waits until fd() is readable.
+// through a socket in work_dir. PendingPassword does not block: its caller waits until fd() is readable.
 
 // The login for which password_command is asked to print a password.
-struct PasswordQuestion {
+struct PasswordRequest {
     std::string user;
     std::string host;
     uint16_t port = 0;
@@ -78,7 +78,7 @@ struct PasswordQuestion {
 
     // Encodes the request as a packet for the socket.
     std::string text() const;
-    static std::optional<PasswordQuestion> parse(std::string_view text);
+    static std::optional<PasswordRequest> parse(std::string_view text);
 };
 
 struct IssuedPassword {
@@ -88,17 +88,17 @@ struct IssuedPassword {
     SecretText text() const;
 };
 // Encodes a reply packet that says why there is no password. parse_issued_password() decodes both kinds of reply.
-SecretText refusal_text(std::string_view why);
+SecretText password_error_packet(std::string_view why);
 std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view text);
 
 std::string password_socket(const std::string &work_dir);
 // Returns true if this server user's password comes from password_command. For pgbalancer's own users, `configured` is
 // the password from the configuration, which takes precedence.
-bool asks_password_command(const Config &config, std::string_view user, std::string_view configured = {});
+bool uses_password_command(const Config &config, std::string_view user, std::string_view configured = {});
 
-class AskedPassword {
+class PendingPassword {
   public:
-    void ask(const std::string &socket, const PasswordQuestion &request);
+    void ask(const std::string &socket, const PasswordRequest &request);
     // The descriptor to watch until read() returns an answer. Each call of read() may change it. -1 means: read() now.
     int fd() const { return fd_.get(); }
     // Returns the password or an error. Returns nullopt if the reply has not arrived yet.
@@ -115,7 +115,7 @@ class AskedPassword {
 };
 
 // Requests the password and blocks for at most `timeout`. Only for processes that may block.
-Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &request,
+Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordRequest &request,
                                          std::chrono::milliseconds timeout);
 
 } // namespace pgbalancer

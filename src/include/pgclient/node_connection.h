@@ -72,7 +72,7 @@ class NodeConnection {
     // State of a login whose password comes from password_command.
     struct CommandLogin {
         NodeTarget target;
-        AskedPassword request;
+        PendingPassword request;
         uint64_t number = 0; // IssuedPassword::number of the password being tried
         std::string problem; // why no password is available
         Failure refusal;     // the server's refusal of the previous password

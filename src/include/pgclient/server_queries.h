@@ -15,9 +15,9 @@ namespace pgbalancer {
 
 // The query for a server's role, timeline and WAL positions, by which a failover chooses the new primary.
 // It needs a superuser, or a user who may list the server's WAL files. It also tests the right to promote.
-extern const char *const kStandingQuestion;
-// Parses the single result row of kStandingQuestion. Returns nullopt if the row is malformed.
-std::optional<ServerStanding> read_standing(std::span<const std::string> row);
+extern const char *const kServerStatusQuery;
+// Parses the single result row of kServerStatusQuery. Returns nullopt if the row is malformed.
+std::optional<ServerStatus> parse_server_status(std::span<const std::string> row);
 
 // The query for a primary's timeline history. The user must be allowed to read the server's files.
 extern const char *const kTimelinesQuery;
@@ -34,6 +34,6 @@ std::optional<RoleMembers> parse_role_members(const PGresult &answer);
 
 // Queries the nodes in turn, as sr_check_user (see login_for()), until one answers. Blocks up to 3 s for each login,
 // and without a limit for the query. So a process that runs an event loop must not call it.
-Result<RoleMembers> ask_role_members(const Config &config);
+Result<RoleMembers> fetch_role_members(const Config &config);
 
 } // namespace pgbalancer

@@ -36,7 +36,7 @@ std::string version_name(int32_t number);
 // Quotes `text` as a string constant that is valid with any value of standard_conforming_strings.
 std::string sql_literal(std::string_view text);
 // Quotes `name` as an identifier.
-std::string sql_name(std::string_view name);
+std::string sql_identifier(std::string_view name);
 
 // The value of synchronous_standby_names, as PostgreSQL reads it.
 struct SynchronousNames {

@@ -59,8 +59,8 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     CounterShm rollbacks{0};      // of `transactions`: failed, or rolled back
     CounterShm tls_handshakes{0}; // successful TLS handshakes; `tls_failures` counts the others
     CounterShm tls_failures{0};
-    CounterShm login_failures{0}; // wrong passwords, unknown users
-    CounterShm door_refusals{0};  // clients refused because too many were logging in
+    CounterShm login_failures{0};       // wrong passwords, unknown users
+    CounterShm login_limit_refusals{0}; // clients refused because too many were logging in
 };
 inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::clients,
@@ -215,8 +215,8 @@ enum class LimitKind : uint8_t { user, database, address };
 // an open-addressed table of users and databases, stored as keyed hashes. A slot without clients is reused for the next
 // name that needs one. SegmentShm::mutex guards the slots and their counts.
 inline constexpr uint32_t kAllClients = 0;
-inline constexpr uint32_t kMostLimitedNames = 32000; // at one time; a session stores slot numbers in 16 bits
-using LimitKeyShm = std::atomic<uint64_t>;           // 0 = the slot was never used
+inline constexpr uint32_t kMaxLimitedNames = 32000; // at one time; a session stores slot numbers in 16 bits
+using LimitKeyShm = std::atomic<uint64_t>;          // 0 = the slot was never used
 
 // The number of one worker's clients in one limit slot. It is valid only while WorkerShm::counts_generation equals the
 // worker's generation, so a dead worker's clients stop counting without a write. Written by that worker, and by a
@@ -421,10 +421,10 @@ inline constexpr uint32_t kMaxOtherChildren = 16; // limit on child processes th
 
 // Problems that keep this instance from working. The supervisor checks for them once a second.
 struct SupervisionShm {
-    std::atomic<int64_t> looked_monotonic_us{0}; // time of the last check; 0 = never
-    SeqlockShm<FixedText<128>> silent_children;  // names of children that do not respond; empty if all do
-    std::atomic<bool> health_is_away{false};     // the health process does not respond, or is being replaced
-    SeqlockShm<FixedText<64>> storage_error;     // strerror() text if work_dir cannot be written, else empty
+    std::atomic<int64_t> checked_monotonic_us{0}; // time of the last check; 0 = never
+    SeqlockShm<FixedText<128>> silent_children;   // names of children that do not respond; empty if all do
+    std::atomic<bool> health_unavailable{false};  // the health process does not respond, or is being replaced
+    SeqlockShm<FixedText<64>> storage_error;      // strerror() text if work_dir cannot be written, else empty
 };
 
 // ---- The segment ----------------------------------------------------------------------------------
@@ -471,7 +471,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     NameKeysShm closed_roles;
     NameKeysShm closed_databases;
     // Grows when a server is out of connections and refuses a pool that has no connection to that server.
-    std::atomic<uint64_t> room_wanted;
+    std::atomic<uint64_t> connections_wanted;
     std::atomic<bool> ddl_prepared; // a transaction with DDL was prepared, so COMMIT PREPARED may change the catalog
     // Latest monotonic time at which any worker was about to acknowledge something that may have changed data.
     alignas(kCacheLineBytes) std::atomic<int64_t> last_write_us;
@@ -488,17 +488,17 @@ struct SharedStateSizes {
     uint32_t nodes = 0;
     uint32_t spare_nodes = 0; // extra entries for nodes that are added later
 
-    constexpr uint32_t node_places() const { return nodes + spare_nodes; }
+    constexpr uint32_t node_capacity() const { return nodes + spare_nodes; }
     constexpr uint32_t children() const { return workers + kMaxOtherChildren; }
     // Two names for each client (its user and database); one worker's session table is large enough for all clients.
-    constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMostLimitedNames); }
+    constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMaxLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
 };
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
-    uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_at_door,
+    uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
         failed_logins, operations, events, schedules, role_members, total;
 
     static constexpr SegmentLayout of(const SharedStateSizes &sizes) {
@@ -509,14 +509,14 @@ struct SegmentLayout {
             offset = (offset + bytes + kCacheLineBytes - 1) / kCacheLineBytes * kCacheLineBytes;
             return at;
         };
-        layout.nodes = place(uint64_t{sizes.node_places()} * sizeof(NodeShm));
+        layout.nodes = place(uint64_t{sizes.node_capacity()} * sizeof(NodeShm));
         layout.workers = place(uint64_t{sizes.workers} * sizeof(WorkerShm));
-        layout.node_counters = place(uint64_t{sizes.workers} * sizes.node_places() * sizeof(NodeCountersShm));
+        layout.node_counters = place(uint64_t{sizes.workers} * sizes.node_capacity() * sizeof(NodeCountersShm));
         layout.connections = place(uint64_t{sizes.workers} * sizes.max_pool * sizeof(ConnectionSlotShm));
         layout.cancel_keys = place(uint64_t{sizes.workers} * cancel_row(sizes) * sizeof(std::atomic<uint64_t>));
         layout.limit_keys = place(uint64_t{sizes.limit_slots()} * sizeof(LimitKeyShm));
         layout.client_counts = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientCountShm));
-        layout.clients_at_door = place(uint64_t{sizes.workers} * sizeof(ClientsLoggingInShm));
+        layout.clients_logging_in = place(uint64_t{sizes.workers} * sizeof(ClientsLoggingInShm));
         layout.failed_logins = place(sizeof(FailedLoginsShm));
         layout.operations = place(sizeof(OperationRingShm));
         layout.events = place(sizeof(EventRingShm));
@@ -532,7 +532,7 @@ struct SegmentLayout {
         layout.total = offset;
         return layout;
     }
-    static constexpr uint32_t schedule_entries(const SharedStateSizes &sizes) { return 1 + sizes.node_places(); }
+    static constexpr uint32_t schedule_entries(const SharedStateSizes &sizes) { return 1 + sizes.node_capacity(); }
     // Entries in a worker's row of the cancel table, rounded up to whole cache lines so that workers share no line.
     static constexpr uint64_t cancel_row(const SharedStateSizes &sizes) {
         constexpr uint64_t per_line = kCacheLineBytes / sizeof(uint64_t);

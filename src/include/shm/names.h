@@ -41,7 +41,7 @@ inline std::string address_of(const NodeSnapshot &node) { return host_and_port(n
 constexpr std::string_view warning_of(SynchronousDoubt doubt) {
     switch (doubt) {
     case SynchronousDoubt::none: break;
-    case SynchronousDoubt::strangers:
+    case SynchronousDoubt::unknown_standbys:
         return "a failover may lose acknowledged commits: the application_name of a synchronous standby matches no "
                "backend_application_nameN";
     }

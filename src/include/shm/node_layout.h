@@ -82,14 +82,14 @@ enum class HistoryVerdict : uint8_t {
 };
 
 // Why a standby may not be receiving from the primary.
-enum class StandbyHindrance : uint8_t { unknown, no_source, other_source, slot_missing, wal_gone, replay_waits };
+enum class StreamingProblem : uint8_t { unknown, no_source, other_source, slot_missing, wal_gone, replay_waits };
 
 // How a standby's history compares with a primary's (HistoryEvidence in src/health).
 struct StandbyHistory {
     int32_t primary = -1;  // index of the node that it was compared with; -1 = none
     uint32_t timeline = 0; // that node's timeline
     HistoryVerdict verdict = HistoryVerdict::unknown;
-    StandbyHindrance hindrance = StandbyHindrance::unknown;
+    StreamingProblem hindrance = StreamingProblem::unknown;
 
     bool operator==(const StandbyHistory &) const = default;
 };
@@ -193,7 +193,7 @@ struct TimelineHistory {
 };
 
 // A server's role and WAL position, as it reports them to cluster_admin_user.
-struct ServerStanding {
+struct ServerStatus {
     bool in_recovery = false;
     bool receives = false;      // it receives WAL from some server
     bool may_have_more = false; // it may have WAL beyond received_lsn: after a restart, not all files are replayed yet
@@ -226,8 +226,8 @@ struct LoginResult {
 struct NodeLogins {
     std::array<LoginResult, kLoginPurposes.size()> results;
     // When `standing` was read, through the login for operations; 0 = never.
-    int64_t standing_monotonic_us = 0;
-    ServerStanding standing;
+    int64_t status_monotonic_us = 0;
+    ServerStatus standing;
 
     LoginResult &of(LoginPurpose purpose) { return results[static_cast<size_t>(purpose)]; }
     const LoginResult &of(LoginPurpose purpose) const { return results[static_cast<size_t>(purpose)]; }
@@ -261,7 +261,7 @@ struct alignas(kCacheLineBytes) NodeShm {
 // Why an acknowledged commit may exist on no node except the primary, although replication is synchronous.
 enum class SynchronousDoubt : uint8_t {
     none,
-    strangers, // enough synchronous standbys to acknowledge a commit match no node's application name
+    unknown_standbys, // enough synchronous standbys to acknowledge a commit match no node's application name
 };
 
 // Conditions under which a requested server restart is carried out. The request states them, and

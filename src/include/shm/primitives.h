@@ -20,7 +20,7 @@ inline constexpr size_t kCacheLineBytes = 64;
 
 // A text of at most N - 1 bytes, padded with zero bytes. set() truncates a longer text, and stops at a zero byte.
 template <size_t N> struct FixedText {
-    static constexpr size_t kMost = N - 1;
+    static constexpr size_t kMaxBytes = N - 1;
     char bytes[N] = {};
 
     void set(std::string_view text) {

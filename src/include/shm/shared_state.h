@@ -39,7 +39,7 @@ class SharedState {
     // Entries used in the node table, including those of removed nodes. Grows when a reload adds nodes, up to
     // node_capacity(). An entry keeps its index as long as the service runs.
     int node_count() const { return static_cast<int>(segment().node_count.load(std::memory_order_acquire)); }
-    int node_places() const { return static_cast<int>(sizes_.node_places()); }
+    int node_capacity() const { return static_cast<int>(sizes_.node_capacity()); }
     int64_t start_time_us() const { return segment().start_time_us; }
 
     // Grows whenever nodes_generation(), positions_generation() or hold() changes.
@@ -121,8 +121,8 @@ class SharedState {
             layout_.connections)[static_cast<uint64_t>(worker) * sizes_.max_pool + static_cast<uint64_t>(slot)];
     }
     NodeCountersShm &node_counters(int worker, int node) const {
-        return table<NodeCountersShm>(
-            layout_.node_counters)[static_cast<uint64_t>(worker) * sizes_.node_places() + static_cast<uint64_t>(node)];
+        return table<NodeCountersShm>(layout_.node_counters)[static_cast<uint64_t>(worker) * sizes_.node_capacity() +
+                                                             static_cast<uint64_t>(node)];
     }
     // Counts of a node's server connections: in use by a transaction (active), or kept by a session (pinned).
     struct Leases {
@@ -188,28 +188,28 @@ class SharedState {
     // -- Client limits across all workers. A worker calls the next four functions for itself. They take the lock, so
     // only one of two clients is admitted as the last. admit_to_slot() returns false if the slot has `limit` clients
     // already.
-    [[nodiscard]] bool take_place(int worker, int slot, uint32_t limit) const;
+    [[nodiscard]] bool admit_to_slot(int worker, int slot, uint32_t limit) const;
     // admit_by_name() returns the name's slot, valid until the client is released, or one of these two errors.
     static constexpr int kLimitReached = -1;
     static constexpr int kTooManyNames = -2; // more than kMaxLimitedNames users and databases have clients
-    [[nodiscard]] int take_named_place(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
-    void give_place_back(int worker, int slot) const;
+    [[nodiscard]] int admit_by_name(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
+    void release_from_slot(int worker, int slot) const;
     // Called by worker `to` after a handover. The client's count moves from worker `from`, where it counted until now.
-    void move_place(int slot, int from, uint32_t from_generation, int to) const;
+    void move_slot_count(int slot, int from, uint32_t from_generation, int to) const;
     // The number of clients in this slot, summed over all live workers.
-    uint32_t places_taken(int slot) const;
+    uint32_t clients_in_slot(int slot) const;
 
     // -- Clients that have not logged in yet, and failed logins. See "Login limits" in layout.h.
     AddressCells cells_of(const PeerAddress &address) const;
-    ClientsLoggingInShm &clients_at_door(int worker) const {
-        return table<ClientsLoggingInShm>(layout_.clients_at_door)[worker];
+    ClientsLoggingInShm &clients_logging_in(int worker) const {
+        return table<ClientsLoggingInShm>(layout_.clients_logging_in)[worker];
     }
     FailedLoginsShm &failed_logins() const { return *table<FailedLoginsShm>(layout_.failed_logins); }
 
     // -- ddl_generation grows after DDL, connections_wanted when a server is full. Workers compare them once per loop
     // turn.
     std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
-    std::atomic<uint64_t> &room_wanted() const { return segment().room_wanted; }
+    std::atomic<uint64_t> &connections_wanted() const { return segment().connections_wanted; }
     std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
 
     // -- Renewals: requests to replace pooled server connections. Any process may call renew(), which takes the lock.
@@ -220,10 +220,10 @@ class SharedState {
         int64_t time_us = 0; // monotonic; connections opened after this time need no renewal
         bool operator==(const Renewed &) const = default;
     };
-    static constexpr uint64_t kEverybody = 0;
+    static constexpr uint64_t kAllNames = 0;
     static uint64_t name_key(std::string_view role_or_database);
     static constexpr uint64_t node_key(int index) { return static_cast<uint64_t>(index) + 1; }
-    void renew(Renewal why, uint64_t whose = kEverybody) const;
+    void renew(Renewal why, uint64_t whose = kAllNames) const;
     uint64_t renewals() const { return segment().renewals.load(std::memory_order_acquire); }
     // Returns renewals `since` to `until` - 1. If some are overwritten, returns one renewal for kAllNames instead.
     std::vector<Renewed> renewed(uint64_t since, uint64_t until) const;

@@ -17,7 +17,7 @@
 
 namespace pgbalancer {
 
-inline constexpr size_t kPeerPlaces = 16; // peers are numbered 0 to 15
+inline constexpr size_t kPeerSlots = 16; // peers are numbered 0 to 15
 
 enum class WatchdogState : uint8_t {
     disabled, // use_watchdog is off
@@ -55,16 +55,16 @@ struct PeerView {
 
 struct WatchdogView {
     WatchdogState state = WatchdogState::disabled;
-    bool quorum = false;      // this instance can reach a majority
-    int32_t self = -1;        // this instance's number
-    int32_t leader = -1;      // the leader's number; -1 = no leader is known
-    uint64_t term = 0;        // the leader's term
-    uint64_t revision = 0;    // revision of the agreed state that this instance knows
-    int64_t since_us = 0;     // when this instance saw the leader take over, or lost its leader; 0 = not known
-    FixedText<400> reason;    // why there is no leader; empty if there is one
-    FixedText<200> kept_out;  // which peer is refused or refuses this instance, and why; empty = none
-    FixedText<200> hindrance; // why this instance cannot follow a leader, or empty; also shown as `refused_peer`
-    std::array<PeerView, kPeerPlaces> peers{};
+    bool quorum = false;         // this instance can reach a majority
+    int32_t self = -1;           // this instance's number
+    int32_t leader = -1;         // the leader's number; -1 = no leader is known
+    uint64_t term = 0;           // the leader's term
+    uint64_t revision = 0;       // revision of the agreed state that this instance knows
+    int64_t since_us = 0;        // when this instance saw the leader take over, or lost its leader; 0 = not known
+    FixedText<400> reason;       // why there is no leader; empty if there is one
+    FixedText<200> refused_peer; // which peer is refused or refuses this instance, and why; empty = none
+    FixedText<200> hindrance;    // why this instance cannot follow a leader, or empty; also shown as `refused_peer`
+    std::array<PeerView, kPeerSlots> peers{};
 };
 
 // A peer's votes, one bit per node number: the nodes that its health process finds lost, and all that it has checked.
@@ -77,9 +77,9 @@ struct PeerVotesShm {
 inline constexpr int64_t kForEver = std::numeric_limits<int64_t>::max();
 
 // For read_your_writes = global: when this instance and its peers may acknowledge changes (watchdog/leases/silence.h).
-struct alignas(kCacheLineBytes) SpeechShm {
+struct alignas(kCacheLineBytes) CommitNoticeShm {
     // Workers may acknowledge changes until this time, because until then all peers assume a write at every moment.
-    std::atomic<int64_t> speaks_until_us{0};
+    std::atomic<int64_t> may_acknowledge_until_us{0};
     // No other pgbalancer has acknowledged a change between these two times. Read `quiet_until_us` first.
     std::atomic<int64_t> quiet_since_us{0};
     std::atomic<int64_t> quiet_until_us{0};
@@ -123,8 +123,8 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     std::atomic<bool> hold_is_final{false};
     // Written by the supervisor: this instance's own PeerView::gap.
     SeqlockShm<FixedText<200>> gap;
-    SpeechShm speech;
-    std::array<PeerVotesShm, kPeerPlaces> votes;
+    CommitNoticeShm commit_notice;
+    std::array<PeerVotesShm, kPeerSlots> votes;
     SeqlockShm<WatchdogView> view;
 
     // Returns the time until which a server may be promoted under the latest hold; 0 = not now. Check it immediately
@@ -165,7 +165,7 @@ struct WatchdogReport {
     WatchdogState state = WatchdogState::disabled;
     std::string_view state_name = {}; // DISABLED, JOINING, ISOLATED, STANDBY or LEADER
     std::string reason = {};          // why there is no leader; empty if there is one, or no watchdog
-    std::string kept_out = {};        // as WatchdogView::refused_peer
+    std::string refused_peer = {};    // as WatchdogView::refused_peer
     std::string hindrance = {};       // as WatchdogView::hindrance
     bool quorum = false;
     int self = -1;

@@ -123,7 +123,7 @@ struct CatalogNames {
     std::vector<std::string> causes = {""};                // names of functions
     std::string function_digest;
     size_t rows = 0; // number of rows that the catalog query returned
-    bool asks_sequences = false;
+    bool reads_sequence_values = false;
     bool rules = false;    // some relation has a rule other than the rule that defines a view
     uint32_t defaults = 0; // index in `uses` for all defaults and checks together; a temporary table may use any
     std::optional<uint32_t> event_triggers; // index in `uses` for all event triggers; nullopt if there are none
@@ -185,15 +185,15 @@ class CatalogFacts {
     std::string_view opaque_function(const Classification &what) const;
     // Returns a volatile or opaque function that nearly every statement may reach, or "" if there is none. A cast, an
     // operator class or an operator with a builtin's name calls such a function for builtin types.
-    std::string_view function_of_all() const { return names_.causes[names_.unnamed.cause]; }
+    std::string_view implicit_function() const { return names_.causes[names_.unnamed.cause]; }
     // Whether an operator, a cast or a domain in the statement may advance a sequence.
-    bool hides_draws(const Classification &what) const {
+    bool may_advance_sequence_implicitly(const Classification &what) const {
         return loaded_ && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;
     }
     // Whether the facts are loaded and list a function of that name.
     bool knows_function(std::string_view name) const;
     // Whether any default, view or function calls currval() or lastval(). kSerialInsert also covers those calls.
-    bool asks_sequences() const { return names_.asks_sequences; }
+    bool reads_sequence_values() const { return names_.reads_sequence_values; }
     // The result of function_digest_query() at the time when the facts were loaded.
     const std::string &function_digest() const { return names_.function_digest; }
     // The settings that the database's functions reset. The entry "all" means that any setting may be reset.

@@ -175,7 +175,7 @@ struct Classification {
     // calls of currval() and lastval() (sequence_calls.h).
     bool runs_query = false;
     // The statement is kOpaque only because the relation that it creates has no schema and so may be temporary.
-    bool only_place_hidden = false;
+    bool opaque_only_by_schema = false;
     StatementVerb verb = StatementVerb::other;
     std::array<uint16_t, kStatementVerbs> verbs{}; // for kind `multiple`: number of statements with each verb
     bool writes_relations = false; // INSERT/UPDATE/DELETE/MERGE/COPY FROM/TRUNCATE: triggers of `relations` fire

@@ -12,8 +12,8 @@
 namespace pgbalancer {
 
 struct SettingCommand {
-    enum class Does : uint8_t { set, reset, show };
-    Does does = Does::show;
+    enum class Action : uint8_t { set, reset, show };
+    Action action = Action::show;
     std::string_view tag = "SHOW"; // the command tag of the reply
     bool local = false;
     std::string name;  // in lower case
@@ -40,14 +40,14 @@ std::optional<BackendSignal> read_backend_signal(std::string_view sql);
 
 // A statement that PostgreSQL refuses while other sessions are connected to the database.
 struct DatabaseCommand {
-    enum class Does : uint8_t {
+    enum class Action : uint8_t {
         drop,
         drop_by_force,
         rename,
         move, // SET TABLESPACE
         copy, // CREATE DATABASE with `database` as the template
     };
-    Does does = Does::drop;
+    Action action = Action::drop;
     std::string database;
 };
 std::optional<DatabaseCommand> read_database_command(std::string_view sql);

@@ -30,23 +30,23 @@ struct SequenceNumbers {
     void drop(const std::vector<uint32_t> &sequences);
 };
 
-enum class AskedWhen : uint8_t {
+enum class CallTime : uint8_t {
     at_once,
     later, // FETCH evaluates the call later in the transaction; sequence values obtained by then take precedence
 };
 
 // Returns the text with the calls replaced by known values. Each replacement has the same type and column name as the
 // call. Returns "" if there is nothing to replace.
-std::string with_answers(std::string_view sql, LexRules rules, const SequenceNumbers &numbers,
-                         AskedWhen when = AskedWhen::at_once);
+std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceNumbers &numbers,
+                                 CallTime when = CallTime::at_once);
 
 // Which of currval() and lastval() a text may call, judged by whether these names occur anywhere in it.
-enum class Asked : uint8_t {
+enum class SequenceReads : uint8_t {
     nothing,
     last, // only lastval()
     any,
 };
-Asked asked_in(std::string_view text);
+SequenceReads sequence_reads_in(std::string_view text);
 
 // Returns the sequences, without schema, that calls of nextval() and setval() in the text name with a literal.
 std::vector<std::string> sequences_named(std::string_view sql, LexRules rules);

@@ -18,8 +18,8 @@ struct WatchdogContext {
     SharedState *shared;        // the segment, mapped before the fork; outlives the process
     std::vector<int> listeners; // sockets on which peers connect; open as long as the process lives
     UniqueFd control;           // socketpair to the supervisor
-    int bell = -1;              // readable when a worker wakes this process; see common/bell.h
-    std::vector<int> worker_bells = {};
+    int wakeup = -1;            // readable when a worker wakes this process; see common/bell.h
+    std::vector<int> worker_wakeups = {};
 };
 
 // Returns the process's exit code. This function does not exist in a build without C-Raft: guard the call with `if

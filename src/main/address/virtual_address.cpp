@@ -350,7 +350,7 @@ void VirtualAddress::begin() {
 
 void VirtualAddress::stop() { ends_us_ = std::min(ends_us_, monotonic_now_us() + kShutdownGrace.count()); }
 
-void VirtualAddress::give_up() {
+void VirtualAddress::drop_now() {
     if (timer_.pending() && ends_us_ != 0) {
         ends_us_ = 0;
         update();

@@ -109,7 +109,7 @@ class VirtualAddress {
     // error.
     void stop();
     // Drops the address now, because no client needs it any more.
-    void give_up();
+    void drop_now();
     // Returns true if `pid` was one of this object's helper processes.
     bool reap(pid_t pid, int wait_status);
     // Returns true while the leader's commands are running, or their effect may still have to be undone.

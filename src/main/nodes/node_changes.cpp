@@ -23,14 +23,14 @@ std::string service_text(bool detached) { return detached ? "detached" : "in ser
 
 std::string_view role_text(NodeRole role) { return role == NodeRole::unknown ? "role unknown" : name_of(role); }
 
-std::string cause_of(StandbyHindrance hindrance) {
+std::string cause_of(StreamingProblem hindrance) {
     switch (hindrance) {
-    case StandbyHindrance::no_source: return "its primary_conninfo is empty";
-    case StandbyHindrance::other_source: return "its primary_conninfo does not point to the primary";
-    case StandbyHindrance::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
-    case StandbyHindrance::replay_waits: return "its replay is paused or delayed on an earlier timeline";
-    case StandbyHindrance::wal_gone:
-    case StandbyHindrance::unknown: break;
+    case StreamingProblem::no_source: return "its primary_conninfo is empty";
+    case StreamingProblem::other_source: return "its primary_conninfo does not point to the primary";
+    case StreamingProblem::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
+    case StreamingProblem::replay_waits: return "its replay is paused or delayed on an earlier timeline";
+    case StreamingProblem::wal_gone:
+    case StreamingProblem::unknown: break;
     }
     return "the cause is unknown; see that server's log";
 }
@@ -379,7 +379,7 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     if (!reason.empty()) {
         const bool recoverable = reason.ends_with("needs recovery") && primary_ >= 0 && leader_ < 0;
         const std::string hint = recoverable ? fmt::format(" (pgbalancer ctl recover {})", published.id) : "";
-        published.last_error.set(shortened(reason + hint, published.last_error.kMost));
+        published.last_error.set(shortened(reason + hint, published.last_error.kMaxBytes));
     } else if (node.seen.outcome != ProbeOutcome::none) {
         published.last_error = node.seen.last_error;
     }
@@ -425,7 +425,7 @@ void NodeTable::publish() {
 }
 
 void NodeTable::record(EventType type, int index, const std::string &text, int old_primary) {
-    Event event = new_event(type, shortened(text, decltype(Event::text)::kMost));
+    Event event = new_event(type, shortened(text, decltype(Event::text)::kMaxBytes));
     event.node = index;
     event.old_primary = old_primary;
     event.epoch = epoch_;

@@ -445,7 +445,7 @@ NodeFault NodeTable::fault_of(int index, std::span<const ClusterNode> all, int p
     const bool late = node.published.status != NodeStatus::up || starves;
     const NodeFault fault = undecided ? NodeFault::none : find_fault(all[index], lineage_, index == primary, late);
     const bool idle = fault == NodeFault::not_following || (fault == NodeFault::none && starves && index != primary);
-    if (idle && !node.seen.receiving && history_of(node).hindrance == StandbyHindrance::wal_gone) {
+    if (idle && !node.seen.receiving && history_of(node).hindrance == StreamingProblem::wal_gone) {
         return NodeFault::wal_gone;
     }
     if (fault != NodeFault::none || index == primary) {

@@ -71,7 +71,7 @@ std::string title_of(const ChildSpec &spec) {
     // Wake the child if the supervisor dies. A stopped child would otherwise keep the port from a successor.
     prctl(PR_SET_PDEATHSIG, SIGCONT);
     close_others(spec.keep);
-    give_up_file_rights();
+    drop_file_capabilities();
     if (!spec.keeps_network_capabilities) {
         drop_network_capabilities();
     }
@@ -79,8 +79,8 @@ std::string title_of(const ChildSpec &spec) {
     log_set_role(spec.role, spec.number);
     const UniqueFd watched(static_cast<int>(syscall(SYS_pidfd_open, supervisor, 0)));
     const int code = spec.body();
-    if (!spec.left_files.empty() && supervisor_died(watched, supervisor, code == 0)) {
-        for (const LeftFile &left : spec.left_files) {
+    if (!spec.leftover_files.empty() && supervisor_died(watched, supervisor, code == 0)) {
+        for (const LeftoverFile &left : spec.leftover_files) {
             remove_abandoned(left, supervisor);
         }
     }
@@ -261,7 +261,7 @@ Status HelperProcess::start(const std::string &role, const std::function<int(int
     const Result<pid_t> pid = fork_child(title_, {.role = role,
                                                   .keep = std::move(keep),
                                                   .body = [&] { return body(pipe.read_end.get()); },
-                                                  .left_files = {},
+                                                  .leftover_files = {},
                                                   .keeps_network_capabilities = true,
                                                   .watch = watch_});
     if (!pid) {

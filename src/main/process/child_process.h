@@ -29,9 +29,9 @@ struct ChildSpec {
     int number = -1;           // index among the children with this role; -1 = there is only one
     std::vector<int> keep;     // descriptors that the child inherits besides the standard streams and the log
     std::function<int()> body; // runs in the child; returns the exit code
-    std::span<const LeftFile> left_files;    // the child removes these files if the supervisor was killed
-    bool keeps_network_capabilities = false; // see common/privileges.h
-    ChildWatch *watch = nullptr;             // kills the child if its heartbeat stops; null = not watched
+    std::span<const LeftoverFile> leftover_files; // the child removes these files if the supervisor was killed
+    bool keeps_network_capabilities = false;      // see common/privileges.h
+    ChildWatch *watch = nullptr;                  // kills the child if its heartbeat stops; null = not watched
 };
 
 // Forks a child. The child ignores the signals that a terminal or service manager sends to all processes, because its

@@ -141,7 +141,7 @@ bool has_unit() {
 
 // ---- Detaching from the terminal ----
 
-void StartNotice::tell(int exit_code, std::string_view message) {
+void StartNotice::report(int exit_code, std::string_view message) {
     if (pipe_) {
         const std::string notice = static_cast<char>(exit_code) + std::string(message);
         // A write error is ignored: it means that the original process no longer waits.
@@ -306,7 +306,7 @@ Result<UniqueFd> lock_directory(const std::string &path) {
     return fd;
 }
 
-void remove_abandoned(const LeftFile &left, pid_t dead) {
+void remove_abandoned(const LeftoverFile &left, pid_t dead) {
     const UniqueFd fd(open(left.lock.c_str(), O_RDWR | O_CLOEXEC | O_NOFOLLOW));
     if (!fd || !try_lock(fd) || !still_there(fd, left.lock) || read_pid(fd) != dead) {
         return;
@@ -326,16 +326,16 @@ void notify_ready(const std::string &status) {
 void notify_reloading() { notify_systemd(fmt::format("RELOADING=1\nMONOTONIC_USEC={}", monotonic_now_us())); }
 void notify_stopping() { notify_systemd("STOPPING=1"); }
 
-bool is_usual_file(const std::string &config_file) { return config_file == kDefaultConfigFile; }
+bool is_default_config_file(const std::string &config_file) { return config_file == kDefaultConfigFile; }
 
 ServiceStarter service_starter(const std::string &config_file) {
-    if (!is_usual_file(config_file)) {
-        return ServiceStarter::nobody;
+    if (!is_default_config_file(config_file)) {
+        return ServiceStarter::none;
     }
     if (access("/run/systemd/system", F_OK) == 0 && has_unit()) {
         return ServiceStarter::systemd;
     }
-    return access(kInitScript, X_OK) == 0 ? ServiceStarter::init_script : ServiceStarter::nobody;
+    return access(kInitScript, X_OK) == 0 ? ServiceStarter::init_script : ServiceStarter::none;
 }
 
 std::string server_program_path() {
@@ -357,7 +357,7 @@ bool start_or_reload(const Config &config, ServiceStarter starter) {
     switch (starter) {
     case ServiceStarter::systemd: return run_program({"systemctl", "enable", "--now", "pgbalancer"});
     case ServiceStarter::init_script: return run_program({kInitScript, "start"});
-    case ServiceStarter::nobody: break;
+    case ServiceStarter::none: break;
     }
     return run_program({self, "-f", config.source_path});
 }

@@ -24,7 +24,7 @@ class StartNotice {
     explicit StartNotice(UniqueFd pipe) : pipe_(std::move(pipe)) {}
     // Sends the waiting process its exit code and a message for standard error. Only the first call counts. If the
     // daemon exits without a call, the waiting process reports that and exits with 1.
-    void tell(int exit_code, std::string_view message = {});
+    void report(int exit_code, std::string_view message = {});
 
   private:
     UniqueFd pipe_;
@@ -98,13 +98,13 @@ Result<std::optional<pid_t>> find_owner(const std::string &path);
 Result<UniqueFd> lock_directory(const std::string &path);
 
 // The files that a killed process leaves behind.
-struct LeftFile {
+struct LeftoverFile {
     std::string lock;
     std::vector<std::string> companions; // the files that the lock protects
 };
 
 // Removes the files of a process known to be dead, unless another process has taken them over.
-void remove_abandoned(const LeftFile &left, pid_t dead);
+void remove_abandoned(const LeftoverFile &left, pid_t dead);
 
 // ---- Files that exist while the service runs ----
 
@@ -145,9 +145,9 @@ void notify_stopping();
 // ---- Starting the service after `pgbalancer init`; these functions block ----
 
 // Returns true if this is the default configuration file, which the systemd unit and the init script use.
-bool is_usual_file(const std::string &config_file);
+bool is_default_config_file(const std::string &config_file);
 
-enum class ServiceStarter : uint8_t { systemd, init_script, nobody };
+enum class ServiceStarter : uint8_t { systemd, init_script, none };
 // Returns the service manager that would start a pgbalancer with this configuration file.
 ServiceStarter service_starter(const std::string &config_file);
 

@@ -49,7 +49,7 @@ Status set_permissions(const std::string &path, const std::string &group_name, m
 
 } // namespace
 
-bool does_without(const Config &config, const std::string &directory) {
+bool may_skip_socket_directory(const Config &config, const std::string &directory) {
     return !is_writable_directory(directory) &&
            std::ranges::any_of(config.unix_socket_directories, is_writable_directory);
 }
@@ -68,7 +68,7 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     }
     for (const std::string &directory : config.unix_socket_directories) {
         const Status opened = listeners.open_unix(config, Service::sql, directory, deadline);
-        if (!opened && does_without(config, directory)) {
+        if (!opened && may_skip_socket_directory(config, directory)) {
             log_at(LogLevel::warning, "{}; continuing without this socket", opened.error().message);
         } else if (!opened) {
             return opened.error();
@@ -199,8 +199,8 @@ void Listeners::close() {
     unix_sockets_.clear();
 }
 
-std::vector<LeftFile> Listeners::left_files() const {
-    std::vector<LeftFile> files;
+std::vector<LeftoverFile> Listeners::leftover_files() const {
+    std::vector<LeftoverFile> files;
     for (const UnixSocket &unix_socket : unix_sockets_) {
         files.push_back({.lock = unix_socket.lock.path(), .companions = {unix_socket.file.path()}});
     }

@@ -19,7 +19,7 @@ namespace pgbalancer {
 
 // Returns true if this entry of unix_socket_directories can be skipped: it is missing or not writable, but another
 // entry is writable. PostgreSQL's socket directory may disappear when its package is removed.
-bool does_without(const Config &config, const std::string &directory);
+bool may_skip_socket_directory(const Config &config, const std::string &directory);
 
 class Listeners {
   public:
@@ -41,7 +41,7 @@ class Listeners {
     // on.
     void close();
     // Returns the socket files and lock files that would remain if this process were killed.
-    std::vector<LeftFile> left_files() const;
+    std::vector<LeftoverFile> leftover_files() const;
 
   private:
     // A socket in the file system. The socket file is removed before its lock file.

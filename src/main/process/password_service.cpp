@@ -36,7 +36,7 @@ bool read_into(const UniqueFd &fd, SecretText &text, size_t max_bytes) {
 
 } // namespace
 
-ShellCommand password_command_for(std::string_view command, const PasswordQuestion &request) {
+ShellCommand password_command_for(std::string_view command, const PasswordRequest &request) {
     const Placeholder placeholders[] = {{"%u", "PGBALANCER_USER", request.user},
                                         {"%h", "PGBALANCER_HOST", request.host},
                                         {"%p", "PGBALANCER_PORT", std::to_string(request.port)},
@@ -70,7 +70,7 @@ constexpr size_t kMaxRequestBytes = 65536;
 // long after a successful run, the password is given out again even if a server has refused it.
 constexpr auto kPause = 1s;
 constexpr auto kDefaultTimeout = 60s; // time limit of the command if connect_timeout is 0
-constexpr auto kRestart = 1s;
+constexpr auto kRestartDelay = 1s;
 
 // One run of password_command, for one login. Destroying the run kills the command's process group.
 class PasswordRun {
@@ -175,7 +175,7 @@ std::vector<std::string> PasswordRun::error_lines(std::string_view password) con
 // A connection from a process that needs a password for a server login. It carries one request and one answer.
 class PasswordClient {
   public:
-    using Callback = std::function<void(PasswordClient &, const PasswordQuestion &)>;
+    using Callback = std::function<void(PasswordClient &, const PasswordRequest &)>;
     PasswordClient(EventLoop &loop, UniqueFd fd, Callback on_request)
         : fd_(std::move(fd)), on_request_(std::move(on_request)) {
         event_.arm<&PasswordClient::on_io>(loop, fd_.get(), EV_READ, this);
@@ -193,7 +193,7 @@ class PasswordClient {
         std::array<char, kMaxRequestBytes> packet;
         const ssize_t n = recv(fd_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
         const auto request =
-            n > 0 && !has_request_ ? PasswordQuestion::parse({packet.data(), static_cast<size_t>(n)}) : std::nullopt;
+            n > 0 && !has_request_ ? PasswordRequest::parse({packet.data(), static_cast<size_t>(n)}) : std::nullopt;
         if (!request) {
             disconnect();
             return;
@@ -257,7 +257,7 @@ class PasswordServer {
         }
     }
 
-    void on_request(PasswordClient &client, const PasswordQuestion &request) {
+    void on_request(PasswordClient &client, const PasswordRequest &request) {
         ShellCommand command = password_command_for(config_.password_command, request);
         CacheEntry &entry = cache_[command.environment];
         entry.command = std::move(command);
@@ -270,7 +270,7 @@ class PasswordServer {
             // Renew the password early, so that no login has to wait when it expires.
             entry.renews = entry.renews || age >= config_.password_command_lifetime * 3 / 4;
         } else if (!entry.problem.empty() && now - entry.failed < kPause) {
-            client.answer(refusal_text(entry.problem));
+            client.answer(password_error_packet(entry.problem));
         } else {
             entry.clients.push_back(&client);
         }
@@ -311,7 +311,7 @@ class PasswordServer {
             log_at(LogLevel::error, "password_command for {} {}", entry.login, entry.problem);
         }
         for (PasswordClient *client : std::exchange(entry.clients, {})) {
-            client->answer(password ? entry.password.text() : refusal_text(entry.problem));
+            client->answer(password ? entry.password.text() : password_error_packet(entry.problem));
         }
         ended_.push_back(std::move(entry.run));
         running_--;
@@ -344,7 +344,7 @@ class PasswordServer {
 
 } // namespace
 
-void PasswordDesk::serve(const Config &config) {
+void PasswordService::serve(const Config &config) {
     const bool same = config.password_command == config_.password_command &&
                       config.password_command_lifetime == config_.password_command_lifetime &&
                       config.connect_timeout == config_.connect_timeout;
@@ -359,7 +359,7 @@ void PasswordDesk::serve(const Config &config) {
     }
 }
 
-void PasswordDesk::start() {
+void PasswordService::start() {
     if (config_.password_command.empty() || process_.running()) {
         return;
     }
@@ -379,11 +379,11 @@ void PasswordDesk::start() {
     };
     if (const Status started = process_.start("passwords", body, {listener_.get()}); !started) {
         log_at(LogLevel::error, "cannot run password_command: {}", started.error().message);
-        restart_timer_.arm<&PasswordDesk::start>(loop_, kRestart, this);
+        restart_timer_.arm<&PasswordService::start>(loop_, kRestartDelay, this);
     }
 }
 
-bool PasswordDesk::reap(pid_t pid) {
+bool PasswordService::reap(pid_t pid) {
     const bool expected = process_.dismissed();
     if (!process_.reap(pid)) {
         return false;
@@ -392,7 +392,7 @@ bool PasswordDesk::reap(pid_t pid) {
         start();
     } else {
         log_at(LogLevel::error, "the process that runs password_command exited unexpectedly");
-        restart_timer_.arm<&PasswordDesk::start>(loop_, kRestart, this);
+        restart_timer_.arm<&PasswordService::start>(loop_, kRestartDelay, this);
     }
     return true;
 }

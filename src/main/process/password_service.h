@@ -20,17 +20,17 @@
 
 namespace pgbalancer {
 
-struct PasswordQuestion;
+struct PasswordRequest;
 // Returns password_command with the values of one login. Its environment has only the values that the command uses.
-ShellCommand password_command_for(std::string_view command, const PasswordQuestion &request);
+ShellCommand password_command_for(std::string_view command, const PasswordRequest &request);
 
 // Extracts the password from the command's output, which must be one line, with or without a line ending.
 Result<SecretText> printed_password(std::string_view output);
 
 // The supervisor's side: keeps the password process running while password_command is set.
-class PasswordDesk {
+class PasswordService {
   public:
-    PasswordDesk(EventLoop &loop, ProcessTitle &title, ChildWatch &watch) : loop_(loop), process_(title, &watch) {}
+    PasswordService(EventLoop &loop, ProcessTitle &title, ChildWatch &watch) : loop_(loop), process_(title, &watch) {}
 
     // Applies a configuration. If that restarts the password process, unanswered requests are sent again to the new
     // one.

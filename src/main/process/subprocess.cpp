@@ -268,7 +268,7 @@ std::string command_service_socket() {
     return path == nullptr ? std::string() : path;
 }
 
-int run_outside_command() {
+int run_command_service() {
     constexpr int kRequestTimeoutMs = 10000; // the descriptors should arrive at once
     constexpr int kKillRetryMs = 100;
     if (!is_peer_own_account(STDIN_FILENO)) {

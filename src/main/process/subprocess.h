@@ -66,6 +66,6 @@ Status run_shell_command(const CommandSpec &command, const std::string &service_
 // Returns the path of the command service's socket. Empty if there is none; commands then run in pgbalancer's service.
 std::string command_service_socket();
 // Implements `pgbalancer run-command`: runs the command received on standard input, a socket. Returns the exit code.
-int run_outside_command();
+int run_command_service();
 
 } // namespace pgbalancer

@@ -16,8 +16,8 @@ constexpr uid_t kNobody = 65534;
 // Whether the host in `authority` is an address or a name that an attacker cannot point at this machine.
 bool is_own_name(const Config &config, std::string_view machine, std::string_view authority) {
     const std::string_view name = host_of(authority);
-    return same_word(name, "localhost") || same_word(name, config.rest_api_hostname) || same_word(name, machine) ||
-           PeerAddress::from_text(name).has_value();
+    return equals_ignoring_case(name, "localhost") || equals_ignoring_case(name, config.rest_api_hostname) ||
+           equals_ignoring_case(name, machine) || PeerAddress::from_text(name).has_value();
 }
 
 // Recognizes a proxy by its forwarding headers. A proxy that sends none looks like a local program.

@@ -24,7 +24,7 @@ std::string hash_of_key(std::string_view key) { return fmt::format("{:02x}", fmt
 // Returns the text after `scheme` in the Authorization header, or nullopt if the header lacks that scheme.
 std::optional<std::string_view> authorization_by(std::string_view scheme, const HttpRequest &request) {
     const std::string *authorization = request.header("authorization");
-    if (authorization == nullptr || !same_word(authorization->substr(0, scheme.size()), scheme)) {
+    if (authorization == nullptr || !equals_ignoring_case(authorization->substr(0, scheme.size()), scheme)) {
         return std::nullopt;
     }
     return trimmed(std::string_view(*authorization).substr(scheme.size()));

@@ -97,7 +97,7 @@ ApiServer::ApiServer(EventLoop &loop, SharedState &shared, ControlChannel &contr
                      const ApiDefinition &definition)
     : loop_(loop), shared_(shared), config_(config), machine_(local_host_name()), account_(geteuid()),
       login_limiter_(kLoginsPerSecond, kLoginBurst), http_(loop, *this, options_of(config)), events_(loop, *this),
-      requests_(loop, control, *this), sql_(loop, *this), node_rates_(static_cast<size_t>(shared.node_places())) {
+      requests_(loop, control, *this), sql_(loop, *this), node_rates_(static_cast<size_t>(shared.node_capacity())) {
     ports_.emplace(0, OpenPort{.port = {.definition = &definition}});
     config_file_.config = config;
     sample();

@@ -156,7 +156,7 @@ void SqlConnection::resume() {
 
 // Delivers one result to the owner. Returns false if no more results will follow.
 bool SqlConnection::read_result(size_t &room) {
-    LibpqAnswer answer(unfinished_ ? unfinished_.release() : PQgetResult(connection_.get()));
+    LibpqResult answer(unfinished_ ? unfinished_.release() : PQgetResult(connection_.get()));
     if (!answer) {
         stage_ = Stage::idle;
         watch(EV_READ);

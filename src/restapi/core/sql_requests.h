@@ -68,7 +68,7 @@ class SqlConnection {
     size_t largest_row_ = 0; // largest row read so far; libpq never shrinks its buffer
     PgConnection connection_;
     bool has_new_input_ = false; // input has been read, but not parsed yet
-    LibpqAnswer unfinished_;     // a result that exceeded the owner's budget, to be delivered again
+    LibpqResult unfinished_;     // a result that exceeded the owner's budget, to be delivered again
     IoEvent event_;              // declared after connection_, so it is unregistered before PQfinish
 };
 

@@ -173,7 +173,7 @@ bool HttpParser::read_target(std::string_view target) {
         return request_.method == HttpMethod::options;
     }
     for (const std::string_view scheme : {"http://", "https://"}) {
-        if (same_word(target.substr(0, scheme.size()), scheme)) {
+        if (equals_ignoring_case(target.substr(0, scheme.size()), scheme)) {
             const size_t path = target.find_first_of("/?", scheme.size());
             target = path == std::string_view::npos ? "/" : target.substr(path);
             break;
@@ -226,11 +226,11 @@ void HttpParser::on_head_end() {
         (encoding != nullptr && http_1_0_)) {
         return fail(400, "the length of the body is ambiguous");
     }
-    if (encoding != nullptr && !same_word(*encoding, "chunked")) {
+    if (encoding != nullptr && !equals_ignoring_case(*encoding, "chunked")) {
         return fail(501, "the only supported Transfer-Encoding is chunked");
     }
     const std::string *expectation = request_.header("expect");
-    if (expectation != nullptr && !same_word(*expectation, "100-continue")) {
+    if (expectation != nullptr && !equals_ignoring_case(*expectation, "100-continue")) {
         return fail(417, "the only supported Expect value is 100-continue");
     }
     read_connection(http_1_0_);
@@ -262,11 +262,11 @@ void HttpParser::read_connection(bool http_1_0) {
         std::string_view rest = header.value;
         while (!rest.empty()) {
             const std::string_view option = trimmed(take_until(rest, ','));
-            if (same_word(option, "close")) {
+            if (equals_ignoring_case(option, "close")) {
                 request_.keep_alive = false;
                 return;
             }
-            request_.keep_alive |= same_word(option, "keep-alive");
+            request_.keep_alive |= equals_ignoring_case(option, "keep-alive");
         }
     }
 }

@@ -37,7 +37,7 @@ void append_escaped(std::string &text, std::string_view value) {
 double weight_of(std::string_view accept, std::string_view type) {
     while (!accept.empty()) {
         std::string_view item = take_until(accept, ',');
-        if (!same_word(trimmed(take_until(item, ';')), type)) {
+        if (!equals_ignoring_case(trimmed(take_until(item, ';')), type)) {
             continue;
         }
         double weight = 1;

@@ -176,7 +176,7 @@ Reply get_watchdog(ApiServer &api, ApiCall &) {
     return json_response(Json::object({{"enabled", report.enabled()},
                                        {"state", report.state_name},
                                        {"reason", report.reason},
-                                       {"kept_out", report.kept_out},
+                                       {"kept_out", report.refused_peer},
                                        {"quorum", report.quorum},
                                        {"term", report.term},
                                        {"since", utc_text(report.since_us)},
@@ -194,7 +194,7 @@ Reply get_watchdog(ApiServer &api, ApiCall &) {
 
 Reply post_watchdog_transfer(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
-    const int peer = body.integer("node_id", 0, kMostPeers - 1).value_or(-1);
+    const int peer = body.integer("node_id", 0, kMaxPeers - 1).value_or(-1);
     if (auto problem = body.problem()) {
         return problem;
     }
@@ -209,7 +209,7 @@ Reply post_watchdog_remove(ApiServer &api, ApiCall &call) {
     if (auto problem = body.problem()) {
         return problem;
     }
-    if (!peer || *peer < 0 || *peer >= kMostPeers) {
+    if (!peer || *peer < 0 || *peer >= kMaxPeers) {
         return error_response(404, "not_found", "invalid pgbalancer number; use the N of its hostnameN parameter");
     }
     call.detail = force ? "force" : "";

@@ -37,14 +37,14 @@ std::vector<std::string> own_problems(const SharedState &shared) {
     constexpr int64_t kSupervisorSilenceUs = 5'000'000;
     const SupervisionShm &supervision = shared.supervision();
     std::vector<std::string> problems;
-    if (const int64_t looked_us = supervision.looked_monotonic_us.load(std::memory_order_relaxed);
+    if (const int64_t looked_us = supervision.checked_monotonic_us.load(std::memory_order_relaxed);
         looked_us != 0 && monotonic_now_us() - looked_us > kSupervisorSilenceUs) {
         problems.emplace_back("the supervisor does not respond");
     }
     if (FixedText<128> names; supervision.silent_children.read(names) && !names.view().empty()) {
         problems.push_back(fmt::format("a process does not respond: {}", names.view()));
     }
-    if (supervision.health_is_away.load(std::memory_order_relaxed)) {
+    if (supervision.health_unavailable.load(std::memory_order_relaxed)) {
         problems.emplace_back("the servers are not being checked");
     }
     if (const std::string error = shared.storage_error(); !error.empty()) {

@@ -225,7 +225,7 @@ class ClusterMetrics {
         text_.single("login_failures", counter, "Logins that failed because of a wrong password or an unknown user",
                      sum(&WorkerCountersShm::login_failures));
         text_.single("login_refusals", counter, "Clients refused because too many were logging in",
-                     sum(&WorkerCountersShm::door_refusals));
+                     sum(&WorkerCountersShm::login_limit_refusals));
         text_.single("tls_clients", gauge, "Clients connected with TLS", sum(&WorkerCountersShm::tls_clients));
         text_.family("tls_handshakes", counter, "TLS handshakes with clients, by result");
         text_.sample({{"result", "success"}}, sum(&WorkerCountersShm::tls_handshakes));

@@ -103,7 +103,7 @@ Json masked_value(const Json &value, bool hidden, Viewer viewer) {
         }
         return result;
     }
-    const bool is_secret = value.string() ? !value.string()->empty() && (hidden || holds_password(*value.string()))
+    const bool is_secret = value.string() ? !value.string()->empty() && (hidden || contains_password(*value.string()))
                                           : hidden && value.number();
     return is_secret ? Json(kMask) : value;
 }
@@ -125,7 +125,7 @@ Json unmasked_value(const Json &value, const Json &stored) {
     std::vector<Json> with_password;
     for (size_t i = stored.size(); i > 0; i--) {
         const Json line = stored.element(i - 1);
-        if (line.string() && holds_password(*line.string())) {
+        if (line.string() && contains_password(*line.string())) {
             with_password.push_back(line);
         }
     }

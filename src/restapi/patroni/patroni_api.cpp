@@ -411,7 +411,8 @@ bool BodyReader::flag(const char *name) const {
     const Json value = object_.member(name);
     if (value.string()) {
         static constexpr std::string_view kYes[] = {"on", "true", "yes", "1"};
-        return std::ranges::any_of(kYes, [&](std::string_view yes) { return same_word(*value.string(), yes); });
+        return std::ranges::any_of(kYes,
+                                   [&](std::string_view yes) { return equals_ignoring_case(*value.string(), yes); });
     }
     return value.boolean() == true || value.integer() == 1;
 }

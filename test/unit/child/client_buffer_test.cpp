@@ -44,7 +44,7 @@ struct Handler {
     }
     void resume(Wait what) {
         if (buffer.end_wait(what) && buffer.can_proceed()) {
-            buffer.go_on();
+            buffer.resume();
             buffer.drain(handle());
         }
     }
@@ -93,7 +93,7 @@ TEST(a_wait_may_end_inside_the_handler) {
         if (++calls == 1) {
             buffer.await(Wait::lease);
             buffer.end_wait(Wait::lease);
-            buffer.go_on();
+            buffer.resume();
             return 0;
         }
         return bytes.size();

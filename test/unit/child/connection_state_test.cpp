@@ -94,7 +94,7 @@ TEST(sequence_values_belong_to_the_only_session_that_drew_them) {
         {"af", false, 0, false}, {"ad", true, 0, false}, {"ada", true, 0, false},
     };
     for (const auto &c : cases) {
-        DrawnHere drawn;
+        SequenceState drawn;
         for (const char step : c.steps) {
             switch (step) {
             case 'a': drawn.note_draw(kAnn); break;
@@ -111,22 +111,23 @@ TEST(sequence_values_belong_to_the_only_session_that_drew_them) {
 }
 
 TEST(restored_values_are_known_until_the_owner_changes) {
-    DrawnHere drawn;
-    assert_true(drawn.has_restored(Asked::nothing) && !drawn.has_restored(Asked::last));
-    drawn.note_restored(kAnn, Asked::last, true);
-    assert_true(drawn.holds_latest_of(kAnn) && drawn.has_restored(Asked::last) && !drawn.has_restored(Asked::any));
+    SequenceState drawn;
+    assert_true(drawn.has_restored(SequenceReads::nothing) && !drawn.has_restored(SequenceReads::last));
+    drawn.note_restored(kAnn, SequenceReads::last, true);
+    assert_true(drawn.holds_latest_of(kAnn) && drawn.has_restored(SequenceReads::last) &&
+                !drawn.has_restored(SequenceReads::any));
     assert_false(drawn.knows_all());
-    drawn.note_restored(kAnn, Asked::any, false);
-    assert_true(drawn.has_restored(Asked::any) && !drawn.knows_all());
-    drawn.note_restored(kAnn, Asked::any, true);
+    drawn.note_restored(kAnn, SequenceReads::any, false);
+    assert_true(drawn.has_restored(SequenceReads::any) && !drawn.knows_all());
+    drawn.note_restored(kAnn, SequenceReads::any, true);
     drawn.note_draw(kAnn);
     assert_true(drawn.knows_all());
-    for (const auto &loses : {+[](DrawnHere &d) { d.forget(); }, +[](DrawnHere &d) { d.disown(); },
-                              +[](DrawnHere &d) { d.note_draw(kBob); }}) {
-        DrawnHere other;
-        other.note_restored(kAnn, Asked::any, true);
+    for (const auto &loses : {+[](SequenceState &d) { d.forget(); }, +[](SequenceState &d) { d.disown(); },
+                              +[](SequenceState &d) { d.note_draw(kBob); }}) {
+        SequenceState other;
+        other.note_restored(kAnn, SequenceReads::any, true);
         loses(other);
-        assert_false(other.knows_all() || other.has_restored(Asked::last));
+        assert_false(other.knows_all() || other.has_restored(SequenceReads::last));
     }
     drawn.note_attempt(kAnn);
     assert_true(drawn.take_attempt(kAnn));
@@ -136,7 +137,7 @@ TEST(restored_values_are_known_until_the_owner_changes) {
 }
 
 TEST(a_write_is_reported_only_to_other_sessions) {
-    DrawnHere drawn;
+    SequenceState drawn;
     assert_false(drawn.written_by_another(kAnn.identity));
     drawn.note_writer(kAnn.identity);
     assert_false(drawn.written_by_another(kAnn.identity));

@@ -6,16 +6,16 @@
 using namespace pgbalancer;
 using namespace std::literals;
 
-using State = VirtualTransaction::State;
-using Answer = VirtualTransaction::Answer;
+using State = DeferredTransaction::State;
+using Answer = DeferredTransaction::Answer;
 
 struct Fixture {
     StatementCache cache{64};
     PreparedStatementTable table;
     PreparedStatementRef intern(std::string_view text) { return table.intern(text, "\0\0"sv, {}, cache); }
 
-    VirtualTransaction in(State state, bool begin_known) {
-        VirtualTransaction transaction;
+    DeferredTransaction in(State state, bool begin_known) {
+        DeferredTransaction transaction;
         if (begin_known) {
             transaction.begin(intern("BEGIN"));
         }
@@ -86,7 +86,7 @@ const Case kCases[] = {
 TEST(each_command_gets_its_answer_and_next_state) {
     Fixture f;
     for (const Case &c : kCases) {
-        VirtualTransaction transaction = f.in(c.before, c.begin_known);
+        DeferredTransaction transaction = f.in(c.before, c.begin_known);
         const Answer answer = transaction.on_command(f.cache.classify(c.command, {})->what(), c.command);
         if (answer != c.answer || transaction.state() != c.after) {
             fail_msg("in state %d, %s: answer %d, state %d", static_cast<int>(c.before), c.command,
@@ -111,7 +111,7 @@ TEST(other_statements_are_refused_after_a_failure) {
     Fixture f;
     bool right = true;
     for (const auto &c : cases) {
-        VirtualTransaction transaction = f.in(c.before, c.before == State::failed);
+        DeferredTransaction transaction = f.in(c.before, c.before == State::failed);
         right = right && transaction.refuses();
         right = right && transaction.refuse() == c.why && transaction.state() == c.after;
         right = right && transaction.status() == c.status;
@@ -122,18 +122,18 @@ TEST(other_statements_are_refused_after_a_failure) {
 TEST(the_server_gets_the_clients_begin) {
     Fixture f;
     const PreparedStatementRef begin = f.intern("BEGIN READ ONLY");
-    VirtualTransaction transaction;
+    DeferredTransaction transaction;
     transaction.note_read(true); // before it began
     transaction.begin(begin);
     transaction.note_bound(true);
     assert_int_equal(transaction.status(), 'T');
-    const VirtualTransaction::Opening first = transaction.open();
+    const DeferredTransaction::Opening first = transaction.open();
     assert_true(transaction.none() && !transaction.begun_with());
     transaction.begin(begin);
     transaction.note_bound(false);
     transaction.note_read(true);
     transaction.note_read(false);
-    const VirtualTransaction::Opening second = transaction.open();
+    const DeferredTransaction::Opening second = transaction.open();
     assert_true(first.begin == begin && !first.queried && first.bound);
     assert_true(second.begin == begin && second.queried && !second.bound);
 }

@@ -47,7 +47,7 @@ class Peer : public Endpoint {
     }
     bool write_more() { return write_pending(); }
     // Its short sends wait for the end of the turn from now on, or no more.
-    void join_turn(TurnSends &sends) { gather(sends); }
+    void join_turn(BatchedSends &sends) { gather(sends); }
     void leave_turn() { send_at_once(); }
     void hang_up() { far_.reset(); }
     // What has arrived so far, all of it.
@@ -68,7 +68,7 @@ class Peer : public Endpoint {
             abort();
         }
     }
-    bool become_readable(TurnReceives &receives) { return read_with_others(receives); }
+    bool become_readable(BatchedReceives &receives) { return join_read_batch(receives); }
     void read_now() {
         char room[65536];
         const ssize_t n = receive(room);
@@ -90,7 +90,7 @@ class Peer : public Endpoint {
         if (result > 0) {
             read_.append(bytes, static_cast<size_t>(result));
         }
-        if (result == -EINTR || reads_much()) {
+        if (result == -EINTR || last_read_was_large()) {
             read_now();
         }
         if (on_read) {

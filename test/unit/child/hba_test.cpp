@@ -557,23 +557,23 @@ TEST(ldap_options_apply_in_order) {
 }
 
 TEST(a_check_request_survives_encoding) {
-    LoginQuestion question{.rule = LdapRule{.scheme = "ldaps",
-                                            .servers = "a b",
-                                            .port = 7,
-                                            .starts_tls = true,
-                                            .searches = true,
-                                            .base_dn = "dc=example",
-                                            .scope = 2,
-                                            .bind_password = SecretText("\"x\"\n"),
-                                            .filter = "(uid=$username)"},
-                           .user = "Doe, John",
-                           .password = SecretText(std::string(65000, 'p')),
-                           .patience = std::chrono::milliseconds(1500)};
-    const SecretText packet = write_question(question);
+    PasswordCheckRequest question{.rule = LdapRule{.scheme = "ldaps",
+                                                   .servers = "a b",
+                                                   .port = 7,
+                                                   .starts_tls = true,
+                                                   .searches = true,
+                                                   .base_dn = "dc=example",
+                                                   .scope = 2,
+                                                   .bind_password = SecretText("\"x\"\n"),
+                                                   .filter = "(uid=$username)"},
+                                  .user = "Doe, John",
+                                  .password = SecretText(std::string(65000, 'p')),
+                                  .timeout = std::chrono::milliseconds(1500)};
+    const SecretText packet = encode_check_request(question);
     const auto read = decode_check_request(packet.view());
-    const bool same = read && write_question(*read).view() == packet.view() && read->user == question.user &&
-                      std::get<LdapRule>(read->rule).scope == 2 && read->patience == question.patience;
-    const SecretText pam = write_question({.rule = PamRule{.service = "s", .uses_host_name = true}, .user = "u"});
+    const bool same = read && encode_check_request(*read).view() == packet.view() && read->user == question.user &&
+                      std::get<LdapRule>(read->rule).scope == 2 && read->timeout == question.timeout;
+    const SecretText pam = encode_check_request({.rule = PamRule{.service = "s", .uses_host_name = true}, .user = "u"});
     const auto read_pam = decode_check_request(pam.view());
     assert_true(read_pam && std::get<PamRule>(read_pam->rule).service == "s" && read_pam->user == "u");
     size_t taken_for_whole = 0;
@@ -582,9 +582,9 @@ TEST(a_check_request_survives_encoding) {
     }
     assert_true(same);
     assert_int_equal(taken_for_whole, 0);
-    assert_true(read_answer(encode_check_result({.right = true})).right);
-    assert_false(read_answer(encode_check_result({.right = false, .why_not = "+"})).right);
-    assert_false(read_answer({}).right);
+    assert_true(decode_check_result(encode_check_result({.accepted = true})).accepted);
+    assert_false(decode_check_result(encode_check_result({.accepted = false, .why_not = "+"})).accepted);
+    assert_false(decode_check_result({}).accepted);
 }
 
 TEST(secrets_are_not_shown) {

@@ -66,17 +66,17 @@ class Conversation {
     // What a rule has asked for. Null: the members of roles, if they are known by now.
     void look_up(const std::string *host_name, const RoleMembers *members = nullptr) {
         rules_.members = members;
-        outcome_ = login_.go_on(host_name, rules_, out_);
+        outcome_ = login_.resume(host_name, rules_, out_);
     }
     void fetch_if_asked() {
-        if (outcome_ == Login::Outcome::fetches) {
+        if (outcome_ == Login::Outcome::needs_secret) {
             fetch({.secret = {}, .why_not = "unknown"});
         }
     }
-    void fetch(const FetchedSecret &fetched) { outcome_ = login_.go_on(fetched, rules_, out_); }
+    void fetch(const FetchedSecret &fetched) { outcome_ = login_.resume(fetched, rules_, out_); }
     std::string why() const { return login_.refusal().message + "; " + login_.refusal().log_detail; }
     void offer_tls() { rules_.offers_tls = true; }
-    void shake_hands() {
+    void do_handshake() {
         login_.encrypted(std::make_unique<EncryptedClient>());
         outcome_ = Login::Outcome::more;
     }
@@ -106,16 +106,16 @@ class Conversation {
         switch (outcome_) {
         case Login::Outcome::more: return text + " …";
         case Login::Outcome::started: return text + " started";
-        case Login::Outcome::encrypts: return text + " encrypts";
+        case Login::Outcome::starts_tls: return text + " encrypts";
         case Login::Outcome::cancels: return text + " cancels " + std::to_string(login_.cancel_request().pid);
-        case Login::Outcome::fetches: return text + " fetches";
-        case Login::Outcome::asks_host_name: return text + " host?";
-        case Login::Outcome::awaits_members: return text + " members?";
-        case Login::Outcome::checks: return text + " checks";
-        case Login::Outcome::proven: return text + " proven";
+        case Login::Outcome::needs_secret: return text + " fetches";
+        case Login::Outcome::needs_host_name: return text + " host?";
+        case Login::Outcome::needs_members: return text + " members?";
+        case Login::Outcome::needs_external_check: return text + " checks";
+        case Login::Outcome::authenticated: return text + " proven";
         case Login::Outcome::refused: break;
         }
-        return text + " " + login_.refusal().sqlstate + (login_.refusal().of_account ? "!" : "");
+        return text + " " + login_.refusal().sqlstate + (login_.refusal().auth_failed ? "!" : "");
     }
 
   private:
@@ -209,7 +209,7 @@ TEST(tls_is_agreed_to_once) {
     too_much.say_at_once(request + startup_packet("trusted"));
     for (Conversation *each : {&twice, &other}) {
         each->say(request);
-        each->shake_hands();
+        each->do_handshake();
     }
     twice.say(request);
     other.say(short_packet(80877104));
@@ -337,11 +337,13 @@ PeerAddress address(const char *text) { return *PeerAddress::from_text(text); }
 
 TEST(clients_are_counted_by_address) {
     SharedState shared = make_state();
-    std::vector<std::unique_ptr<DoorPlace>> places;
+    std::vector<std::unique_ptr<LoginSlot>> places;
     for (const char *from : {"192.0.2.1", "192.0.2.1", "192.0.2.2", "2001:db8::1", "2001:db8::2:0:0:1"}) {
-        places.push_back(std::make_unique<DoorPlace>(shared, static_cast<int>(places.size() % 2), address(from), 5));
+        places.push_back(std::make_unique<LoginSlot>(shared, static_cast<int>(places.size() % 2), address(from), 5));
     }
-    const auto count = [&](const char *from) { return std::to_string(clients_at_door(shared, address(from))) + " "; };
+    const auto count = [&](const char *from) {
+        return std::to_string(clients_logging_in(shared, address(from))) + " ";
+    };
     const auto all = [&] {
         return count("192.0.2.1") + count("192.0.2.2") + count("192.0.2.3") + count("2001:db8::3") +
                count("2001:db8:0:1::1") + std::to_string(shared.logging_in_total());

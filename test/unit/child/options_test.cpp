@@ -66,7 +66,7 @@ TEST(a_ticket_covers_the_commits_before_its_request) {
     ticket.set({.system_identifier = 1, .lsn = 5, .timeline = 1});
     assert_true(ticket.covers(20));
     assert_false(ticket.covers(21));
-    const LogTicket given{.system_identifier = 1, .lsn = 6, .timeline = 1};
+    const WalTicket given{.system_identifier = 1, .lsn = 6, .timeline = 1};
     assert_int_equal(ticket.newest(given).lsn, 6);
     assert_int_equal(ticket.newest({}).lsn, 5);
 }

@@ -180,23 +180,23 @@ TEST(the_last_message_decides_whether_the_batch_is_open) {
 }
 
 TEST(the_client_is_told_of_a_transactions_end) {
-    using ToldEnd = OwedReplies::ToldEnd;
+    using ReportedEnd = OwedReplies::ReportedEnd;
     const struct {
         std::vector<std::string_view> tags; // "": EmptyQueryResponse; "!": an error
-        ToldEnd told;
+        ReportedEnd told;
         char status; // that follows
         bool rolled_back;
     } cases[] = {
-        {{"SELECT 1"}, ToldEnd::no, 'I', false},
-        {{"COMMIT"}, ToldEnd::last, 'I', false},
-        {{"COMMIT", "SELECT 1"}, ToldEnd::before, 'I', false},
-        {{"COMMIT", ""}, ToldEnd::before, 'I', false},
-        {{"COMMIT", "BEGIN"}, ToldEnd::no, 'T', false},
-        {{"COMMIT", "SELECT 1", "PREPARE TRANSACTION"}, ToldEnd::last, 'I', false},
-        {{"ROLLBACK"}, ToldEnd::last, 'I', true},
-        {{"ROLLBACK"}, ToldEnd::last, 'T', false}, // to a savepoint
-        {{"!"}, ToldEnd::no, 'I', true},
-        {{"!"}, ToldEnd::no, 'E', false}, // not yet
+        {{"SELECT 1"}, ReportedEnd::no, 'I', false},
+        {{"COMMIT"}, ReportedEnd::last, 'I', false},
+        {{"COMMIT", "SELECT 1"}, ReportedEnd::before, 'I', false},
+        {{"COMMIT", ""}, ReportedEnd::before, 'I', false},
+        {{"COMMIT", "BEGIN"}, ReportedEnd::no, 'T', false},
+        {{"COMMIT", "SELECT 1", "PREPARE TRANSACTION"}, ReportedEnd::last, 'I', false},
+        {{"ROLLBACK"}, ReportedEnd::last, 'I', true},
+        {{"ROLLBACK"}, ReportedEnd::last, 'T', false}, // to a savepoint
+        {{"!"}, ReportedEnd::no, 'I', true},
+        {{"!"}, ReportedEnd::no, 'E', false}, // not yet
     };
     for (const auto &c : cases) {
         Server server;
@@ -208,11 +208,11 @@ TEST(the_client_is_told_of_a_transactions_end) {
                 (void)server.end_statement(tag);
             }
         }
-        const ToldEnd told = server.told_end();
+        const ReportedEnd told = server.reported_end();
         (void)server.end_batch({&c.status, 1}, nullptr);
         const bool rolled_back = server.take_rolled_back();
         assert_true(told == c.told);
-        assert_true(server.told_end() == ToldEnd::no);
+        assert_true(server.reported_end() == ReportedEnd::no);
         assert_int_equal(server.transaction_status(), c.status);
         assert_int_equal(rolled_back, c.rolled_back);
     }
@@ -235,7 +235,7 @@ struct Statements {
     PreparedStatementRef intern(std::string_view text) { return table.intern(text, "\0\0"sv, {}, cache); }
     void parse(std::string_view name, std::string_view text) {
         NamedStatement named(name, intern(text));
-        Note note;
+        ReplyNote note;
         note.name = name;
         note.statement = named.statement;
         named.undecided = server.add_note(std::move(note));
@@ -245,7 +245,7 @@ struct Statements {
     }
     void close(std::string_view name) {
         NamedStatement &named = *client.find_named(name);
-        Note note;
+        ReplyNote note;
         note.name = name;
         note.statement = named.statement;
         named.closed = true;
@@ -253,7 +253,7 @@ struct Statements {
         server.expect_locally(Reply::close_locally, named.undecided);
     }
     void evict(std::string_view text) {
-        Note note;
+        ReplyNote note;
         note.statement = intern(text);
         server.statements().remove(*note.statement);
         server.expect(Reply::close, Purpose::evict, server.add_note(std::move(note)));
@@ -303,7 +303,7 @@ TEST(an_error_uses_the_clients_statement_name) {
     assert_true(here.server.failed_name() == "b");
     assert_null(here.server.substitute_error());
     here.refuse();
-    Note note;
+    ReplyNote note;
     note.substitute = "ours";
     here.server.expect(Reply::bind, Purpose::client, here.server.add_note(std::move(note)));
     const std::string *instead = here.server.substitute_error();
@@ -316,7 +316,7 @@ TEST(a_compared_description_is_kept_only_for_the_server) {
     here.parse("a", "1");
     (void)here.server.answer('1', &here.client);
     for (const Purpose purpose : {Purpose::compare, Purpose::client}) {
-        Note note;
+        ReplyNote note;
         note.name = "a";
         note.statement = here.intern("1");
         here.server.expect(Reply::describe_statement, purpose, here.server.add_note(std::move(note)));

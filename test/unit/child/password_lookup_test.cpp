@@ -37,10 +37,10 @@ TEST(the_primary_is_asked_unless_it_is_silent) {
 
 TEST(configuration_errors_are_not_transient) {
     for (const std::string_view passing : {"", "08006", "53300", "57P03", "57P01", "40001"}) {
-        assert_true(may_pass(passing));
+        assert_true(is_transient_error(passing));
     }
     for (const std::string_view lasting : {"28P01", "28000", "3D000", "42501", "42883", "57014"}) {
-        assert_false(may_pass(lasting));
+        assert_false(is_transient_error(lasting));
     }
 }
 
@@ -60,8 +60,8 @@ TEST(a_lookup_times_out_before_the_login) {
         config.connect_timeout = c.connect;
         config.failover_hold_timeout = c.hold;
         config.authentication_timeout = c.login;
-        const auto any = lookup_patience_ms(config, true);
-        const auto none = lookup_patience_ms(config, false);
+        const auto any = lookup_timeout_ms(config, true);
+        const auto none = lookup_timeout_ms(config, false);
         assert_int_equal(any, c.any);
         assert_int_equal(none, c.none);
     }
@@ -71,7 +71,7 @@ using Row = std::vector<const char *>;
 
 // "what it says", or the reason for there being nothing up to the first colon
 std::string read(size_t columns, const std::vector<Row> &rows) {
-    const LibpqAnswer answer(PQmakeEmptyPGresult(nullptr, PGRES_TUPLES_OK));
+    const LibpqResult answer(PQmakeEmptyPGresult(nullptr, PGRES_TUPLES_OK));
     char name[] = "c";
     std::vector<PGresAttDesc> described(
         columns, {.name = name, .tableid = 0, .columnid = 0, .format = 0, .typid = 25, .typlen = -1, .atttypmod = -1});
@@ -127,7 +127,7 @@ TEST(queries_for_one_user_are_rate_limited) {
     int64_t oldest_ms = 0;
     int64_t answered_ms = 0;
     const auto log_in = [&](int64_t now_ms) {
-        if (secrets.under_storm("", "u", now_ms) == nullptr) {
+        if (secrets.rate_limited_result("", "u", now_ms) == nullptr) {
             asked++;
             answered_ms = now_ms;
             secrets.take("", "u", says("p"), now_ms);
@@ -146,7 +146,7 @@ TEST(queries_for_one_user_are_rate_limited) {
     assert_in_range(asked, 100, 111);
     assert_in_range(oldest_ms, 50, 100);
     asked = 0;
-    secrets.ask_again();
+    secrets.reset_rate_limits();
     log_in(30'000);
     assert_int_equal(asked, 1);
 }

@@ -13,14 +13,14 @@ constexpr const char *kWait = "pgbalancer.max_wait";
 
 // As SHOW tells it after it was set; an error as its SQLSTATE.
 std::string set(std::string_view name, std::string_view value) {
-    ClientWishes wishes;
-    const Status done = set_wish(wishes, name, value, 0);
+    ClientOptions client_options;
+    const Status done = set_client_option(client_options, name, value, 0);
     if (!done) {
-        return wishes == ClientWishes() ? done.error().sqlstate : "changed";
+        return client_options == ClientOptions() ? done.error().sqlstate : "changed";
     }
-    ClientWishes again;
-    const std::string shown = shown_wish(wishes, name);
-    return set_wish(again, name, shown, 0) && again == wishes ? shown : "not what it was: " + shown;
+    ClientOptions again;
+    const std::string shown = show_client_option(client_options, name);
+    return set_client_option(again, name, shown, 0) && again == client_options ? shown : "not what it was: " + shown;
 }
 
 TEST(setting_values_are_parsed_and_shown) {
@@ -50,14 +50,14 @@ TEST(setting_values_are_parsed_and_shown) {
 
 // Each step: b(egin), c(ommit), r(ollback), d(efault), a(ll reset), a digit to set, or l with a digit to set locally.
 std::string after(std::string_view steps) {
-    ClientWishes at_start;
-    at_start.most_wait_ms = 7;
+    ClientOptions at_start;
+    at_start.max_wait_ms = 7;
     PoolerSettings settings(at_start);
     for (size_t i = 0; i < steps.size(); i++) {
         const bool local = steps[i] == 'l';
         i += local ? 1 : 0;
-        ClientWishes changed;
-        changed.most_wait_ms = static_cast<uint32_t>(steps[i] - '0');
+        ClientOptions changed;
+        changed.max_wait_ms = static_cast<uint32_t>(steps[i] - '0');
         switch (steps[i]) {
         case 'b': settings.begin(); break;
         case 'c': settings.end(true); break;
@@ -67,7 +67,7 @@ std::string after(std::string_view steps) {
         default: settings.change(changed, kWait, local); break;
         }
     }
-    return shown_wish(settings.now(), kWait);
+    return show_client_option(settings.now(), kWait);
 }
 
 TEST(changes_belong_to_their_transaction) {
@@ -88,8 +88,8 @@ TEST(changes_belong_to_their_transaction) {
 constexpr uint64_t kCluster = 0x6f7f9ab31c2d4e5f;
 
 TEST(a_ticket_survives_formatting) {
-    const LogTicket cases[] = {{kCluster, 1, 1}, {kCluster, 0x3000148, 2}, {1, UINT64_MAX, UINT32_MAX}, {}};
-    for (const LogTicket &ticket : cases) {
+    const WalTicket cases[] = {{kCluster, 1, 1}, {kCluster, 0x3000148, 2}, {1, UINT64_MAX, UINT32_MAX}, {}};
+    for (const WalTicket &ticket : cases) {
         const auto read = read_ticket(ticket_text(ticket), 0);
         assert_true(read && *read == ticket);
     }
@@ -153,18 +153,18 @@ TEST(a_former_timeline_counts_up_to_its_end) {
         {2, 250, 200}, {1, 1000, 100}, {3, 150, 150}, {3, 250, 200}, {6, 10, kNoLsn},
     };
     for (const auto &c : cases) {
-        const uint64_t shown = lsn_to_show({kCluster, c.lsn, c.timeline}, 5, history(5));
+        const uint64_t shown = required_lsn({kCluster, c.lsn, c.timeline}, 5, history(5));
         assert_int_equal(shown, c.shown);
     }
     // What is known of another timeline's past, or nothing: all of it, which is more than enough.
-    assert_int_equal(lsn_to_show({kCluster, 250, 2}, 5, history(4)), 250);
-    assert_int_equal(lsn_to_show({kCluster, 250, 2}, 5, {}), 250);
-    assert_int_equal(lsn_to_show({kCluster, 250, 2}, 0, {}), kNoLsn);
+    assert_int_equal(required_lsn({kCluster, 250, 2}, 5, history(4)), 250);
+    assert_int_equal(required_lsn({kCluster, 250, 2}, 5, {}), 250);
+    assert_int_equal(required_lsn({kCluster, 250, 2}, 0, {}), kNoLsn);
 }
 
 TEST(a_newer_ticket_covers_an_older_one) {
-    const LogTicket older{kCluster, 500, 1};
-    const LogTicket newer{kCluster, 400, 2};
+    const WalTicket older{kCluster, 500, 1};
+    const WalTicket newer{kCluster, 400, 2};
     assert_true(newer.covers(older) && !older.covers(newer) && newer.covers(newer));
-    assert_true(older.covers({kCluster, 499, 1}) && older.covers({}) && !LogTicket{}.covers(older));
+    assert_true(older.covers({kCluster, 499, 1}) && older.covers({}) && !WalTicket{}.covers(older));
 }

@@ -381,11 +381,11 @@ TEST(client_and_server_lose_the_unnamed_statement_separately) {
 
 TEST(a_statement_of_unknown_text_is_restored) {
     Client client;
-    client.unnamed.materialised = true;
+    client.unnamed.has_client_name = true;
     client.change("1");
-    assert_true(!client.unnamed.materialised);
+    assert_true(!client.unnamed.has_client_name);
     client.take_back(1);
-    assert_true(client.unnamed.materialised && !client.unnamed.statement);
+    assert_true(client.unnamed.has_client_name && !client.unnamed.statement);
 }
 
 TEST(only_a_change_in_an_earlier_batch_is_in_doubt) {
@@ -448,7 +448,7 @@ std::string shown(ClientStatements &statements) {
     }
     for (const NamedStatement &named : statements.named()) {
         out += (out.empty() ? "" : " ") + named.name + "=" + named.statement->text() +
-               (named.undecided != 0 ? "?" : "") + (named.closed ? "x" : "") + (named.materialised ? "m" : "");
+               (named.undecided != 0 ? "?" : "") + (named.closed ? "x" : "") + (named.has_client_name ? "m" : "");
     }
     return out;
 }
@@ -515,7 +515,7 @@ TEST(names_follow_parse_and_close) {
         ClientStatements client;
         NamedStatement copy;
         for (const Step &step : c.steps) {
-            Note note;
+            ReplyNote note;
             note.name = step.name;
             note.materialise = step.materialise;
             switch (step.does) {
@@ -556,7 +556,7 @@ TEST(names_are_found_among_others) {
     }
     NamedStatement redefinition("b", two);
     redefinition.shape = 9;
-    redefinition.materialised = true;
+    redefinition.has_client_name = true;
     client.define(std::move(redefinition));
     assert_int_equal(client.named().size(), 7);
     bool all_found = true;
@@ -566,7 +566,7 @@ TEST(names_are_found_among_others) {
     }
     const ClientStatement *b = client.find("b");
     const bool redefined =
-        b != nullptr && b->statement == two && b->shape == 9 && b->version == two->version() && b->materialised;
+        b != nullptr && b->statement == two && b->shape == 9 && b->version == two->version() && b->has_client_name;
     client.remove("S_1");
     client.remove("nobody");
     assert_true(client.find("S_1") == nullptr && client.find("S_10") != nullptr && client.named().size() == 6);
@@ -583,7 +583,7 @@ TEST(the_description_that_a_client_saw_is_kept) {
     ClientStatements client;
     client.define({"a", f.intern("1")});
     client.define({"", f.intern("2")});
-    Note note;
+    ReplyNote note;
     note.name = "a";
     note.statement = f.intern("1");
     client.described(note, 5);
@@ -594,7 +594,7 @@ TEST(the_description_that_a_client_saw_is_kept) {
     assert_int_equal(client.unnamed().shape, 7);
 }
 
-using Need = StatementsHere::Need;
+using Need = LeaseStatements::Need;
 
 ClientStatement statement_in(Fixture &f, std::string_view settings = {}) {
     return ClientStatement(
@@ -605,7 +605,7 @@ struct NeedCase {
     const char *description;
     uint32_t version; // that the client has parsed
     uint64_t shape;   // that it was shown; 0: none
-    StatementsHere::There there;
+    LeaseStatements::OnServer there;
     bool compared; // just now
     Need need;
 };
@@ -629,7 +629,7 @@ const NeedCase kNeedCases[] = {
 TEST(a_statement_is_parsed_or_compared_before_use) {
     for (const NeedCase &c : kNeedCases) {
         Fixture f;
-        StatementsHere here;
+        LeaseStatements here;
         ClientStatement named = statement_in(f);
         named.version = c.version;
         named.shape = c.shape;
@@ -648,20 +648,20 @@ TEST(a_private_parse_context_is_not_shared) {
     Fixture f;
     ParameterSetTable table;
     const ParameterSetRef settings = table.intern({{"search_path", "SET search_path TO a"}});
-    StatementsHere one;
-    StatementsHere other;
-    ClientStatement before = statement_in(f, settings->meaning());
+    LeaseStatements one;
+    LeaseStatements other;
+    ClientStatement before = statement_in(f, settings->parse_context());
     before.version = 4;
-    assert_true(one.meaning(*settings) == settings->meaning() && one.version_of(before) == 4);
+    assert_true(one.parse_context(*settings) == settings->parse_context() && one.version_of(before) == 4);
     one.use_private_context();
     other.use_private_context();
-    const bool differ =
-        one.meaning(*settings) != settings->meaning() && one.meaning(*settings) != other.meaning(*settings);
-    ClientStatement since = statement_in(f, one.meaning(*settings));
+    const bool differ = one.parse_context(*settings) != settings->parse_context() &&
+                        one.parse_context(*settings) != other.parse_context(*settings);
+    ClientStatement since = statement_in(f, one.parse_context(*settings));
     since.version = 4;
     assert_int_equal(one.version_of(before), 0);
     assert_int_equal(one.version_of(since), 4);
     one.use_shared_context();
     assert_true(differ);
-    assert_true(one.meaning(*settings) == settings->meaning());
+    assert_true(one.parse_context(*settings) == settings->parse_context());
 }

@@ -32,7 +32,7 @@ std::string seen(const SharedState &shared) {
         text += std::to_string(shared.worker(i).counters.clients.load()) + " ";
     }
     const auto owner = shared.find_cancel_key(kKey);
-    return text + std::to_string(shared.places_taken(kAllClients)) + " " +
+    return text + std::to_string(shared.clients_in_slot(kAllClients)) + " " +
            (owner ? std::to_string(owner->worker) + "/" + std::to_string(owner->session) : "-");
 }
 
@@ -41,7 +41,7 @@ TEST(a_client_is_counted_until_it_leaves) {
     std::string course;
     Registration client(shared, 1, 2);
     client.show();
-    assert_true(client.take_place(kAllClients, 1));
+    assert_true(client.admit_to_slot(kAllClients, 1));
     course += seen(shared) + "\n";
     client.set_cancel_key(kKey);
     course += seen(shared) + "\n";
@@ -56,14 +56,14 @@ TEST(a_client_is_counted_until_it_leaves) {
 
 TEST(limits_hold_over_all_workers) {
     SharedState shared = make_state();
-    const auto as_user = [](Registration &client) { return client.take_named_place(LimitKind::user, "u", 1) >= 0; };
+    const auto as_user = [](Registration &client) { return client.admit_by_name(LimitKind::user, "u", 1) >= 0; };
     const auto in_database = [](Registration &client) {
-        return client.take_named_place(LimitKind::database, "u", 1) >= 0;
+        return client.admit_by_name(LimitKind::database, "u", 1) >= 0;
     };
     Registration first(shared, 0, 0);
     Registration second(shared, 1, 0);
-    assert_true(first.take_place(kAllClients, 2) && as_user(first) && in_database(first));
-    assert_true(second.take_place(kAllClients, 2));
+    assert_true(first.admit_to_slot(kAllClients, 2) && as_user(first) && in_database(first));
+    assert_true(second.admit_to_slot(kAllClients, 2));
     assert_true(!as_user(second));
     first.release_places();
     assert_true(as_user(second) && in_database(second));
@@ -74,12 +74,12 @@ TEST(a_moving_client_keeps_its_place) {
     std::string course;
     Registration here(shared, 0, 3);
     here.show();
-    assert_true(here.take_place(kAllClients, 1));
+    assert_true(here.admit_to_slot(kAllClients, 1));
     here.set_cancel_key(kKey);
     const Registration::Transferred transferred = here.transferred();
     here.hide();
     Registration other(shared, 1, 0);
-    assert_true(!other.take_place(kAllClients, 1));
+    assert_true(!other.admit_to_slot(kAllClients, 1));
     course += seen(shared) + "\n";
     Registration there(shared, 1, 1);
     there.arrive(transferred);
@@ -95,11 +95,11 @@ TEST(a_moving_client_keeps_its_place) {
 TEST(a_client_arrives_from_a_worker_that_has_ended) {
     SharedState shared = make_state();
     Registration here(shared, 0, 0);
-    assert_true(here.take_place(kAllClients, 2));
+    assert_true(here.admit_to_slot(kAllClients, 2));
     const Registration::Transferred transferred = here.transferred();
     shared.begin_worker(0);
     Registration successors(shared, 0, 0);
-    assert_true(successors.take_place(kAllClients, 2));
+    assert_true(successors.admit_to_slot(kAllClients, 2));
     Registration there(shared, 1, 0);
     there.arrive(transferred);
     const std::string both = seen(shared);

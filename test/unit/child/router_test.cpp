@@ -83,9 +83,9 @@ TEST(statements_are_routed_as_the_table_says) {
         need.several |= row.statements.size() > 1;
         const int64_t others_mark_us = rules.how().global ? session.others_mark_us : 0;
         std::set<std::pair<int, RouteReason>> routes;
-        RouteDice dice(number);
+        RouteRandom rng(number);
         for (int i = 0; i < kRolls; i++) {
-            const Route route = decide_route(need, session.route, how.nodes, rules.how(), others_mark_us, dice.roll());
+            const Route route = decide_route(need, session.route, how.nodes, rules.how(), others_mark_us, rng.next());
             routes.emplace(route.node, route.reason);
         }
         if (!as_expected(row, routes, how.nodes)) {
@@ -103,9 +103,9 @@ TEST(statements_are_routed_as_the_table_says) {
 std::array<int, 3> shares(const Topology &nodes, LoadBalancing how, RouteSession session) {
     constexpr int kChoices = 100'000;
     std::array<int, 3> counts{};
-    RouteDice dice(1);
+    RouteRandom rng(1);
     for (int i = 0; i < kChoices; i++) {
-        counts[static_cast<size_t>(decide_route({}, session, nodes, how, 0, dice.roll()).node)]++;
+        counts[static_cast<size_t>(decide_route({}, session, nodes, how, 0, rng.next()).node)]++;
     }
     for (int &count : counts) {
         count = (count + kChoices / 2000) / (kChoices / 1000);
@@ -155,13 +155,13 @@ TEST(a_session_keeps_its_node) {
     Topology nodes = three_nodes(0, 1, 1);
     const LoadBalancing how{.by_table = false};
     RouteSession session;
-    RouteDice dice(3);
-    const Route first = decide_route({}, session, nodes, how, 0, dice.roll());
+    RouteRandom rng(3);
+    const Route first = decide_route({}, session, nodes, how, 0, rng.next());
     note_route(session, first, nodes);
     const int other = 3 - first.node;
     bool stayed = true;
     for (int i = 0; i < 100; i++) {
-        const Route route = decide_route({}, session, nodes, how, 0, dice.roll());
+        const Route route = decide_route({}, session, nodes, how, 0, rng.next());
         note_route(session, route, nodes);
         note_transaction_end(session, how);
         stayed = stayed && route.node == first.node;
@@ -171,16 +171,16 @@ TEST(a_session_keeps_its_node) {
     changed[static_cast<size_t>(other)].fresh_until_us = 1000;
     nodes = Topology::of(changed, 0, true);
     note_write(session, 500, false);
-    const Route away = decide_route({}, session, nodes, how, 0, dice.roll());
+    const Route away = decide_route({}, session, nodes, how, 0, rng.next());
     note_route(session, away, nodes);
     const int64_t seen_us = session.seen_us;
     changed[static_cast<size_t>(first.node)].fresh_until_us = 999;
     nodes = Topology::of(changed, 0, true);
-    const Route not_back = decide_route({}, session, nodes, how, 0, dice.roll());
+    const Route not_back = decide_route({}, session, nodes, how, 0, rng.next());
     note_route(session, not_back, nodes);
     changed[static_cast<size_t>(first.node)].fresh_until_us = 1000;
     nodes = Topology::of(changed, 0, true);
-    const Route back = decide_route({}, session, nodes, how, 0, dice.roll());
+    const Route back = decide_route({}, session, nodes, how, 0, rng.next());
     assert_true(stayed);
     assert_int_equal(away.node, other);
     assert_int_equal(seen_us, 1000);
@@ -200,10 +200,10 @@ TEST(a_session_does_not_read_backwards) {
         session.changed_us = changed_us;
         LoadBalancing rules = how;
         rules.fresh = fresh;
-        RouteDice dice(7);
+        RouteRandom rng(7);
         int count = 0;
         for (int i = 0; i < 100; i++) {
-            count += decide_route({}, session, nodes, rules, 0, dice.roll()).node == 2 ? 1 : 0;
+            count += decide_route({}, session, nodes, rules, 0, rng.next()).node == 2 ? 1 : 0;
         }
         return count;
     };
@@ -229,9 +229,9 @@ TEST(a_ticket_requires_a_wal_position) {
         session.shown_lsn = of_session;
         const RoutingNeed need{.hint = hint, .hint_node = 1, .shown_lsn = of_hint};
         std::set<std::pair<int, RouteReason>> routes;
-        RouteDice dice(9);
+        RouteRandom rng(9);
         for (int i = 0; i < kRolls; i++) {
-            const Route route = decide_route(need, session, nodes, off, 0, dice.roll());
+            const Route route = decide_route(need, session, nodes, off, 0, rng.next());
             routes.emplace(route.node, route.reason);
         }
         return describe(routes);
@@ -272,20 +272,20 @@ TEST(a_transaction_keeps_its_node) {
     const Topology nodes = three_nodes(1, 1, 1);
     const LoadBalancing how{.per_statement = true};
     RouteSession session;
-    RouteDice dice(5);
+    RouteRandom rng(5);
     std::set<int> firsts;
     bool stayed = true;
     for (int transaction = 0; transaction < 50; transaction++) {
-        session.announced = Announced::plain;
-        const Route first = decide_route({}, session, nodes, how, 0, dice.roll());
+        session.announced = DeferredKind::plain;
+        const Route first = decide_route({}, session, nodes, how, 0, rng.next());
         note_route(session, first, nodes);
         for (int i = 0; i < 10; i++) {
-            const Route next = decide_route({}, session, nodes, how, 0, dice.roll());
+            const Route next = decide_route({}, session, nodes, how, 0, rng.next());
             note_route(session, next, nodes);
             stayed = stayed && next.node == first.node;
         }
         firsts.insert(first.node);
-        session.announced = Announced::no_transaction;
+        session.announced = DeferredKind::no_transaction;
         note_transaction_end(session, how);
     }
     assert_true(stayed);
@@ -361,7 +361,7 @@ TEST(a_cached_need_equals_the_computed_one) {
 constexpr int kPrimary = 0;
 constexpr int kStandby = 1;
 
-std::string shown(const Destination &destination, size_t kept) {
+std::string shown(const NodeChoice &destination, size_t kept) {
     std::string text = "node " + std::to_string(destination.route().node);
     text += destination.is_chosen() ? " chosen" : "";
     text += destination.is_read() ? " read" : "";
@@ -374,7 +374,7 @@ std::string shown(const Destination &destination, size_t kept) {
 }
 
 TEST(a_read_may_go_elsewhere_until_it_is_answered) {
-    Destination choice;
+    NodeChoice choice;
     const auto state = [&choice] { return shown(choice, choice.take_kept()); };
     const auto start = [&choice](int node, size_t bytes, bool repeatable) {
         choice = {};
@@ -416,7 +416,7 @@ TEST(a_read_may_go_elsewhere_until_it_is_answered) {
 }
 
 TEST(a_retry_returns_the_unhandled_bytes_once) {
-    Destination destination;
+    NodeChoice destination;
     destination.choose({.node = kStandby}, kPrimary, 50, true);
     destination.begin_read();
     destination.handled(20);
@@ -425,7 +425,7 @@ TEST(a_retry_returns_the_unhandled_bytes_once) {
 }
 
 TEST(a_request_is_counted_as_sent_once) {
-    Destination destination;
+    NodeChoice destination;
     assert_false(destination.note_sent());
     destination.go({.node = kPrimary});
     assert_false(destination.was_sent());

@@ -46,18 +46,19 @@ TEST(a_source_is_added_once) {
 }
 
 TEST(saved_values_are_parsed) {
-    const auto saved = read_saved_numbers("0 -5;16390 4;16391 9223372036854775807;16392 ;1 ;");
-    assert_true(saved && saved->drawn.last == -5 && saved->drawn.current.size() == 2);
+    const auto saved = parse_saved_values("0 -5;16390 4;16391 9223372036854775807;16392 ;1 ;");
+    assert_true(saved && saved->values.last == -5 && saved->values.current.size() == 2);
     assert_true(saved->complete && !saved->missing && saved->sequences.size() == 3);
-    assert_true(saved->drawn.current[1].sequence == 16391 && saved->drawn.current[1].value == INT64_MAX);
-    assert_true(read_saved_numbers("")->drawn.empty() && read_saved_numbers("")->asked == Asked::nothing);
-    assert_true(read_saved_numbers("3 ;")->asked == Asked::last && read_saved_numbers("4 ;3 ;")->asked == Asked::any);
-    assert_true(read_saved_numbers("0 5;\n")->drawn.last == 5);
-    const auto sure = read_sure_numbers("100ms\n4\n5\n", {16390});
-    assert_true(sure && sure->drawn.last == 5 && sure->drawn.current[0].value == 4);
-    assert_false(read_sure_numbers("100ms\n5\n", {16390}).has_value());
+    assert_true(saved->values.current[1].sequence == 16391 && saved->values.current[1].value == INT64_MAX);
+    assert_true(parse_saved_values("")->values.empty() && parse_saved_values("")->asked == SequenceReads::nothing);
+    assert_true(parse_saved_values("3 ;")->asked == SequenceReads::last &&
+                parse_saved_values("4 ;3 ;")->asked == SequenceReads::any);
+    assert_true(parse_saved_values("0 5;\n")->values.last == 5);
+    const auto sure = parse_quick_values("100ms\n4\n5\n", {16390});
+    assert_true(sure && sure->values.last == 5 && sure->values.current[0].value == 4);
+    assert_false(parse_quick_values("100ms\n5\n", {16390}).has_value());
     for (const char *nonsense : {"x", "0", "0 5", "0 5 ;", "16390 99999999999999999999;", "-1 5;"}) {
-        assert_false(read_saved_numbers(nonsense).has_value());
+        assert_false(parse_saved_values(nonsense).has_value());
     }
 }
 
@@ -65,23 +66,23 @@ TEST(saved_values_are_parsed) {
 TEST(the_cheap_query_is_used_until_a_value_is_missing) {
     SequenceSources sources;
     assert_null(sources.find("t"));
-    sources.learn("t", *read_saved_numbers("0 5;16390 5;1 ;"));
+    sources.learn("t", *parse_saved_values("0 5;16390 5;1 ;"));
     assert_true(sources.find("t")->sure && sources.find("t")->sequences == std::vector<uint32_t>{16390});
     sources.doubt("t");
     assert_false(sources.find("t")->sure);
     sources.forget();
     assert_null(sources.find("t"));
-    sources.learn("t", *read_saved_numbers("0 5;16390 5;1 ;"));
+    sources.learn("t", *parse_saved_values("0 5;16390 5;1 ;"));
     assert_false(sources.find("t")->sure);
-    sources.learn("u", *read_saved_numbers("16391 ;1 ;"));
-    sources.confirm("u", read_saved_numbers("0 1;16391 1;")->drawn);
-    sources.confirm("t", read_saved_numbers("0 5;16390 5;")->drawn);
+    sources.learn("u", *parse_saved_values("16391 ;1 ;"));
+    sources.confirm("u", parse_saved_values("0 1;16391 1;")->values);
+    sources.confirm("t", parse_saved_values("0 5;16390 5;")->values);
     assert_true(sources.find("u")->sure && !sources.find("t")->sure);
-    sources.learn("computes", *read_saved_numbers("0 5;16390 5;"));
-    sources.learn("half", *read_saved_numbers("0 5;16390 5;16391 ;1 ;"));
+    sources.learn("computes", *parse_saved_values("0 5;16390 5;"));
+    sources.learn("half", *parse_saved_values("0 5;16390 5;16391 ;1 ;"));
     assert_false(sources.find("computes")->sure || sources.find("half")->sure);
-    sources.learn("none", *read_saved_numbers("1 ;"));
-    sources.learn("missing", *read_saved_numbers("1 ;2 ;"));
+    sources.learn("none", *parse_saved_values("1 ;"));
+    sources.learn("missing", *parse_saved_values("1 ;2 ;"));
     assert_true(sources.find("none")->nothing() && !sources.find("missing")->nothing());
 }
 
@@ -101,14 +102,14 @@ TEST(applications_that_read_sequence_values_are_remembered) {
 const SequenceNumbers kKnown{.last = 5, .current = {{16390, 5}, {16391, 4}, {16392, -7}}};
 
 TEST(the_sequence_of_lastval_is_restored_last) {
-    const std::string sql = restore_numbers_query(kKnown, Asked::any, false);
+    const std::string sql = restore_sequences_query(kKnown, SequenceReads::any, false);
     const size_t last = sql.find("(16390::pg_catalog.oid, '5'::pg_catalog.int8)) k");
     assert_true(sql.find("(16391::pg_catalog.oid, '4'") < sql.find("(16392::pg_catalog.oid, '-7'"));
     assert_true(last != std::string::npos && sql.find("(16392") < last);
 }
 
 TEST(no_sequence_is_touched_for_lastval) {
-    const std::string sql = restore_numbers_query(kKnown, Asked::last, false);
+    const std::string sql = restore_sequences_query(kKnown, SequenceReads::last, false);
     assert_true(sql.find("16390") == std::string::npos && sql.find("ALTER SEQUENCE") == std::string::npos);
 }
 
@@ -117,15 +118,15 @@ TEST(only_the_latest_values_are_restored) {
     for (uint32_t sequence = 20000; sequence < 21000; sequence++) {
         many.current.push_back({.sequence = sequence, .value = 1});
     }
-    const std::string sql = restore_numbers_query(many, Asked::any, false);
+    const std::string sql = restore_sequences_query(many, SequenceReads::any, false);
     assert_true(sql.find("(20899::") == std::string::npos && sql.find("(20900::") != std::string::npos);
 }
 
 TEST(the_result_of_a_restore_is_parsed) {
-    const auto all = read_restored_numbers("\n");
+    const auto all = parse_restore_result("\n");
     assert_true(all && all->last && !all->denied && !all->failed && !all->temporary);
-    const auto some = read_restored_numbers("ddft\n");
+    const auto some = parse_restore_result("ddft\n");
     assert_true(some && some->last && some->denied && some->failed && some->temporary);
-    assert_false(read_restored_numbers("n")->last);
-    assert_false(read_restored_numbers("x").has_value());
+    assert_false(parse_restore_result("n")->last);
+    assert_false(parse_restore_result("x").has_value());
 }

@@ -47,7 +47,7 @@ std::string shown(std::string_view user, const std::vector<std::string> &message
     for (const std::string &text : messages) {
         std::string answer;
         switch (login.take(text[0], std::string_view(text).substr(kHeaderBytes), answer)) {
-        case Outcome::go_on: last = answer.empty() ? "goes on" : "answers " + answer.substr(kHeaderBytes); break;
+        case Outcome::resume: last = answer.empty() ? "goes on" : "answers " + answer.substr(kHeaderBytes); break;
         case Outcome::done: last = "done"; break;
         case Outcome::refused: last = "refused"; break;
         case Outcome::failed: last = login.failure().sqlstate; break;
@@ -100,8 +100,8 @@ TEST(server_parameters_and_cancel_key_are_kept) {
     KeyCache keys(Key{});
     LoginToServer login("nobody", nullptr, keys);
     std::string answer;
-    assert_true(login.take('S', std::string_view("TimeZone\0UTC\0", 13), answer) == Outcome::go_on);
-    assert_true(login.take('K', std::string_view("\0\0\0\7\0\0\1\0", 8), answer) == Outcome::go_on);
+    assert_true(login.take('S', std::string_view("TimeZone\0UTC\0", 13), answer) == Outcome::resume);
+    assert_true(login.take('K', std::string_view("\0\0\0\7\0\0\1\0", 8), answer) == Outcome::resume);
     assert_int_equal(login.process_id(), 7);
     assert_int_equal(login.cancel_secret(), 256);
     const auto reported = login.take_reported();

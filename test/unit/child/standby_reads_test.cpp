@@ -18,7 +18,7 @@ TEST(replies_are_held_until_they_are_released) {
     assert_true(guard.hold("T"));
     assert_string_equal(std::string(guard.held()).c_str(), "12T");
     assert_string_equal(guard.batch().c_str(), "a read");
-    guard.let_go();
+    guard.release();
     assert_true(guard.active());
     assert_false(guard.holding() || guard.may_run_again());
     guard.end();
@@ -31,11 +31,11 @@ TEST(a_refused_read_shows_nothing_and_can_run_again) {
     guard.begin("a read");
     (void)guard.hold("1");
     guard.before().emplace_back();
-    guard.refuse(Refusal::lasting);
+    guard.refuse(Refusal::permanent);
     assert_true(guard.refused() && guard.may_run_again());
     assert_false(guard.holding());
     assert_true(guard.held().empty());
-    assert_true(guard.why() == Refusal::lasting);
+    assert_true(guard.why() == Refusal::permanent);
     guard.end();
     assert_true(guard.before().empty());
     guard.begin("another");
@@ -62,7 +62,7 @@ std::string rest_after(const std::string &batch, size_t statements) {
     ReadGuard guard;
     guard.begin(batch);
     for (size_t i = 0; i < statements; i++) {
-        guard.let_go();
+        guard.release();
         guard.complete();
     }
     assert_true(guard.holding() && guard.held().empty());
@@ -97,11 +97,11 @@ TEST(only_the_unanswered_statements_of_a_query_are_run_again) {
 
 TEST(errors_of_the_standby_are_distinguished_from_those_of_the_statement) {
     for (const char *sqlstate : {"25006", "0A000", "55000"}) {
-        assert_true(refusal_of(sqlstate) == Refusal::lasting);
+        assert_true(refusal_of(sqlstate) == Refusal::permanent);
     }
     for (const char *sqlstate :
          {"40001", "40P01", "57P01", "57P03", "42P01", "42703", "42883", "42501", "3F000", "08006", "53200", "XX000"}) {
-        assert_true(refusal_of(sqlstate) == Refusal::passing);
+        assert_true(refusal_of(sqlstate) == Refusal::temporary);
     }
     for (const char *sqlstate : {"", "0", "22012", "22P02", "57014", "P0001", "23505", "25P02", "55P03", "0A00"}) {
         assert_true(refusal_of(sqlstate) == Refusal::none);

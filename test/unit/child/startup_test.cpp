@@ -38,10 +38,14 @@ std::string read(std::string_view bytes) {
     for (const auto &[name, value] : startup.settings) {
         out += " " + name + "=" + value;
     }
-    out += startup.wishes.report_route ? " reports" : "";
-    out += startup.wishes.cancel_abandoned ? " cancels" : "";
-    out += startup.wishes.most_row_bytes == UINT32_MAX ? "" : " " + std::to_string(startup.wishes.most_row_bytes);
-    out += startup.wishes.most_wait_ms == UINT32_MAX ? "" : " waits " + std::to_string(startup.wishes.most_wait_ms);
+    out += startup.client_options.report_route ? " reports" : "";
+    out += startup.client_options.cancel_abandoned ? " cancels" : "";
+    out += startup.client_options.max_row_bytes == UINT32_MAX
+               ? ""
+               : " " + std::to_string(startup.client_options.max_row_bytes);
+    out += startup.client_options.max_wait_ms == UINT32_MAX
+               ? ""
+               : " waits " + std::to_string(startup.client_options.max_wait_ms);
     for (const auto &name : startup.unknown_protocol_options) {
         out += " unknown:" + name;
     }

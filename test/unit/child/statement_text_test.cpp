@@ -232,8 +232,8 @@ TEST(only_a_simple_set_needs_no_probe) {
     for (const Case &c : cases) {
         const StatementRef statement = cache.classify(c.text, {});
         const Classification &what = statement->what();
-        if (tells_what_it_sets(what, what.effects, c.text, false) != c.without_role ||
-            tells_what_it_sets(what, what.effects, c.text, true) != c.with_role) {
+        if (is_simple_set(what, what.effects, c.text, false) != c.without_role ||
+            is_simple_set(what, what.effects, c.text, true) != c.with_role) {
             fail_msg("wrong: %s", c.text.c_str());
         }
     }

@@ -31,7 +31,7 @@ class FarEnd {
         SSL_set_accept_state(ssl_.get());
     }
     SSL *ssl() { return ssl_.get(); }
-    bool shake_hands() { return SSL_do_handshake(ssl_.get()) == 1; }
+    bool do_handshake() { return SSL_do_handshake(ssl_.get()) == 1; }
     // As much as the socket takes.
     size_t write(std::string_view bytes) {
         size_t written = 0;
@@ -62,15 +62,15 @@ class EncryptedPeer final : public Peer {
         auto stream = std::make_unique<TlsStream>(connector, fd_.get());
         bool done[2] = {};
         for (int steps = 0; steps < 100 && !(done[0] && done[1]); steps++) {
-            done[0] = done[0] || stream->shake_hands() == TlsStream::Progress::done;
-            done[1] = done[1] || far.shake_hands();
+            done[0] = done[0] || stream->do_handshake() == TlsStream::Progress::done;
+            done[1] = done[1] || far.do_handshake();
         }
         if (!done[0] || !done[1]) {
             abort();
         }
         tls_ = std::move(stream);
     }
-    void say_goodbye() { tls_->say_goodbye(); }
+    void send_close_notify() { tls_->send_close_notify(); }
     bool has_sent() {
         char byte;
         return recv(far_.get(), &byte, 1, MSG_PEEK) == 1;
@@ -88,9 +88,9 @@ TEST(batched_records_match_a_plain_openssl_peer) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
     for (unsigned seed = 0; seed < 20; seed++) {
-        std::mt19937 dice(seed);
-        TurnSends sends;
-        TurnReceives receives;
+        std::mt19937 rng(seed);
+        BatchedSends sends;
+        BatchedReceives receives;
         const std::shared_ptr<SocketRing> ring = seed % 2 == 0 ? make_ring() : nullptr;
         sends.use(ring);
         receives.use(ring);
@@ -104,14 +104,14 @@ TEST(batched_records_match_a_plain_openssl_peer) {
             peers.emplace_back(*way, own).join_turn(sends);
         }
         for (int step = 0; step < 300; step++) {
-            const size_t i = dice() % 3;
+            const size_t i = rng() % 3;
             EncryptedPeer &peer = peers[i];
-            switch (dice() % 6) {
+            switch (rng() % 6) {
             case 0: sends.deliver(); break;
             case 1: heard[i] += peer.far.read(); break;
             case 2: (void)peer.write_more(); break;
             case 3: {
-                from_far[i] += pattern(dice() % (dice() % 5 == 0 ? 40000 : 300), dice());
+                from_far[i] += pattern(rng() % (rng() % 5 == 0 ? 40000 : 300), rng());
                 said[i] += peer.far.write(std::string_view(from_far[i]).substr(said[i]));
                 break;
             }
@@ -124,7 +124,7 @@ TEST(batched_records_match_a_plain_openssl_peer) {
                 receives.deliver();
                 break;
             default: {
-                const std::string bytes = pattern(dice() % (dice() % 9 == 0 ? 60000 : 300), dice());
+                const std::string bytes = pattern(rng() % (rng() % 9 == 0 ? 60000 : 300), rng());
                 out.add_copy(peer, bytes);
                 out.flush();
                 to_far[i] += bytes;
@@ -156,7 +156,7 @@ TEST(batched_records_match_a_plain_openssl_peer) {
 TEST(a_key_update_is_answered_in_order) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
-    TurnSends sends;
+    BatchedSends sends;
     Outgoing out;
     EncryptedPeer peer(*way, own);
     peer.join_turn(sends);
@@ -177,15 +177,15 @@ TEST(a_renegotiation_is_refused_at_once) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
     for (const bool together : {true, false}) {
-        TurnSends sends;
-        TurnReceives receives;
+        BatchedSends sends;
+        BatchedReceives receives;
         receives.use(together ? make_ring() : nullptr);
         std::deque<EncryptedPeer> peers;
         for (int i = 0; i < 2; i++) {
             EncryptedPeer &peer = peers.emplace_back(*way, own, TLS1_2_VERSION);
             peer.join_turn(sends);
             SSL_renegotiate(peer.far.ssl());
-            (void)peer.far.shake_hands();
+            (void)peer.far.do_handshake();
             if (!peer.become_readable(receives)) {
                 peer.read_now();
             }
@@ -199,10 +199,10 @@ TEST(a_renegotiation_is_refused_at_once) {
 TEST(close_notify_is_sent_at_once) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
-    TurnSends sends;
+    BatchedSends sends;
     EncryptedPeer peer(*way, own);
     peer.join_turn(sends);
-    peer.say_goodbye();
+    peer.send_close_notify();
     assert_string_equal(peer.far.read().c_str(), "");
     assert_true(peer.far.got_close_notify());
 }

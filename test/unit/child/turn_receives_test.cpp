@@ -1,4 +1,4 @@
-// TurnReceives: what many sockets have to say in one turn is read at once, and each endpoint is told its own.
+// BatchedReceives: what many sockets have to say in one turn is read at once, and each endpoint is told its own.
 #include "unit/child/endpoint_peer.h"
 
 #include <cerrno>
@@ -11,8 +11,8 @@ using namespace pgbalancer;
 
 TEST(each_is_told_what_came_for_it) {
     constexpr size_t kPeers = 100;
-    TurnSends sends;
-    TurnReceives turn;
+    BatchedSends sends;
+    BatchedReceives turn;
     turn.use(make_ring());
     std::deque<Peer> peers(kPeers);
     size_t wrong = 0;
@@ -31,8 +31,8 @@ TEST(each_is_told_what_came_for_it) {
 }
 
 TEST(silence_an_end_and_an_error_are_told_apart) {
-    TurnSends sends;
-    TurnReceives turn;
+    BatchedSends sends;
+    BatchedReceives turn;
     turn.use(make_ring());
     Peer silent;
     Peer gone;
@@ -54,8 +54,8 @@ TEST(silence_an_end_and_an_error_are_told_apart) {
 }
 
 TEST(one_alone_reads_for_itself) {
-    TurnSends sends;
-    TurnReceives turn;
+    BatchedSends sends;
+    BatchedReceives turn;
     turn.use(make_ring());
     Peer peer;
     peer.join_turn(sends);
@@ -66,8 +66,8 @@ TEST(one_alone_reads_for_itself) {
 }
 
 TEST(who_goes_is_told_nothing) {
-    TurnSends sends;
-    TurnReceives turn;
+    BatchedSends sends;
+    BatchedReceives turn;
     turn.use(make_ring());
     Peer peers[4];
     for (Peer &peer : peers) {
@@ -87,8 +87,8 @@ TEST(who_goes_is_told_nothing) {
 }
 
 TEST(without_a_ring_nobody_waits_for_others) {
-    TurnSends sends;
-    TurnReceives turn;
+    BatchedSends sends;
+    BatchedReceives turn;
     turn.use(nullptr);
     Peer peer;
     peer.join_turn(sends);
@@ -97,8 +97,8 @@ TEST(without_a_ring_nobody_waits_for_others) {
 }
 
 TEST(a_ring_that_is_taken_away_leaves_nobody_unread) {
-    TurnSends sends;
-    TurnReceives turn;
+    BatchedSends sends;
+    BatchedReceives turn;
     turn.use(make_ring());
     Peer peers[2];
     for (Peer &peer : peers) {
@@ -117,8 +117,8 @@ TEST(a_ring_that_is_taken_away_leaves_nobody_unread) {
 // Another thread may not enter it: as if the kernel was out of memory.
 TEST(what_a_broken_ring_did_not_send_is_sent_once) {
     const std::shared_ptr<SocketRing> ring = make_ring();
-    TurnSends sends;
-    TurnReceives receives;
+    BatchedSends sends;
+    BatchedReceives receives;
     sends.use(ring);
     receives.use(ring);
     Outgoing out;

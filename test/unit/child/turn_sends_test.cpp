@@ -1,4 +1,4 @@
-// TurnSends: what many endpoints are sent in one turn arrives once and in order, with io_uring and without.
+// BatchedSends: what many endpoints are sent in one turn arrives once and in order, with io_uring and without.
 #include "unit/child/endpoint_peer.h"
 
 #include <algorithm>
@@ -13,8 +13,8 @@ using namespace pgbalancer;
 
 constexpr bool kWays[] = {true, false};
 
-std::unique_ptr<TurnSends> sends_by(bool ring) {
-    auto sends = std::make_unique<TurnSends>();
+std::unique_ptr<BatchedSends> sends_by(bool ring) {
+    auto sends = std::make_unique<BatchedSends>();
     if (ring) {
         sends->use(make_ring());
     }
@@ -165,26 +165,26 @@ TEST(thousands_get_an_answer_in_one_turn) {
 TEST(nothing_is_lost_doubled_or_overtaken) {
     constexpr size_t kPeers = 7;
     for (unsigned seed = 0; seed < 60; seed++) {
-        std::mt19937 dice(seed);
+        std::mt19937 rng(seed);
         const auto turn = sends_by(seed % 2 == 0);
         Outgoing clients;
         Outgoing servers;
         Peer peers[kPeers];
         std::string sent[kPeers];
         for (int step = 0; step < 400; step++) {
-            const size_t i = dice() % kPeers;
+            const size_t i = rng() % kPeers;
             Peer &peer = peers[i];
-            switch (dice() % 8) {
+            switch (rng() % 8) {
             case 0: turn->deliver(); break;
             case 1: (void)peer.received(); break;
             case 2: (void)peer.write_more(); break;
             case 3: peer.join_turn(*turn); break;
             case 4: peer.leave_turn(); break;
             default: {
-                const std::string bytes = pattern(dice() % (dice() % 9 == 0 ? 9000 : 300), dice());
+                const std::string bytes = pattern(rng() % (rng() % 9 == 0 ? 9000 : 300), rng());
                 Outgoing &out = i % 2 == 0 ? clients : servers;
                 out.add_copy(peer, bytes);
-                if (dice() % 2 == 0) {
+                if (rng() % 2 == 0) {
                     out.flush();
                 }
                 sent[i] += bytes;

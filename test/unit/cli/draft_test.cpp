@@ -13,19 +13,18 @@ using namespace pgbalancer;
 
 constexpr const char *kPath = "/etc/pgbalancer/pgbalancer.conf";
 
-ServerPortrait server(const char *host, uint16_t port, const char *name = "") {
-    ServerPortrait info;
+ServerInfo server(const char *host, uint16_t port, const char *name = "") {
+    ServerInfo info;
     info.address = {.host = host, .port = port};
     info.application_name = name;
     info.in_recovery = name[0] != '\0';
     return info;
 }
 
-std::string drafted(const std::string &text, const std::vector<ServerPortrait> &members,
-                    const std::string &manager = {}) {
-    const auto present = understand_configuration(kPath, text);
+std::string drafted(const std::string &text, const std::vector<ServerInfo> &members, const std::string &manager = {}) {
+    const auto present = parse_existing_config(kPath, text);
     assert_true(static_cast<bool>(present));
-    const auto result = with_parts(*present, {draft_nodes(*present, {.members = members, .manager = manager})});
+    const auto result = append_sections(*present, {draft_nodes(*present, {.members = members, .manager = manager})});
     return result ? *result : result.error().message;
 }
 
@@ -44,7 +43,7 @@ TEST(existing_settings_stay_in_place) {
 }
 
 TEST(errors_are_reported_with_their_lines) {
-    const auto present = understand_configuration(kPath, "port = 6432\nporrt = 1\n");
+    const auto present = parse_existing_config(kPath, "port = 6432\nporrt = 1\n");
     assert_false(static_cast<bool>(present));
     assert_true(has(present.error().message, "pgbalancer.conf:2: error: "));
 }
@@ -63,9 +62,9 @@ TEST(nodes_of_another_manager_are_never_promoted) {
 
 // A standby elsewhere would receive from itself.
 TEST(a_loopback_address_is_for_this_machine_alone) {
-    ServerPortrait primary = server("localhost", 5432);
+    ServerInfo primary = server("localhost", 5432);
     primary.is_here = true;
-    ServerPortrait standby = server("192.0.2.2", 5432, "s2");
+    ServerInfo standby = server("192.0.2.2", 5432, "s2");
     assert_false(has(drafted("", {primary}), "backend_replication"));
     standby.source = {.host = "db1.example.com", .port = 5434};
     const std::string text = drafted("", {primary, standby});
@@ -77,7 +76,7 @@ TEST(a_loopback_address_is_for_this_machine_alone) {
 
 // A primary sees where a standby comes from, and not where it listens.
 TEST(standbys_are_looked_for_where_they_may_be) {
-    ServerPortrait primary = server("db1", 5434);
+    ServerInfo primary = server("db1", 5434);
     const std::vector<ServerAddress> elsewhere = candidate_addresses(primary, {.host = "192.0.2.2", .name = "s2"});
     assert_true(elsewhere == std::vector<ServerAddress>({{"192.0.2.2", 5434}, {"192.0.2.2", 5432}}));
     // On the primary's own machine, which is another than this one.
@@ -92,5 +91,5 @@ TEST(the_role_script_creates_only_the_needed_roles) {
                 has(all, "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO \"u\""));
     const std::string least = role_script({.user = "u", .user_verifier = "SCRAM-1", .admin = {}, .admin_verifier = {}});
     assert_false(has(least, "SUPERUSER") || has(least, "FUNCTION"));
-    assert_string_equal(sql_name("a\"b").c_str(), "\"a\"\"b\"");
+    assert_string_equal(sql_identifier("a\"b").c_str(), "\"a\"\"b\"");
 }

@@ -7,10 +7,10 @@ using namespace pgbalancer;
 
 TEST(local_host_names_are_recognized) {
     for (const char *host : {"localhost", "127.0.0.1", "127.0.1.1", "::1", "/var/run/postgresql"}) {
-        assert_true(names_own_machine(host));
+        assert_true(is_local_host(host));
     }
     for (const char *host : {"", "db1", "localhost.example.com", "10.0.0.1", "::2"}) {
-        assert_false(names_own_machine(host));
+        assert_false(is_local_host(host));
     }
 }
 

@@ -29,7 +29,7 @@ std::string joined(const std::vector<std::string> &names) {
 }
 
 // "number:hostname" each, and a minus for those that are gone.
-std::string places(const Config &config) {
+std::string slots(const Config &config) {
     std::vector<std::string> texts;
     for (const BackendConfig &backend : config.backends) {
         texts.push_back(std::to_string(backend.id) + ":" + backend.hostname + (backend.removed ? "-" : ""));
@@ -73,7 +73,7 @@ TEST(a_reload_applies_only_reloadable_parameters) {
     const Config merged = reloadable_part(running, next);
     assert_int_equal(merged.port, 1000);
     assert_int_equal(merged.client_idle_limit.count(), 5000);
-    assert_string_equal(places(merged).c_str(), "0:db 1:b- 2:c- 1:B 3:d");
+    assert_string_equal(slots(merged).c_str(), "0:db 1:b- 2:c- 1:B 3:d");
     assert_true(merged.backends[3].weight == 3);
     assert_string_equal(joined(changes_needing_restart(merged, next)).c_str(),
                         joined(changes_needing_restart(running, next)).c_str());
@@ -85,8 +85,8 @@ TEST(a_node_keeps_its_slot) {
     const Config again = config_of("backend_hostname1 = b\nbackend_weight1 = 5\nbackend_hostname2 = c\n");
     const Config gone = reloadable_part(first, without);
     const Config back = reloadable_part(gone, again);
-    assert_string_equal(places(gone).c_str(), "0:db 1:b- 2:c");
-    assert_string_equal(places(back).c_str(), "0:db 1:b 2:c");
+    assert_string_equal(slots(gone).c_str(), "0:db 1:b- 2:c");
+    assert_string_equal(slots(back).c_str(), "0:db 1:b 2:c");
     assert_true(back.backends[1].weight == 5);
     assert_true(parameter_value(gone, "backend_weight1") == std::nullopt);
 }
@@ -98,8 +98,8 @@ TEST(a_vacant_slot_is_reused) {
     const Config other = config_of("backend_hostname2 = c\nbackend_hostname5 = e\nbackend_hostname6 = f\n");
     const Config taken = reloadable_part(gone, other);
     const Config back = reloadable_part(gone, first);
-    assert_string_equal(places(taken).c_str(), "0:db 5:e 2:c 6:f");
-    assert_string_equal(places(back).c_str(), "0:db 1:b 2:c");
+    assert_string_equal(slots(taken).c_str(), "0:db 5:e 2:c 6:f");
+    assert_string_equal(slots(back).c_str(), "0:db 1:b 2:c");
     assert_false(taken.backends[1].vacant || back.backends[1].vacant);
 }
 
@@ -110,15 +110,15 @@ TEST(a_child_uses_the_supervisors_slots) {
     const ConfigText text{.file = "backend_hostname0 = db\nbackend_hostname2 = c\nbackend_hostname5 = e\n",
                           .overrides = "backend_weight5 = 7\n",
                           .members = {},
-                          .places = {0, 5, 2, -1, 9}};
+                          .slots = {0, 5, 2, -1, 9}};
     const ConfigLoad load = load_config_text(text.joined(), path);
     assert_true(load.config.has_value());
     Config running = first;
     running.backends[1].removed = true;
     const Config found = reloadable_part(running, *load.config);
-    assert_string_equal(places(found).c_str(), "0:db 5:e 2:c 0:- 0:-");
+    assert_string_equal(slots(found).c_str(), "0:db 5:e 2:c 0:- 0:-");
     assert_true(found.backends[1].weight == 7);
-    assert_true(places_of(found) == (std::vector<int>{0, 5, 2, -1, -1}));
+    assert_true(slots_of(found) == (std::vector<int>{0, 5, 2, -1, -1}));
 }
 
 TEST(the_number_of_slots_is_limited) {
@@ -131,7 +131,7 @@ TEST(the_number_of_slots_is_limited) {
     assert_int_equal(running.backends.size(), 18);
     assert_string_equal(running.backends[17].hostname.c_str(), "b15");
     assert_string_equal(joined(changes_needing_restart(running, next)).c_str(), "backend_hostname1");
-    assert_true(places(full) == places(running));
+    assert_true(slots(full) == slots(running));
     assert_true(full.backends[17].weight == 7);
 }
 

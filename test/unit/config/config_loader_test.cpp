@@ -417,7 +417,7 @@ ConfigLoad load_with(std::vector<const char *> environment, std::string_view ove
     const ConfigText text{.file = std::string(kMinimalConf) + "port = 1111\n",
                           .overrides = std::string(overrides),
                           .members = {},
-                          .places = {},
+                          .slots = {},
                           .variables = config_variables_text(variables)};
     ConfigLoad load = load_conf(text.joined());
     load.problems.insert(load.problems.end(), problems.begin(), problems.end());

@@ -17,7 +17,7 @@ ConfigLoad load(std::string_view file, const std::vector<DiscoveredNode> &member
     const ConfigText text{.file = std::string(kDiscovers) + std::string(file),
                           .overrides = {},
                           .members = members_text(members),
-                          .places = {}};
+                          .slots = {}};
     return load_conf(text.joined());
 }
 

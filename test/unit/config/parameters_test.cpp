@@ -485,8 +485,9 @@ TEST(unknown_names_get_a_suggestion) {
 
 TEST(a_foreign_parameter_has_a_translation_or_a_reason) {
     for (const ForeignParameter &row : foreign_parameters()) {
-        const std::string here(row.here);
-        const bool leads = here.empty() ? !row.reason.empty() : find_parameter(here) || find_parameter(here + "0");
+        const std::string local_name(row.local_name);
+        const bool leads =
+            local_name.empty() ? !row.reason.empty() : find_parameter(local_name) || find_parameter(local_name + "0");
         if (!leads) {
             fail_msg("%s", std::string(row.name).c_str());
         }

@@ -36,7 +36,7 @@ TEST(placeholders_get_the_nodes_values) {
         {"%%d", failover, ""},
     };
     for (const auto &c : cases) {
-        assert_string_equal(values_for_log(fill_in(c.command, c.nodes, "stop")).c_str(), c.values);
+        assert_string_equal(values_for_log(expand_command(c.command, c.nodes, "stop")).c_str(), c.values);
     }
 }
 

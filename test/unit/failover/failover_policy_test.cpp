@@ -52,7 +52,7 @@ struct ViewCase {
     int former;
     PrimaryCondition condition;
     bool standby;
-    bool left_half_way = false;
+    bool switchover_interrupted = false;
 };
 
 TEST(the_primary_is_classified_by_status_and_flags) {
@@ -103,9 +103,9 @@ TEST(the_primary_is_classified_by_status_and_flags) {
         {"just started, standbys only", {{up, standby}, {up, standby}}, all, -1, -1, Is::waited_for, true},
     };
     for (const ViewCase &c : cases) {
-        const PrimaryView view =
-            view_primary(snapshots(c.nodes), backends(c.flags),
-                         {.primary = c.primary, .former = c.former, .left_half_way = c.left_half_way});
+        const PrimaryView view = view_primary(
+            snapshots(c.nodes), backends(c.flags),
+            {.primary = c.primary, .former = c.former, .switchover_interrupted = c.switchover_interrupted});
         if (view.condition != c.condition || view.standby != c.standby || view.known != (c.former >= 0)) {
             fail_msg("%s: condition %d, standby %d", c.what, static_cast<int>(view.condition), view.standby);
         }
@@ -224,8 +224,8 @@ TEST(a_node_that_comes_back_is_asked_at_once) {
 
 // ---- How many pgbalancers must find a server lost ----
 
-constexpr PeerVote kLost{.said = true, .lost = true};
-constexpr PeerVote kThere{.said = true, .lost = false};
+constexpr PeerVote kLost{.voted = true, .lost = true};
+constexpr PeerVote kThere{.voted = true, .lost = false};
 constexpr PeerVote kSilent{};
 
 TEST(a_majority_must_find_the_server_lost) {
@@ -247,7 +247,7 @@ TEST(a_majority_must_find_the_server_lost) {
         {"the leader's own view is enough", {kThere, kThere}, false, true},
     };
     for (const auto &c : all) {
-        if (is_lost_to_all(c.others, c.consensus) != c.lost) {
+        if (is_lost_by_majority(c.others, c.consensus) != c.lost) {
             fail_msg("%s", c.what);
         }
     }

@@ -146,7 +146,7 @@ TEST(the_best_standby_is_chosen) {
         {"in a switchover everybody gets everything",
          {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.reported.receives = true; }),
           but(standby(2, kEnd), [](NodeFacts &f) { f.reported.receives = true; })},
-         with([](SuccessionRules &r) { r.orderly = true; }),
+         with([](SuccessionRules &r) { r.is_switchover = true; }),
          1,
          "weight"},
     });
@@ -294,7 +294,7 @@ TEST(a_failover_must_not_lose_acknowledged_commits) {
          "most"},
         {"nobody can tell who has what was acknowledged",
          {standby(1, kEnd, 337 * kMegabyte), synchronous(standby(2, kEnd - 100))},
-         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousDoubt::strangers; }),
+         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousDoubt::unknown_standbys; }),
          1,
          "most"},
     });

@@ -94,5 +94,5 @@ TEST(too_many_members_make_a_response_incomplete) {
         body += R"(, {"name": "m)" + std::to_string(i) + R"(", "role": "replica", "host": "h"})";
     }
     const auto answer = parse_patroni_cluster(body + "]}");
-    assert_true(answer && answer->members.size() == kMostMembers && !answer->complete);
+    assert_true(answer && answer->members.size() == kMaxMembers && !answer->complete);
 }

@@ -26,8 +26,8 @@ const Values kPrimary = {"f",         "0/5000028", "000000020000000000000005",
 const Values kStandby = {"t",         nullptr, nullptr, "0/5000000", "0/5000028", "0.25", "8192",  "16777216", "42",
                          "streaming", "2",     nullptr, nullptr,     nullptr,     "",     nullptr, "f",        nullptr};
 
-LibpqAnswer make_result(const std::vector<Values> &rows, int columns = 18) {
-    LibpqAnswer result(PQmakeEmptyPGresult(nullptr, PGRES_TUPLES_OK));
+LibpqResult make_result(const std::vector<Values> &rows, int columns = 18) {
+    LibpqResult result(PQmakeEmptyPGresult(nullptr, PGRES_TUPLES_OK));
     char name[] = "c";
     const PGresAttDesc text_column{
         .name = name, .tableid = 0, .columnid = 0, .format = 0, .typid = 25, .typlen = -1, .atttypmod = -1};
@@ -111,7 +111,7 @@ TEST(a_standby_whose_receiver_does_not_stream_or_is_hidden) {
 TEST(malformed_results_are_rejected) {
     const struct {
         const char *what;
-        LibpqAnswer result;
+        LibpqResult result;
     } cases[] = {
         {"no row", make_result({})},
         {"too few columns", make_result({kPrimary}, 14)},

@@ -433,9 +433,10 @@ TEST(unknown_synchronous_standbys_cause_a_doubt) {
     } cases[] = {
         {"all is known", sync_primary(1, 1, {waited_for("server1", 1)}), SynchronousDoubt::none},
         {"no standby is there", sync_primary(1, 1, {}), SynchronousDoubt::none},
-        {"other names", sync_primary(1, 1, {waited_for("pg1", 1), waited_for("pg2", 1)}), SynchronousDoubt::strangers},
+        {"other names", sync_primary(1, 1, {waited_for("pg1", 1), waited_for("pg2", 1)}),
+         SynchronousDoubt::unknown_standbys},
         {"one of two", sync_primary(1, 1, {waited_for("server1", 1), waited_for("pg2", 1)}),
-         SynchronousDoubt::strangers},
+         SynchronousDoubt::unknown_standbys},
         {"both", sync_primary(1, 2, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::none},
     };
     for (const auto &c : cases) {

@@ -43,7 +43,7 @@ TEST(each_login_is_tried) {
     }
     assert_true(logins.of(LoginPurpose::passwords).state == LoginVerdict::unknown); // auth_user is not set
     assert_int_equal(f.server.connections, 2); // positions are asked for as the health check's user
-    assert_true(logins.standing_monotonic_us > 0);
+    assert_true(logins.status_monotonic_us > 0);
     assert_int_equal(logins.standing.received_lsn, 1000);
 }
 
@@ -56,7 +56,7 @@ TEST(a_refusal_ends_when_it_is_corrected) {
     assert_true(refused.of(LoginPurpose::health).state == LoginVerdict::accepted);
     assert_true(refused.of(LoginPurpose::operations).state == LoginVerdict::refused);
     assert_true(refused.of(LoginPurpose::operations).error.view().find("password") != std::string_view::npos);
-    assert_int_equal(refused.standing_monotonic_us, 0);
+    assert_int_equal(refused.status_monotonic_us, 0);
     assert_true(corrected.of(LoginPurpose::operations).state == LoginVerdict::accepted);
     assert_true(corrected.of(LoginPurpose::operations).error.view().empty());
 }
@@ -86,9 +86,9 @@ TEST(rights_are_needed_for_operations_only) {
         assert_true(logins.of(LoginPurpose::operations).state == LoginVerdict::powerless);
         assert_true(logins.of(LoginPurpose::positions).state == LoginVerdict::accepted);
     }
-    assert_true(first.standing_monotonic_us > 0 && !first.standing.may_promote);
-    assert_true(second.standing_monotonic_us > 0);
-    assert_int_equal(third.standing_monotonic_us, 0);
+    assert_true(first.status_monotonic_us > 0 && !first.standing.may_promote);
+    assert_true(second.status_monotonic_us > 0);
+    assert_int_equal(third.status_monotonic_us, 0);
 }
 
 TEST(a_single_server_needs_no_operations) {

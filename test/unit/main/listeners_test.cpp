@@ -161,7 +161,7 @@ TEST(children_neither_hold_nor_remove_a_lock_file) {
 
 TEST(a_dead_owners_files_are_removed_unless_taken_over) {
     const Directory directory;
-    const LeftFile left{.lock = directory.file("pid"), .companions = {directory.file("socket")}};
+    const LeftoverFile left{.lock = directory.file("pid"), .companions = {directory.file("socket")}};
     Process dead(hold(left.lock));
     const pid_t pid = dead.pid();
     put(left.companions[0], "");

@@ -10,7 +10,7 @@
 using namespace pgbalancer;
 
 TEST(names_are_no_part_of_the_command) {
-    const PasswordQuestion question{.user = "a'b$(x)", .host = "db1", .port = 5433, .database = "shop"};
+    const PasswordRequest question{.user = "a'b$(x)", .host = "db1", .port = 5433, .database = "shop"};
     struct Case {
         const char *command;
         size_t variables;
@@ -58,21 +58,21 @@ TEST(one_line_is_a_password) {
 }
 
 TEST(questions_and_answers_arrive_as_they_were_sent) {
-    const PasswordQuestion asked{.user = "a b", .host = "::1", .port = 65535, .database = "", .refused = UINT64_MAX};
-    const auto read = PasswordQuestion::parse(asked.text());
+    const PasswordRequest asked{.user = "a b", .host = "::1", .port = 65535, .database = "", .refused = UINT64_MAX};
+    const auto read = PasswordRequest::parse(asked.text());
     const bool same = read && read->user == asked.user && read->host == asked.host && read->port == asked.port &&
                       read->database == asked.database && read->refused == asked.refused;
     assert_true(same);
     for (const std::string &bad : {std::string(), std::string("1"), asked.text() + "x",
                                    std::string("x\0001\0a\0b\0c\0", 10), std::string("1\00070000\0a\0b\0c\0", 14)}) {
-        const bool refused = !PasswordQuestion::parse(bad);
+        const bool refused = !PasswordRequest::parse(bad);
         assert_true(refused);
     }
     const IssuedPassword issued{.password = SecretText("1p"), .number = 7};
     const auto answer = parse_issued_password(issued.text().view());
     const bool arrived = answer && *answer && (*answer)->number == 7 && (*answer)->password.view() == "1p";
     assert_true(arrived);
-    const auto refusal = parse_issued_password(refusal_text("ended with exit code 1").view());
+    const auto refusal = parse_issued_password(password_error_packet("ended with exit code 1").view());
     const std::string why = refusal && !*refusal ? refusal->error().message : std::string();
     assert_string_equal(why.c_str(), "password_command ended with exit code 1");
     for (const std::string_view bad : {"", "p", "p1", "x", "p0000000000000000000x1"}) {

@@ -200,7 +200,7 @@ TEST(the_address_may_be_ipv6) {
     // Connections that begin here have the machine's own address.
     const bool no_source = shell("ip -6 route get fd99::9 | grep -q 'src fd99::1 '");
     instance.address_here->stop();
-    instance.address_here->give_up();
+    instance.address_here->drop_now();
     const bool gone = !has(kAddress6);
     assert_in_range(came.count(), 0, kEventually);
     assert_true(stays);
@@ -314,7 +314,7 @@ TEST(a_permanent_address_is_left_alone) {
     shell("ip address delete 10.99.0.5/24 dev here");
     instance.lead();
     const auto came = instance.until([] { return has(kAddress); }, 20s);
-    instance.address_here->give_up();
+    instance.address_here->drop_now();
     assert_true(there);
     assert_true(told);
     assert_in_range(came.count(), 0, 10000);
@@ -494,7 +494,7 @@ TEST(escalation_commands_run_without_an_address) {
     instance.until([&] { return instance.said() == "leads"; });
     instance.address_here->stop();
     const auto unfit = instance.until([&] { return instance.watchdog.unfit_to_lead.load(); });
-    instance.address_here->give_up();
+    instance.address_here->drop_now();
     instance.until([&] { return instance.ended(); });
     const std::string said = instance.said();
     assert_in_range(unfit.count(), 0, kEventually);

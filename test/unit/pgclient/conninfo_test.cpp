@@ -99,7 +99,7 @@ TEST(connection_strings_are_parsed_as_libpq_does) {
         }
         PQconninfoFree(theirs);
         std::map<std::string, std::string> got;
-        const auto ours = options_in(conninfo);
+        const auto ours = parse_conninfo(conninfo);
         for (const auto &[keyword, value] : ours ? *ours : std::vector<ConninfoOption>()) {
             got[keyword] = value;
         }
@@ -119,9 +119,9 @@ TEST(a_malformed_connection_string_is_an_error) {
 }
 
 TEST(the_address_is_extracted) {
-    const auto named = address_in("host=db port=7 hostaddr=10.0.0.1");
-    const auto numeric = address_in("hostaddr=10.0.0.1");
-    const auto none = address_in("");
+    const auto named = conninfo_address("host=db port=7 hostaddr=10.0.0.1");
+    const auto numeric = conninfo_address("hostaddr=10.0.0.1");
+    const auto none = conninfo_address("");
     assert_true(named && named->host == "db" && named->port == 7);
     assert_true(numeric && numeric->host == "10.0.0.1" && numeric->port == 0);
     assert_true(none && none->host.empty());

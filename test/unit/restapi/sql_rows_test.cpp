@@ -17,8 +17,8 @@ constexpr Oid kText = 25;
 using Value = std::optional<std::string>;
 
 // One row, as libpq hands it out.
-LibpqAnswer row_of(const std::vector<std::pair<Oid, Value>> &values) {
-    LibpqAnswer row(PQmakeEmptyPGresult(nullptr, PGRES_SINGLE_TUPLE));
+LibpqResult row_of(const std::vector<std::pair<Oid, Value>> &values) {
+    LibpqResult row(PQmakeEmptyPGresult(nullptr, PGRES_SINGLE_TUPLE));
     std::vector<PGresAttDesc> columns;
     for (const auto &[type, value] : values) {
         PGresAttDesc &column = columns.emplace_back();
@@ -66,7 +66,7 @@ TEST(a_large_row_takes_many_turns) {
     while (large.size() < 300000) {
         large += "\xe2\x82\xac \"x\"\n\x02";
     }
-    const LibpqAnswer row = row_of({{kInt4, "7"}, {kText, large}, {kText, std::nullopt}, {kText, ""}, {kText, "end"}});
+    const LibpqResult row = row_of({{kInt4, "7"}, {kText, large}, {kText, std::nullopt}, {kText, ""}, {kText, "end"}});
     const std::string one = "[7," + Json(large).dump() + R"(,null,"","end"])";
     const std::string expected =
         R"({"columns":["a\"b","a\"b","a\"b","a\"b","a\"b"],"rows":[)" + one + "," + one + R"(],"row_count":2)";
@@ -93,7 +93,7 @@ TEST(a_large_row_takes_many_turns) {
 
 // The budget that a row leaves over is available to the next row of the same turn.
 TEST(small_rows_share_a_turn) {
-    const LibpqAnswer row = row_of({{kText, std::string(1000, 'x')}});
+    const LibpqResult row = row_of({{kText, std::string(1000, 'x')}});
     SqlRows rows;
     size_t room = 10000;
     size_t written = 0;

@@ -160,7 +160,7 @@ TEST(a_dead_workers_gauges_are_cleared_and_its_totals_stay) {
         bump(state.node_counters(1, 0).openings, 6);
         bump(state.node_counters(1, 0).closings, 2);
         state.set_cancel_key(1, 3, 99);
-        const bool taken = state.take_place(1, slot, 2) && state.take_place(1, slot, 2);
+        const bool taken = state.admit_to_slot(1, slot, 2) && state.admit_to_slot(1, slot, 2);
         ConnectionInfo info;
         info.database.set("db");
         state.connection(1, 2).publish(info);
@@ -173,10 +173,10 @@ TEST(a_dead_workers_gauges_are_cleared_and_its_totals_stay) {
     const uint32_t session = lease.session;
     const std::string database(info.database.view());
     const uint64_t clients = state.clients_total();
-    const uint32_t places = state.places_taken(slot);
+    const uint32_t places = state.clients_in_slot(slot);
     state.clear_worker(1);
     const bool used_after = state.connection(1, 2).read(info, lease);
-    const uint32_t places_after = state.places_taken(slot);
+    const uint32_t places_after = state.clients_in_slot(slot);
     const uint32_t second = state.begin_worker(1);
     assert_int_equal(code, 0);
     assert_true(used);
@@ -187,7 +187,7 @@ TEST(a_dead_workers_gauges_are_cleared_and_its_totals_stay) {
     assert_false(used_after);
     assert_int_equal(state.clients_total(), 0);
     assert_int_equal(places_after, 0);
-    assert_int_equal(state.places_taken(slot), 0);
+    assert_int_equal(state.clients_in_slot(slot), 0);
     assert_false(state.find_cancel_key(99).has_value());
     assert_int_equal(state.worker(1).counters.transactions.load(), 9);
     assert_int_equal(state.worker(1).counters.disconnections.load(), 5); // with those that it had
@@ -198,14 +198,14 @@ TEST(a_dead_workers_gauges_are_cleared_and_its_totals_stay) {
 TEST(names_get_one_slot_each) {
     SharedState state = make_state();
     state.begin_worker(0);
-    const int user = state.take_named_place(0, LimitKind::user, "app", 2);
-    const int again = state.take_named_place(0, LimitKind::user, "app", 2);
-    const int third = state.take_named_place(0, LimitKind::user, "app", 2);
-    const int database = state.take_named_place(0, LimitKind::database, "app", 2);
+    const int user = state.admit_by_name(0, LimitKind::user, "app", 2);
+    const int again = state.admit_by_name(0, LimitKind::user, "app", 2);
+    const int third = state.admit_by_name(0, LimitKind::user, "app", 2);
+    const int database = state.admit_by_name(0, LimitKind::database, "app", 2);
     // PostgreSQL sees the first 63 bytes of a name only.
     const std::string long_name(63, 'x');
-    const int cut = state.take_named_place(0, LimitKind::user, long_name, 2);
-    const int uncut = state.take_named_place(0, LimitKind::user, long_name + "y", 2);
+    const int cut = state.admit_by_name(0, LimitKind::user, long_name, 2);
+    const int uncut = state.admit_by_name(0, LimitKind::user, long_name + "y", 2);
     assert_true(user > 0);
     assert_int_equal(user, again);
     assert_int_equal(third, SharedState::kLimitReached);
@@ -217,7 +217,7 @@ TEST(a_full_table_refuses_until_a_name_has_no_clients) {
     SharedState state = make_state();
     state.begin_worker(0);
     const auto take = [&state](uint32_t name) {
-        return state.take_named_place(0, LimitKind::user, std::to_string(name), 1);
+        return state.admit_by_name(0, LimitKind::user, std::to_string(name), 1);
     };
     const uint32_t names = state.sizes().limited_names();
     int last = 0;
@@ -225,7 +225,7 @@ TEST(a_full_table_refuses_until_a_name_has_no_clients) {
         last = take(name);
     }
     const int over = take(names);
-    state.give_place_back(0, last);
+    state.release_from_slot(0, last);
     const int reused = take(names);
     uint32_t still_limited = 0;
     for (uint32_t name = 0; name <= names; name++) {
@@ -263,7 +263,7 @@ TEST(renewals_are_published_by_name) {
     }
     // Who has not looked for long must take it for anybody's.
     const std::vector<Renewed> all = state.renewed(before, state.renewals());
-    assert_true(all.size() == 1 && all[0].why == Renewal::role && all[0].whose == SharedState::kEverybody);
+    assert_true(all.size() == 1 && all[0].why == Renewal::role && all[0].whose == SharedState::kAllNames);
     assert_true(state.defaults_changed_us("other", "database") >= changed_us);
 }
 
@@ -386,7 +386,7 @@ TEST(exactly_one_client_is_admitted_as_the_last) {
     constexpr uint64_t kRivals = 2;
     const int slot = kAllClients;
     std::atomic<uint64_t> &arrived = state.ddl_generation(); // any counters that all see
-    std::atomic<uint64_t> &placed = state.room_wanted();
+    std::atomic<uint64_t> &placed = state.connections_wanted();
     const auto all_have_arrived = [&](uint64_t times) {
         arrived++;
         for (int spins = 0; arrived < times * kRivals; spins++) {
@@ -401,12 +401,12 @@ TEST(exactly_one_client_is_admitted_as_the_last) {
             int wrong = 0;
             for (uint64_t round = 0; round < kRounds; round++) {
                 all_have_arrived(3 * round + 1);
-                const bool mine = state.take_place(worker, slot, 1);
+                const bool mine = state.admit_to_slot(worker, slot, 1);
                 placed += mine ? 1 : 0;
                 all_have_arrived(3 * round + 2);
                 wrong += placed == round + 1 ? 0 : 1;
                 if (mine) {
-                    state.give_place_back(worker, slot);
+                    state.release_from_slot(worker, slot);
                 }
                 all_have_arrived(3 * round + 3);
             }
@@ -416,7 +416,7 @@ TEST(exactly_one_client_is_admitted_as_the_last) {
     const int failed = wait_for(children);
     assert_int_equal(failed, 0);
     assert_int_equal(placed.load(), kRounds);
-    assert_int_equal(state.places_taken(slot), 0);
+    assert_int_equal(state.clients_in_slot(slot), 0);
 }
 
 TEST(slots_are_claimed_once_by_processes_at_a_time) {
@@ -427,7 +427,7 @@ TEST(slots_are_claimed_once_by_processes_at_a_time) {
         children.push_back(start([&, worker] {
             bool all = true;
             for (int i = 0; i < kNames; i++) {
-                all = state.take_named_place(worker, LimitKind::user, "user" + std::to_string(i), kWorkers) > 0 && all;
+                all = state.admit_by_name(worker, LimitKind::user, "user" + std::to_string(i), kWorkers) > 0 && all;
             }
             return all ? 0 : 1;
         }));
@@ -435,8 +435,8 @@ TEST(slots_are_claimed_once_by_processes_at_a_time) {
     const int failed = wait_for(children);
     int wrong = 0;
     for (int i = 0; i < kNames; i++) {
-        const int slot = state.take_named_place(0, LimitKind::user, "user" + std::to_string(i), kWorkers + 1);
-        wrong += slot > 0 && state.places_taken(slot) == kWorkers + 1 ? 0 : 1;
+        const int slot = state.admit_by_name(0, LimitKind::user, "user" + std::to_string(i), kWorkers + 1);
+        wrong += slot > 0 && state.clients_in_slot(slot) == kWorkers + 1 ? 0 : 1;
     }
     assert_int_equal(failed, 0);
     assert_int_equal(wrong, 0);
@@ -446,17 +446,17 @@ TEST(a_moving_client_stays_counted) {
     SharedState state = make_busy_state();
     const int slot = kAllClients;
     const uint32_t origin = state.worker(0).generation;
-    const bool taken = state.take_place(0, slot, 2) && state.take_place(0, slot, 2);
-    const bool third = state.take_place(1, slot, 2);
-    state.move_place(slot, 0, origin, 1);
-    const uint32_t moved = state.places_taken(slot);
+    const bool taken = state.admit_to_slot(0, slot, 2) && state.admit_to_slot(0, slot, 2);
+    const bool third = state.admit_to_slot(1, slot, 2);
+    state.move_slot_count(slot, 0, origin, 1);
+    const uint32_t moved = state.clients_in_slot(slot);
     state.clear_worker(0); // with the client that has stayed
-    const uint32_t left = state.places_taken(slot);
+    const uint32_t left = state.clients_in_slot(slot);
     state.begin_worker(0);
-    const bool again = state.take_place(0, slot, 2);
+    const bool again = state.admit_to_slot(0, slot, 2);
     // Sent before its worker died, and its place gone with that: the successor's client keeps its own.
-    state.move_place(slot, 0, origin, 2);
-    const uint32_t late = state.places_taken(slot);
+    state.move_slot_count(slot, 0, origin, 2);
+    const uint32_t late = state.clients_in_slot(slot);
     assert_true(taken);
     assert_false(third);
     assert_int_equal(moved, 2);
@@ -473,11 +473,11 @@ TEST(killed_workers_leave_the_counts_correct) {
     std::atomic<uint64_t> &turns = state.ddl_generation();
     constexpr int kDeaths = 100;
     const pid_t survivor = start([&] {
-        while (state.room_wanted() == 0) {
-            if (!state.take_place(0, slot, kWorkers)) {
+        while (state.connections_wanted() == 0) {
+            if (!state.admit_to_slot(0, slot, kWorkers)) {
                 return 1;
             }
-            state.give_place_back(0, slot);
+            state.release_from_slot(0, slot);
         }
         return 0;
     });
@@ -486,11 +486,11 @@ TEST(killed_workers_leave_the_counts_correct) {
         const uint64_t before = turns;
         const pid_t victim = start([&] {
             for (;;) {
-                if (state.take_place(1, slot, kWorkers)) {
-                    state.give_place_back(1, slot);
+                if (state.admit_to_slot(1, slot, kWorkers)) {
+                    state.release_from_slot(1, slot);
                 }
-                state.move_place(slot, 2, 99, 1); // from one that has died long ago
-                state.give_place_back(1, slot);
+                state.move_slot_count(slot, 2, 99, 1); // from one that has died long ago
+                state.release_from_slot(1, slot);
                 state.renew(Renewal::role, whose);
                 turns++;
             }
@@ -503,11 +503,11 @@ TEST(killed_workers_leave_the_counts_correct) {
         state.begin_worker(1);
         failed += ran ? 0 : 1;
     }
-    state.room_wanted()++;
+    state.connections_wanted()++;
     failed += wait_for({survivor});
     const uint64_t renewals = state.renewals();
     const std::vector<SharedState::Renewed> renewed = state.renewed(renewals - 3, renewals);
-    const uint32_t taken = state.places_taken(slot);
+    const uint32_t taken = state.clients_in_slot(slot);
     assert_int_equal(failed, 0);
     assert_int_equal(taken, 0);
     assert_int_equal(renewed.size(), 3);
@@ -534,7 +534,7 @@ TEST(renewals_are_read_while_they_are_written) {
     while (seen < kWorkers * kChanges) {
         const uint64_t renewals = state.renewals();
         std::vector<SharedState::Renewed> renewed = state.renewed(seen, renewals);
-        if (renewed.size() == 1 && renewed[0].whose == SharedState::kEverybody) {
+        if (renewed.size() == 1 && renewed[0].whose == SharedState::kAllNames) {
             renewed.clear(); // late
         } else {
             wrong += renewed.size() == renewals - seen ? 0 : 1;

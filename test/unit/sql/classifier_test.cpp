@@ -667,8 +667,8 @@ TEST(executed_queries_differ_from_stored_ones) {
     };
     for (const auto &[sql, runs, slot] : cases) {
         const Classification what = classify_text(sql, {});
-        if (what.runs_query != runs || what.only_place_hidden != slot) {
-            fail_msg("%s: %d, %d", sql, what.runs_query, what.only_place_hidden);
+        if (what.runs_query != runs || what.opaque_only_by_schema != slot) {
+            fail_msg("%s: %d, %d", sql, what.runs_query, what.opaque_only_by_schema);
         }
     }
 }

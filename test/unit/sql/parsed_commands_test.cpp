@@ -15,8 +15,8 @@ std::string read(std::string_view sql) {
         return "none";
     }
     static constexpr const char *kDoes[] = {"set", "reset", "show"};
-    return std::string(command->tag) + (command->local ? " local " : " ") + kDoes[static_cast<size_t>(command->does)] +
-           " " + command->name + "=" + command->value;
+    return std::string(command->tag) + (command->local ? " local " : " ") +
+           kDoes[static_cast<size_t>(command->action)] + " " + command->name + "=" + command->value;
 }
 
 TEST(every_spelling_of_set_is_parsed) {

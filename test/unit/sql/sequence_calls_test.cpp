@@ -33,16 +33,16 @@ TEST(calls_are_replaced) {
         {"SELECT lastval() '", ""}, // in doubt
     };
     for (const auto &[sql, answered] : cases) {
-        assert_string_equal(with_answers(sql, {}, kKnown).c_str(), answered.c_str());
+        assert_string_equal(with_sequence_values(sql, {}, kKnown).c_str(), answered.c_str());
     }
-    assert_string_equal(with_answers("SELECT lastval()", {}, {}).c_str(), "");
+    assert_string_equal(with_sequence_values("SELECT lastval()", {}, {}).c_str(), "");
 }
 
 TEST(function_names_show_which_values_may_be_read) {
-    assert_int_equal(asked_in("DO $$ BEGIN PERFORM LastVal(); END $$"), Asked::last);
-    assert_int_equal(asked_in("DO $$ BEGIN PERFORM lastval(), CURRVAL('s'); END $$"), Asked::any);
-    assert_int_equal(asked_in("DO $$ BEGIN PERFORM nextval('s'); END $$"), Asked::nothing);
-    assert_int_equal(asked_in(""), Asked::nothing);
+    assert_int_equal(sequence_reads_in("DO $$ BEGIN PERFORM LastVal(); END $$"), SequenceReads::last);
+    assert_int_equal(sequence_reads_in("DO $$ BEGIN PERFORM lastval(), CURRVAL('s'); END $$"), SequenceReads::any);
+    assert_int_equal(sequence_reads_in("DO $$ BEGIN PERFORM nextval('s'); END $$"), SequenceReads::nothing);
+    assert_int_equal(sequence_reads_in(""), SequenceReads::nothing);
 }
 
 TEST(newer_values_replace_older_ones) {

@@ -184,11 +184,11 @@ class World {
                                  .wanted_us = self.wanted,
                                  .writes_until_us = self.writes_until,
                                  .promise_us = kPromise,
-                                 .speaks_until_us = self.speaks_until,
+                                 .may_acknowledge_until_us = self.speaks_until,
                                  .answered_us = self.answered};
         self.silence.turn(need, clock);
         self.quiet = self.silence.quiet();
-        self.speaks_until = self.silence.speaks_until_us();
+        self.speaks_until = self.silence.may_acknowledge_until_us();
         const bool all = self.silence.speaks() != self.spoke || now - self.pulsed >= kPeriod;
         for (int i = 0; i < size(); i++) {
             if (i == number || (!all && (self.answers_due & voter(i)) == 0)) {
@@ -356,7 +356,7 @@ class Clients {
 
     void write(int number) {
         AtMachine &self = machines_[static_cast<size_t>(number)];
-        SpeechShm &speech = world_[number].shm().speech;
+        CommitNoticeShm &commit_notice = world_[number].shm().commit_notice;
         const int64_t clock = clock_of(number);
         const bool may_write = world_[number].writes_to() >= 0;
         if (!self.waits && may_write && world_.chance() % 1000 < static_cast<uint64_t>(writes_in_thousand)) {
@@ -367,26 +367,26 @@ class Clients {
         }
         self.waits = self.waits && may_write;
         if (self.waits) {
-            speech.wanted_us = clock;
-            if (clock < speech.speaks_until_us) {
+            commit_notice.wanted_us = clock;
+            if (clock < commit_notice.may_acknowledge_until_us) {
                 self.waits = false;
                 self.told = self.committed;
                 told++;
             } else if (world_[number].runs()) {
-                world_[number].core().on_bell();
+                world_[number].core().on_wakeup();
             }
         }
     }
 
     void look(int number) {
-        const SpeechShm &speech = world_[number].shm().speech;
-        if (clock_of(number) >= speech.quiet_until_us) {
+        const CommitNoticeShm &commit_notice = world_[number].shm().commit_notice;
+        if (clock_of(number) >= commit_notice.quiet_until_us) {
             return;
         }
         read++;
         for (int i = 0; i < world_.size(); i++) {
             if (i != number &&
-                machines_[static_cast<size_t>(i)].told[static_cast<size_t>(number)] > speech.quiet_since_us) {
+                machines_[static_cast<size_t>(i)].told[static_cast<size_t>(number)] > commit_notice.quiet_since_us) {
                 world_.problem =
                     std::to_string(number) + " does not see what " + std::to_string(i) + " has acknowledged";
             }

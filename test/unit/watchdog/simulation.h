@@ -31,7 +31,7 @@ inline int number_from(const char *name, int otherwise) {
 class Simulation;
 
 // One machine: its disk, its shared memory, the supervisor, and the watchdog process while there is one.
-class Machine final : private Surroundings, private PeerNetwork, private ModelEngine::World {
+class Machine final : private Environment, private PeerNetwork, private ModelEngine::World {
   public:
     Machine(Simulation &simulation, int number, const Config &config);
 
@@ -412,8 +412,8 @@ inline void Machine::start() {
     shm.writes_until_us = 0;
     shm.leads_until_us = 0;
     shm.hold_revision = 0;
-    shm.speech.speaks_until_us = 0;
-    shm.speech.quiet_until_us = 0;
+    shm.commit_notice.may_acknowledge_until_us = 0;
+    shm.commit_notice.quiet_until_us = 0;
     start_process();
     supervise();
 }
@@ -423,7 +423,7 @@ inline void Machine::start_process() {
     ends_.reset();
     paused_until_us_ = 0;
     core_ = std::make_unique<WatchdogCore>(WatchdogCore::Start{.config = config_, .record = record_, .agreed = agreed_},
-                                           shared_, static_cast<Surroundings &>(*this));
+                                           shared_, static_cast<Environment &>(*this));
     core_->use(*this);
     tick();
 }

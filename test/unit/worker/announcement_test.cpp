@@ -22,17 +22,19 @@ Config of_several() {
 }
 
 struct Cluster : Scene {
-    SpeechShm &speech = harness.shared().watchdog().speech;
+    CommitNoticeShm &commit_notice = harness.shared().watchdog().commit_notice;
 
     explicit Cluster(Config with = of_several()) : Scene(std::move(with), 2) {
         harness.shared().watchdog().writes_until_us = kForEver;
-        speech.speaks_until_us = 0;
-        speech.quiet_until_us = 0;
+        commit_notice.may_acknowledge_until_us = 0;
+        commit_notice.quiet_until_us = 0;
         harness.pass(WorkerHarness::kAWhile);
         (void)client.sql("SELECT 1");
     }
-    ~Cluster() { speech.speaks_until_us = kForEver; } // or they wait for ever who have hung up
-    void speak(std::chrono::microseconds time) { speech.speaks_until_us = monotonic_now_us() + time.count(); }
+    ~Cluster() { commit_notice.may_acknowledge_until_us = kForEver; } // or they wait for ever who have hung up
+    void speak(std::chrono::microseconds time) {
+        commit_notice.may_acknowledge_until_us = monotonic_now_us() + time.count();
+    }
     // Where the next of many reads run.
     bool reads_standby() {
         bool any = false;
@@ -68,10 +70,10 @@ SCENE_TEST(the_others_know_first) {
         }
         const int64_t asked_us = monotonic_now_us();
         expect(scene.client.ask(c.bytes), "");
-        expect(scene.speech.wanted_us >= asked_us, "it is announced");
+        expect(scene.commit_notice.wanted_us >= asked_us, "it is announced");
         scene.harness.pass(300ms);
         expect(scene.client.hears(), "");
-        expect(scene.speech.wanted_us > asked_us, "again and again");
+        expect(scene.commit_notice.wanted_us > asked_us, "again and again");
         scene.speak(1s);
         scene.harness.pass(100ms); // without a bell it looks at each tick
         expect(scene.client.hears(), c.answer);
@@ -119,9 +121,9 @@ SCENE_TEST(standbys_are_read_while_all_are_silent) {
     Cluster scene;
     expect(!scene.reads_standby(), "nothing is known");
     Cluster silent;
-    silent.speech.quiet_until_us = kForEver;
+    silent.commit_notice.quiet_until_us = kForEver;
     expect(silent.reads_standby(), "nobody else writes");
     Cluster spoke;
-    spoke.speech.quiet_until_us = monotonic_now_us();
+    spoke.commit_notice.quiet_until_us = monotonic_now_us();
     expect(!spoke.reads_standby(), "somebody may write again");
 }

@@ -144,7 +144,7 @@ SCENE_TEST(a_process_that_is_told_to_end) {
         const char *before;
         std::string bytes;
         const char *alone;
-        const char *with_its_server;
+        const char *with_server_shutdown;
     } cases[] = {
         {"", query(insert), "E57P01 ZI ", "E40001 ZI "},
         {"", extended(insert) + kSync, "E57P01 ZI ", "E40001 ZI "},
@@ -170,18 +170,18 @@ SCENE_TEST(a_process_that_is_told_to_end) {
         {"BEGIN; INSERT INTO t VALUES (1)", query("CALL p('told to end')"), "E57P01 ZE ", "E40001 ZE "},
     };
     for (const auto &c : cases) {
-        for (const bool with_its_server : {false, true}) {
-            its_server_goes_too = with_its_server;
+        for (const bool with_server_shutdown : {false, true}) {
+            its_server_goes_too = with_server_shutdown;
             Scene scene;
             (void)scene.client.sql(c.before);
             std::string heard = scene.client.ask(c.bytes);
             its_server_goes_too = false;
             scene.harness.pass(WorkerHarness::kAWhile);
             heard += scene.client.hears();
-            if (heard != (with_its_server ? c.with_its_server : c.alone)) {
+            if (heard != (with_server_shutdown ? c.with_server_shutdown : c.alone)) {
                 fprintf(stderr, "after \"%s\" with \"%s\" under way:\n", c.before, c.bytes.c_str() + kHeaderBytes);
             }
-            expect(heard, with_its_server ? c.with_its_server : c.alone);
+            expect(heard, with_server_shutdown ? c.with_server_shutdown : c.alone);
             (void)(heard.ends_with("Z") ? "" : scene.client.ask(kSync));
             (void)scene.client.sql("ROLLBACK");
             scene.harness.pass(WorkerHarness::kAWhile);
