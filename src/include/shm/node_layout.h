@@ -243,12 +243,12 @@ struct alignas(kCacheLineBytes) NodeShm {
     // Written by the supervisor: how often an operator has detached the node, and attached it again.
     CounterShm detaches{0};
     CounterShm attaches{0};
-    SeqlockShm<NodeSnapshot> snapshot;       // written by the supervisor
-    SeqlockShm<NodeObservation> observation; // written by the health process
-    SeqlockShm<NodePosition> position;       // written by the health process
-    SeqlockShm<NodeLogins> logins;           // written by the health process
-    SeqlockShm<NodeDetails> details;         // written by the health process
-    SeqlockShm<NodeAnswers> answers;         // written by the health process
+    DoubleSeqlockShm<NodeSnapshot> snapshot;       // written by the supervisor
+    DoubleSeqlockShm<NodeObservation> observation; // written by the health process
+    DoubleSeqlockShm<NodePosition> position;       // written by the health process
+    DoubleSeqlockShm<NodeLogins> logins;           // written by the health process
+    DoubleSeqlockShm<NodeDetails> details;         // written by the health process
+    DoubleSeqlockShm<NodeAnswers> answers;         // written by the health process
     // Written by the health process: a message that names the settings because of which this standby gets no reads.
     SeqlockShm<FixedText<1024>> settings_remark;
     // Commits on the primary wait for this standby (or for a group that includes it), or did so and it may be the only

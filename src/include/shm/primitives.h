@@ -98,6 +98,23 @@ template <class T> class SeqlockShm {
     std::array<std::atomic<uint64_t>, kWords> words_{};
 };
 
+// A seqlock whose value stays readable while its writer is preempted, or after the writer was killed. The two copies
+// are written one after the other, so one of them is always complete. Use it where a failed read would change a
+// decision.
+template <class T> class DoubleSeqlockShm {
+  public:
+    void write(const T &value) {
+        first_.write(value);
+        second_.write(value);
+    }
+    // The first copy is tried again in case the writer has moved on to the second one meanwhile.
+    [[nodiscard]] bool read(T &value) const { return first_.read(value) || second_.read(value) || first_.read(value); }
+
+  private:
+    SeqlockShm<T> first_;
+    SeqlockShm<T> second_;
+};
+
 // A mutex in shared memory, for data that several processes write and cannot write in one atomic step.
 //
 // If a process is killed while it holds the mutex, the next process still gets it. So the guarded data must be

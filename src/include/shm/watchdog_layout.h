@@ -125,7 +125,7 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     SeqlockShm<FixedText<200>> gap;
     CommitNoticeShm commit_notice;
     std::array<PeerVotesShm, kPeerSlots> votes;
-    SeqlockShm<WatchdogView> view;
+    DoubleSeqlockShm<WatchdogView> view;
 
     // Returns the time until which a server may be promoted under the latest hold; 0 = not now. Check it immediately
     // before promoting: if the lease ended and was regained, all peers must comply again. The writer then changes

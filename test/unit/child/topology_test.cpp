@@ -4,7 +4,10 @@
 #include "config/config.h"
 #include "shm/shared_state.h"
 
+#include <csignal>
 #include <string>
+#include <sys/wait.h>
+#include <unistd.h>
 #include <vector>
 
 #include "unit/test.h"
@@ -115,6 +118,34 @@ TEST(a_promotion_makes_positions_unknown_until_they_are_sampled_anew) {
                         "primary=0 any | 0 down 1 50 5 5 | 1 up standby 1 50 5 5 | 2 up standby 1 50 5 5");
     assert_string_equal(promoted.c_str(), "primary=1 any | 0 down 1 0 ? -1 | 1 up 1 0 ? -1 | 2 up standby 1 0 ? -1");
     assert_string_equal(sampled_anew.c_str(), "primary=1 any | 0 down 1 0 ? -1 | 1 up 1 0 0 0 | 2 up standby 1 90 1 2");
+}
+
+// A writer can lose the CPU in the middle of a write. Here it is killed, many times, so that some deaths fall there.
+TEST(nodes_and_positions_stay_readable_while_they_are_written) {
+    Cluster cluster;
+    const std::vector nodes = {node(0, kUp, kPrimary, 1), node(1, kUp, kStandby, 2), node(2, kDown, kStandby, 3)};
+    const auto publish = [&] {
+        cluster.shared.publish_nodes(nodes, 0);
+        cluster.shared.publish_position(0, position(1, 0, 0, 0));
+        cluster.shared.publish_position(1, position(1, 77, 10, 20));
+    };
+    publish();
+    const std::string expected = cluster.read();
+    std::string seen = expected;
+    for (int round = 0; round < 100 && seen == expected; round++) {
+        const uint64_t generation = cluster.shared.positions_generation();
+        const pid_t writer = fork();
+        while (writer == 0) {
+            publish();
+        }
+        while (cluster.shared.positions_generation() < generation + 10) {
+        }
+        kill(writer, SIGKILL);
+        waitpid(writer, nullptr, 0);
+        seen = cluster.read();
+        publish();
+    }
+    assert_string_equal(seen.c_str(), expected.c_str());
 }
 
 TEST(settings_are_compared_with_the_primarys) {
