@@ -4,9 +4,9 @@
 # test/fuzz/*_fuzz.cpp), everything generated lies in build/. make calls itself only to order the steps of a check and
 # to build a variant (sanitizers, fuzzing) with the same rules in a directory of its own (BUILD=).
 #
-# Compiling is mostly reading headers. So up to UNIT_FILES sources of a folder are compiled as one, and what a source keeps
-# to itself has a name of its own within the folder. Who edits one source over and over is better off with UNIT_FILES=1,
-# given to make or exported.
+# Each top folder of src is compiled as one unit, so file-local names must be unique within it. This saves reading the same headers
+# again and again, and lets g++ inline calls between the files of src/child (3 % of a transaction's instructions). While you edit a
+# few sources repeatedly, compile them separately: SEPARATE="src/child/session/batch.cpp src/sql/%", given to make or exported.
 
 .DEFAULT_GOAL := all
 .DELETE_ON_ERROR:
@@ -41,7 +41,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make clean distclean
 
 BUILD ?= build
-UNIT_FILES ?= 32
+SEPARATE ?=
 FUZZ_SECONDS ?= 10
 # Added to every pytest command, such as PYTEST_ARGS="-k cancel -x"
 PYTEST_ARGS ?=
@@ -100,10 +100,11 @@ left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog/% test/fuzz/watc
 present = $(sort $(filter-out $(left_out),$(wildcard $(1))))
 SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
-UNITS := $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(BUILD)/units $(UNIT_FILES) $(filter-out $(MAINS),$(SOURCES))))
+UNITS := $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(BUILD)/units $(filter-out $(MAINS) $(SEPARATE),$(SOURCES))))
+SEPARATE_SOURCES := $(filter $(SEPARATE),$(filter-out $(MAINS),$(SOURCES)))
 # What the REST API serves as it is becomes part of the program.
 STATIC_FILES := $(sort $(wildcard src/restapi/static/*))
-LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
+LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(SEPARATE_SOURCES:%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
 PROGRAMS := $(BUILD)/bin/pgbalancer $(if $(wildcard src/bctl/main.cpp),$(BUILD)/bin/bctl)
 # The tests of one folder are one program, such as build/test/unit/sql/all. Each file is also a program: build/test/unit/sql/fingerprint_test.
 UNIT_TESTS := $(sort $(patsubst %,$(BUILD)/%all,$(dir $(call present,test/unit/*/*_test.cpp))))
@@ -142,7 +143,7 @@ $(PROGRAMS): $(LIBRARY)
 # The list of objects is a file, so that a source that goes takes its object out of the archive; so does a static file.
 $(LIBRARY): $(LIBRARY_OBJECTS) $(BUILD)/objects.list
 	@rm -f $@
-	$(call say,AR,$@)ar rcs $@ $(LIBRARY_OBJECTS)
+	$(call say,AR,$@)ar qcs $@ $(LIBRARY_OBJECTS)
 $(BUILD)/objects.list: FORCE
 	@mkdir -p $(@D)
 	@echo '$(LIBRARY_OBJECTS) $(STATIC_FILES)' | cmp -s - $@ || echo '$(LIBRARY_OBJECTS) $(STATIC_FILES)' > $@
@@ -175,7 +176,7 @@ gold := $(if $(SANITIZE),,$(if $(shell command -v ld.gold),-fuse-ld=gold))
 # --enable-optimizations: what a transaction runs through is compiled twice. A program that does nothing but transactions counts how often
 # each branch is taken; then what is taken lies together. In builds of their own, for tests, this would cost more than it gives.
 ifeq ($(BUILD)$(OPTIMIZATIONS),build1)
-trained := $(patsubst build/units/%.cpp,%,$(filter build/units/child-% build/units/sql-%,$(UNITS)))
+trained := child sql
 trained_objects := $(trained:%=build/obj/units/%.o)
 # g++ looks for a profile beside the object that it writes.
 $(trained_objects): profile_use = -w -fprofile-use -fprofile-partial-training
@@ -207,7 +208,7 @@ $(BUILD)/test/fuzz/%: $(BUILD)/obj/test/fuzz/%.o $(LIBRARY)
 	$(call say,LINK,$@)$(link) -fsanitize=fuzzer -o $@ $^ $(PACKAGE_LIBS)
 
 .SECONDARY:
--include $(wildcard $(BUILD)/obj/units/*.d $(BUILD)/obj/*/*/*.d $(BUILD)/obj/test/unit/*/*.d)
+-include $(wildcard $(BUILD)/obj/units/*.d $(BUILD)/obj/*/*/*.d $(BUILD)/obj/*/*/*/*.d)
 
 # --- Checks of the source ---
 
@@ -227,7 +228,7 @@ check-layers:
 huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 # One run of clang-tidy per translation unit that changed, or includes what changed.
 tidy = $(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -std=c++20 -iquote . -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS) && touch $@
-tidy: $(UNITS:$(BUILD)/%.cpp=$(BUILD)/tidy/%.ok) $(MAINS:%.cpp=$(BUILD)/tidy/%.ok)
+tidy: $(UNITS:$(BUILD)/%.cpp=$(BUILD)/tidy/%.ok) $(patsubst %.cpp,$(BUILD)/tidy/%.ok,$(MAINS) $(SEPARATE_SOURCES))
 $(BUILD)/tidy/units/%.ok: $(BUILD)/units/%.cpp .clang-tidy build/config.mk
 	$(tidy)
 $(BUILD)/tidy/src/%.ok: src/%.cpp .clang-tidy build/config.mk
@@ -335,7 +336,7 @@ fuzz: fuzz-build
 .PHONY: fuzz-build
 fuzz-build:
 	@test -n "$(CLANGXX)" || { echo "clang is missing: make deps"; exit 1; }
-	+@$(huge_pages) $(submake) BUILD=$(fuzz_directory) UNIT_FILES=all CXX=$(CLANGXX) CXXFLAGS="$(FUZZ_OPTIMISATION) -gline-tables-only" SANITIZE=$(FUZZ_SANITIZERS),fuzzer-no-link \
+	+@$(huge_pages) $(submake) BUILD=$(fuzz_directory) CXX=$(CLANGXX) CXXFLAGS="$(FUZZ_OPTIMISATION) -gline-tables-only" SANITIZE=$(FUZZ_SANITIZERS),fuzzer-no-link \
 	SOURCES="$(fuzzed_sources)" fuzzers
 
 bench:
@@ -376,7 +377,7 @@ check-long: deps
 
 # Who has built nothing yet is to see something soon: without optimisation the compiler takes half the time, and apt brings PostgreSQL
 # meanwhile.
-quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick UNIT_FILES=all CXXFLAGS=-O0)
+quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick CXXFLAGS=-O0)
 demo_programs := $(abspath $(if $(quick),build/quick,$(BUILD)))/bin
 
 demo:
