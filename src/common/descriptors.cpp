@@ -17,7 +17,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The kernel's default maximum. It bounds the loop below, which would take minutes in a process without a limit.
+// The kernel's default maximum. Without this bound, close_descriptors() could loop for minutes.
 constexpr rlim_t kMaxDescriptors = 1 << 20;
 
 std::vector<int> open_descriptors() {
@@ -25,7 +25,7 @@ std::vector<int> open_descriptors() {
     if (const CHandle<DIR, closedir> directory{opendir("/proc/self/fd")}) {
         while (const dirent *entry = readdir(directory.get())) {
             if (entry->d_name[0] != '.') {
-                open.push_back(atoi(entry->d_name)); // NOLINT(cert-err34-c): the kernel's own
+                open.push_back(atoi(entry->d_name)); // NOLINT(cert-err34-c): the kernel writes valid numbers
             }
         }
     }

@@ -28,7 +28,7 @@ size_t strict_character_size(std::string_view text) {
     return overlong || surrogate || too_large ? 0 : size;
 }
 
-// Returns the length of the prefix of `text` that needs no JSON escaping. Stops at `most` bytes, but completes the last
+// Returns the length of the prefix of `text` that needs no JSON escaping. Stops at `max_bytes`, but completes the last
 // character.
 size_t plain_length(std::string_view text, size_t most) {
     size_t length = 0;

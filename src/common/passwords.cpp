@@ -34,7 +34,7 @@ void require(bool ok) {
 
 constexpr size_t kMaxPreparedBytes = 1024;
 
-// libidn's profile without its normalising step: PostgreSQL checks the characters as they were before that.
+// Returns libidn's SASLprep profile without normalisation, because PostgreSQL checks the characters before that step.
 std::array<Stringprep_profile, 32> mapping_and_checks() {
     std::array<Stringprep_profile, 32> out{}; // ends with a zero operation
     size_t used = 0;
@@ -77,7 +77,7 @@ bool is_hash(std::string_view secret) {
     return !secret.starts_with("TEXT") && read && !std::holds_alternative<PlainSecret>(*read);
 }
 
-// scheme://user:password@host
+// Returns true if the text contains a URL of the form scheme://user:password@host.
 bool has_url_with_password(std::string_view text) {
     constexpr std::string_view kAfterScheme = "://";
     for (size_t at = 0; (at = text.find(kAfterScheme)) != std::string_view::npos;) {

@@ -40,7 +40,7 @@ bool is_utc(std::string_view zone) {
     return equals_ignoring_case(zone, "Z") || equals_ignoring_case(zone, "UTC") || equals_ignoring_case(zone, "GMT");
 }
 
-// A sign and two or four digits, perhaps with a colon.
+// Recognises a UTC offset: a sign and two or four digits, perhaps with a colon.
 bool is_offset(std::string_view text) {
     return text.find_first_of("+-") == 0 && ((text.size() == 3 && has_shape(text.substr(1), "00")) ||
                                              (text.size() == 5 && has_shape(text.substr(1), "0000")) ||
@@ -351,7 +351,7 @@ Result<int64_t, TimestampFault> parse_timestamp(std::string_view text) {
     const size_t minutes = is_basic ? kBasic.size() : kExtended.size();
     std::string_view rest = text.substr(minutes);
     std::string digits(text.substr(0, minutes));
-    const std::string_view shape = is_basic ? "00" : ":00"; // of seconds
+    const std::string_view shape = is_basic ? "00" : ":00"; // the layout of the seconds
     const bool has_seconds = has_shape(rest, shape);
     digits += has_seconds ? rest.substr(0, shape.size()) : ":00";
     std::erase_if(digits, [](char c) { return !is_digit(c); });

@@ -124,7 +124,7 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     return Ok{};
 }
 
-// All objects of one kind in a file, or an error: half of a file is of no use. `read` is one of OpenSSL's
+// Returns all objects of one kind in a file, or an error if any is unreadable. `read` is one of OpenSSL's
 // PEM_read_bio_….
 template <class Handle, class Read>
 Result<std::vector<Handle>> read_all(const std::string &path, Read read, const std::string &kind) {

@@ -27,7 +27,7 @@ const BackendConfig *find_backend(const Config &config, int node) {
     return found == config.backends.end() ? nullptr : &*found;
 }
 
-// Puts the nodes at the indexes that the supervisor has assigned (`next.places`).
+// Puts the nodes at the indexes that the supervisor has assigned (`next.slots`).
 std::vector<BackendConfig> use_assigned_slots(const Config &running, const Config &next) {
     std::vector<BackendConfig> slots = running.backends;
     slots.resize(next.slots.size());

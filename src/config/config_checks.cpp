@@ -113,7 +113,7 @@ void check_lag_limits(const ConfigCheck &check) {
 }
 
 void check_listeners(const ConfigCheck &check) {
-    // Neither is empty by default.
+    // Both lists have a default, so they are empty only if the configuration says so.
     if (check.config.listen_addresses.empty() && check.config.unix_socket_directories.empty()) {
         check.error("unix_socket_directories",
                     "no client can connect: listen_addresses and unix_socket_directories are both empty");

@@ -24,7 +24,8 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr char kBorder = '\0'; // between the parts of a ConfigText
+constexpr char kBorder = '\0'; // separates the parts of a ConfigText
+// Slots for nodes that are added after the start: without discovery, and with it.
 constexpr size_t kSpareBackends = 16;
 constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet at the start
 
@@ -52,6 +53,7 @@ Result<std::string> read_file(const std::string &path) {
     return file ? Result(std::string(file->text.view())) : make_error("cannot read the file: {}", file.error().message);
 }
 
+// Builds one Config from its sources, each of which overrides the earlier ones, and collects the problems.
 class ConfigBuilder {
   public:
     explicit ConfigBuilder(const std::string &path) : problems_(path) {

@@ -228,7 +228,7 @@ std::string conf_quoted(std::string_view value, Backslashes backslashes) {
 
 namespace {
 
-// A sequence of mappings in place of parameters that end in a number.
+// A YAML sequence of mappings, such as `backends`, that stands for parameters whose names end in a number.
 struct Group {
     std::string_view key;
     std::string_view entry_name; // names one entry in messages

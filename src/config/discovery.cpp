@@ -52,6 +52,7 @@ Result<std::vector<std::string>> discovery_urls(std::string_view text) {
 
 namespace {
 
+// Performs the steps of number_members(), and tracks which member has each node number.
 class Numbering {
   public:
     Numbering(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> configured) : members_(members) {
@@ -72,6 +73,7 @@ class Numbering {
         }
     }
 
+    // Lets each unnumbered member keep its previous number, if that number is still free.
     void keep() {
         for (DiscoveredNode &member : members_) {
             if (!is_numbered(member) && member.number >= 0 && is_free(member.number)) {

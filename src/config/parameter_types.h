@@ -147,7 +147,7 @@ enum class TextKind : uint8_t {
     secret,      // shown masked
     command,     // for the shell; may hold a password, and is shown masked except to an administrator
     authorities, // a path, or kSystemAuthorities
-    path,        // a relative one starts from the configuration file's directory
+    path,        // a relative path starts from the configuration file's directory
     host,        // name, address, or (absolute path) directory of the server's Unix-domain socket
     machine,     // name or address
     address,     // a numeric IPv4 or IPv6 address

@@ -47,6 +47,7 @@ bool is_pooled(const SharedState &shared, const std::string &name) {
     return false;
 }
 
+// Publishes the keys of the roles, or of the databases, that have CONNECTION LIMIT 0.
 void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKeysShm &keys) {
     size_t used = 0;
     for (const auto &[name, defaults] : all) {

@@ -24,6 +24,7 @@
 
 namespace pgbalancer {
 
+// What the server has stored for one role or database name.
 struct Defaults {
     uint32_t role = 0;           // OID of the role with this name; 0 if there is none
     uint64_t digest = 0;         // hash of the defaults that sessions start with; 0 for a database without settings

@@ -313,6 +313,7 @@ void HistoryChecker::end_comparison() {
     check_soon();
 }
 
+// Records the most likely reason why the standby receives no WAL.
 void HistoryChecker::note_hindrance(const StandbyWal &standby, const WalComparison &comparison) {
     const auto address = conninfo_address(standby.conninfo);
     const auto leads_to = [&address](const BackendConfig &backend) {

@@ -84,6 +84,7 @@ NodeProbeResult refused(const NodeConnection::Failure &failure) {
     return result;
 }
 
+// Converts the result of the probe's query into a probe result.
 NodeProbeResult answered(const PGresult &answer, int server_version) {
     NodeProbeResult result{.server_version = server_version};
     if (PQresultStatus(&answer) == PGRES_TUPLES_OK && PQntuples(&answer) == 1 &&
@@ -457,6 +458,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
     conclude(result);
 }
 
+// Adds a finished check to the node's statistics.
 void NodeChecker::count(const NodeProbeResult &result, std::chrono::microseconds duration) {
     const bool success = result.outcome == ProbeOutcome::answered || result.outcome == ProbeOutcome::alive;
     observation_.checks++;
@@ -478,6 +480,7 @@ void NodeChecker::count(const NodeProbeResult &result, std::chrono::microseconds
     observation_.consecutive_failures = 0;
 }
 
+// Stores the final result of a check in the observation, and publishes it.
 void NodeChecker::conclude(const NodeProbeResult &result) {
     if (result.outcome != ProbeOutcome::failed) {
         observation_.silent_since_monotonic_us = 0;

@@ -116,7 +116,7 @@ class NodeChecker {
         // Called when the node's observation in shared memory has changed in a relevant way. Returns false if the
         // supervisor could not be notified. The call is then repeated after the next check.
         virtual bool report(int node) = 0;
-        // A check has ended.
+        // Called when a check has ended, whatever its outcome.
         virtual void on_check_concluded() = 0;
 
       protected:

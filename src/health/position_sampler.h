@@ -114,7 +114,7 @@ class PositionSampler final : private PositionLink::Owner {
     PositionTable table_;
     SynchronousSet synchronous_;
     SettingsComparison settings_;
-    SynchronousDoubt logged_doubt_ = SynchronousDoubt::none; // the last doubt that was logged
+    SynchronousDoubt logged_doubt_ = SynchronousDoubt::none; // the last warning logged about the synchronous set
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_; // by node index: whether backend_tagsN has nosync
     std::vector<std::unique_ptr<PositionLink>> links_;

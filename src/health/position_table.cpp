@@ -144,6 +144,7 @@ bool PositionTable::follows_primary(const Standby &standby) const {
     return standby.timeline != 0 ? standby.timeline == timeline_ : standby.receiver_pid == standby.former_receiver_pid;
 }
 
+// Recomputes each standby's lag and freshness from the latest samples.
 void PositionTable::compare() {
     const uint64_t end = primary_ >= 0 ? position(primary_).flushed_lsn : 0;
     for (size_t node = 0; node < positions_.size(); node++) {

@@ -212,7 +212,7 @@ void ConditionWatch::query_again() {
     costly_asked_at_ = 0ns;
 }
 
-// The login with the most rights that the server has accepted. Refused logins are not repeated here.
+// Returns the login with the most rights that the server has accepted. Refused logins are not repeated here.
 std::optional<LoginPurpose> ConditionWatch::working_login() const {
     NodeLogins logins;
     if (shared_.read_logins(index_, logins)) {

@@ -77,7 +77,7 @@ uint64_t settings_digest(const ServerSettings &settings, const std::vector<std::
     return std::hash<std::string>{}(all) | 1;
 }
 
-// Why the standby gets no reads, and what to do. Empty if the settings agree.
+// Returns a text that says why the standby gets no reads, and what to do. Empty if the settings agree.
 std::string settings_remark(const ServerSettings &standby, const ServerSettings &primary,
                             const std::vector<std::string> &names) {
     if (!standby.refusal.empty() || !primary.refusal.empty()) {
@@ -189,7 +189,7 @@ void SettingsComparison::compare() {
     }
 }
 
-// The settings that every answer has a value for.
+// Returns the names of the settings for which every server that answered has a value.
 std::vector<std::string> SettingsComparison::comparable_names() const {
     std::map<std::string, size_t> counts;
     size_t answers = 0;

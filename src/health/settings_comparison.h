@@ -46,6 +46,7 @@ class SettingsComparison {
     // Call this when the primary has changed, or when the same primary has returned after an outage.
     void follow(int primary);
 
+    // Returns true if the querying role or database overrides a compared setting on this node.
     bool hides_any(int node) const;
     // Sets the members of `position` that are about settings.
     void describe(int node, NodePosition &position) const;

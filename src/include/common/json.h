@@ -115,8 +115,8 @@ class Json {
 std::string valid_utf8(std::string_view text);
 inline bool is_valid_utf8(std::string_view text) { return valid_utf8(text) == text; }
 
-// Appends the beginning of `text` to `out`, escaped for a JSON string, without quotes. Stops after about `most` bytes
-// of output, and appends nothing if `most` is 0. Returns the number of bytes of `text` consumed.
+// Appends the beginning of `text` to `out`, escaped for a JSON string, without quotes. Stops after about `max_bytes`
+// of output, and appends nothing if `max_bytes` is 0. Returns the number of bytes of `text` consumed.
 size_t append_json_text(std::string &out, std::string_view text, size_t most);
 
 } // namespace pgbalancer

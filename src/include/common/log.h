@@ -34,7 +34,7 @@ void log_keep_standard_error();
 [[nodiscard]] bool log_reopen();
 // Role and number of this process as shown in each line, such as "worker" and 0; set after fork.
 void log_set_role(std::string_view role, int number = -1);
-// The descriptor lines go to (so that a daemon can keep it), or -1 with syslog.
+// Returns the descriptor that log lines are written to, so that a daemon can keep it open. Returns -1 with syslog.
 int log_descriptor();
 
 namespace log_detail {

@@ -1,4 +1,4 @@
-// options.h: reads the options of a command line, as a table of OptionSpecs describes them. Prints nothing.
+// options.h: reads the options of a command line, as a table of OptionSpec rows describes them. Prints nothing.
 //
 // The programs `pgbalancer` and `bctl` use read_options(), which accepts every spelling of getopt_long. The commands
 // of `pgbalancer`, such as `ctl`, use read_exact_options(): their arguments may look like options, as -1 does, and

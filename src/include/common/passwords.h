@@ -84,8 +84,8 @@ std::optional<std::string> base64_decode(std::string_view text);
 std::optional<Key> base64_decode_key(std::string_view text); // exactly 32 bytes
 
 // ---- Random bytes ----
-// They come from the kernel's CSPRNG (getrandom(2)). If the kernel cannot give any, the process aborts: nothing may run
-// with predictable keys.
+// The bytes come from the kernel's CSPRNG (getrandom(2)). If the kernel cannot give any, the process aborts: nothing
+// may run with predictable keys.
 
 void random_bytes(std::span<unsigned char> out);
 uint32_t random_u32();
@@ -96,9 +96,9 @@ uint64_t random_u64();
 // hexadecimal digits: md5(password user). `SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>`: PostgreSQL's
 // pg_authid.rolpassword. `AES…` (pgpool's encryption with a key file) is refused with an explanation.
 
-// RFC 7677 asks for at least 4096, which is PostgreSQL's default. With the upper bound, a hostile server or a typo in
-// pool_passwd blocks the event loop for at most about a quarter of a second (only once, because derived keys are
-// cached).
+// RFC 7677 asks for at least 4096 iterations, which is PostgreSQL's default. With the upper bound, a hostile server or
+// a typo in pool_passwd blocks the event loop for at most about a quarter of a second (only once, because derived keys
+// are cached).
 inline constexpr int kDefaultScramIterations = 4096;
 inline constexpr int kMaxScramIterations = 1000000;
 inline constexpr size_t kScramSaltBytes = 16;     // size of generated salts, as in PostgreSQL
@@ -139,7 +139,7 @@ struct ScramKeys {
     Key server_key;
 };
 
-// From the password as typed (SASLprep is applied).
+// Derives the keys from the password as typed. Applies SASLprep first.
 ScramKeys derive_scram_keys(std::string_view password, std::string_view salt, int iterations);
 
 ScramVerifier verifier_of(const ScramKeys &keys, std::string salt, int iterations);

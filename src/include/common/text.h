@@ -25,7 +25,7 @@ class SecretText;
 bool is_space(char c);
 char lower(char c);
 std::string_view trimmed(std::string_view text);
-bool equals_ignoring_case(std::string_view a, std::string_view b); // without regard to case
+bool equals_ignoring_case(std::string_view a, std::string_view b);
 std::string lower_case(std::string_view text);
 
 // Removes and returns the text before the first `end`, and drops that character. Takes all of `text` if it has no

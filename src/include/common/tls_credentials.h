@@ -20,7 +20,7 @@ using TlsContext = CHandle<SSL_CTX, SSL_CTX_free>;
 // Returns OpenSSL's message for its last error in this thread, and clears the error queue.
 std::string tls_problem();
 
-// For TLS 1.2 and later.
+// Creates a context for TLS 1.2 and later, without renegotiation or compression.
 Result<TlsContext> make_tls_context();
 
 struct TlsIdentity {
@@ -29,6 +29,7 @@ struct TlsIdentity {
     std::string_view passphrase = {}; // for the key; empty if there is none
     bool secret_key = false;          // refuse a key that others can read, as PostgreSQL does
 };
+// Loads the certificate, its chain and the private key into `context`.
 Status use_identity(SSL_CTX &context, const TlsIdentity &identity);
 
 // The next two functions are for a reload, where one bad file must not block the other files. If a file is unusable,

@@ -84,6 +84,7 @@ struct ServerUserEntry {
 };
 // Which REST API requests are logged: all with details (debug), all (info), refused or failed (warn), failed (error).
 enum class RequestLogLevel : uint8_t { debug, info, warn, error };
+// Which local accounts may make changes through the REST API when rest_api_auth is off.
 enum class LocalChanges : uint8_t { anyone, owner };
 // Which REST API requests need a client certificate: none, those that make changes, or all.
 enum class VerifyClient : uint8_t { none, optional, required };

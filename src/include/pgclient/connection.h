@@ -96,7 +96,7 @@ class SessionOptions {
     // Leaves search_path as the server has it. Every statement must then give the schema of each name and operator.
     void keep_search_path() { keeps_search_path_ = true; }
 
-    // Both return true if text() has changed.
+    // These record a successful or a refused login. Both return true if text() has changed.
     bool note_login(int server_version);
     bool note_refusal(std::string_view message);
 
