@@ -24,7 +24,7 @@ enum class Command : uint8_t {
     ctl,
     passwd,
     hba_test,
-    run_command, // for systemd, see outside_command.h
+    run_command, // for systemd, see main/process/subprocess.h
     init,
     import,
     version,

@@ -13,14 +13,14 @@ using namespace pgbalancer;
 using namespace pgbalancer::test;
 
 enum Settings : uint8_t {
-    kScript = 7, // which of kScripts
+    kScript = 7, // mask for the index in scripts()
     kFuzzedLogin = 8,
     kInPieces = 16,
     kHangsUp = 32, // when it has nothing more to say
     kSessionMode = 64,
 };
 
-// What a client says, up to the points where it waits for answers. {name} … is a message each, see said_as().
+// The bytes that a client sends. After each element, the client waits for the replies.
 using Script = std::vector<std::string>;
 
 std::string query(std::string_view text) {

@@ -1,7 +1,7 @@
-// PendingCallers at the port where peers call, and peers that send nonsense: nobody gets in without the key, and what
-// is read means the same when it is written down again.
+// Fuzzes the watchdog's TLS handshake and its peer protocol. No handshake succeeds without the key, and a parsed
+// message means the same when it is written again.
 //
-// The first byte says who speaks: a caller (A), who is called (C), or a peer that has proved himself (P).
+// The first byte selects the sender: a connecting peer (A), an accepting peer (C), or else an authenticated peer.
 #include "watchdog/peer_protocol.h"
 #include "watchdog/peer_tls.h"
 

@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-// Many functions have a namesake for the other program, and the sources of a folder are compiled as one.
+// A namespace is needed because pgpool.cpp and pgbouncer.cpp share function names, and are compiled as one unit.
 namespace from_pgbouncer {
 namespace {
 

@@ -72,8 +72,8 @@ class ClusterSearch {
         return Ok{};
     }
 
-    // Examines the configured nodes. If no named server could be examined, does so only if every named server is silent
-    // and is a configured node, because the other nodes then belong to its cluster.
+    // Examines the configured nodes. If no named server could be examined, does so only if every named server is
+    // unreachable and is a configured node, because the other nodes then belong to its cluster.
     void inspect_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
             return std::ranges::find(silent_, named, &UnreachableServer::address) != silent_.end();

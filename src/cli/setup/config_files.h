@@ -48,7 +48,7 @@ ConfigSection draft_commands(const ExistingConfig &existing, const std::string &
 // Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
 bool manages_servers(const ExistingConfig &existing, const std::string &manager);
 
-// Returns the file's text with the settings of `parts` that it lacks, or the errors that this text would have.
+// Returns the file's text with the settings of `sections` that it lacks, or the errors that this text would have.
 Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &parts);
 
 // ---- pgbalancer's own logins, its clients and its API ----

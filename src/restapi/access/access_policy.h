@@ -22,7 +22,7 @@ namespace pgbalancer {
 // for the page it shows, or a proxy for its clients. So foreign web pages and recognized proxies may only read. With
 // rest_api_allow_unauthenticated_changes, every caller except a foreign web page may make changes.
 
-// Whether the peer is root or the account that runs pgbalancer (`ours`).
+// Whether the peer is root or the account that runs pgbalancer (`own_uid`).
 bool is_owner(const HttpPeer &peer, uid_t ours);
 
 // Returns the role of an unauthenticated caller. `machine` is this machine's host name.

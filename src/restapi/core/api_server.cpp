@@ -24,7 +24,7 @@ namespace {
 constexpr double kLoginsPerSecond = 1.0 / 6;
 constexpr double kLoginBurst = 10;
 constexpr size_t kMaxUnauthenticatedBodyBytes = 16384;
-// This header names the pgbalancer that a request is named for. owner_only_response() gives the value to the client.
+// This header names the pgbalancer that a request is meant for. owner_only_response() gives the value to the client.
 constexpr std::string_view kInstanceHeader = "x-pgbalancer-instance";
 
 std::string local_host_name() {

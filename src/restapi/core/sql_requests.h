@@ -106,7 +106,7 @@ class SqlRequests {
 
     // The connection has work to do. Its resume() is called in a later turn of the event loop.
     void on_sql_ready(SqlConnection &connection);
-    // Delivers a row or the end of a statement, and lowers `room`, the output budget of this turn in bytes. Returns
+    // Delivers a row or the end of a statement, and lowers `budget`, the bytes that this turn may write. Returns
     // false if the budget was too small; the same result is then delivered again in the next turn.
     bool on_sql_result(SqlConnection &connection, PGresult &result, size_t &room);
     // The whole answer has been delivered, and the connection is idle.

@@ -15,9 +15,9 @@ class SqlRows {
   public:
     static constexpr size_t kPieceBytes = 32768;
 
-    // Writes the rows of a result; the first call also writes the column names. `room` is the output budget in bytes,
-    // and is lowered by the bytes written; a row of small values may exceed it. Returns false if the budget ran out;
-    // call again with the same result. Numbers and booleans are written as such, and everything else as strings.
+    // Writes the rows of a result; the first call also writes the column names. `budget` is the allowed output in
+    // bytes, and is lowered by the bytes written; a row of small values may exceed it. Returns false if the budget ran
+    // out; call again with the same result. Numbers and booleans are written as such, and everything else as strings.
     // Numbers that a JSON reader could not hold exactly also become strings: beyond 2^53, more than 15 digits, NaN.
     [[nodiscard]] bool write(const PGresult &result, size_t &room);
 
