@@ -283,7 +283,7 @@ class Pools {
     // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
     // session then gets on_lease(), on_lease_failed(), or look_again() if nodes change or a standby is unreachable.
     ServerConnection *lease(Session &waiter, int node);
-    // Starts opening a replication connection for this session, which is told the outcome later. Returns null if no
+    // Starts opening a replication connection for this session, which gets the outcome later. Returns null if no
     // slot is free and no idle connection can be closed, or if no primary is known.
     ServerConnection *open_replication(Session &waiter, std::string startup_packet);
     void withdraw(Session &waiter);
@@ -397,7 +397,7 @@ class Pools {
     bool anyone_waits_for(const ServerConnection &server) const {
         return waiting_ > 0 && !subpool_of(server).waiters.empty();
     }
-    // A session waits for this connection, or for its slot.
+    // Whether a session waits for this connection, or for its slot.
     bool is_wanted(const ServerConnection &server) {
         return !subpool_of(server).waiters.empty() || subpool_taking_over(subpool_of(server)) != nullptr;
     }

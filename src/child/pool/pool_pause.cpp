@@ -273,7 +273,7 @@ bool Pools::has_moved(const ServerConnection &server) const {
 // Whether the node is the primary, or a standby that may serve reads. The last known primary counts as the primary
 // until there is a new one.
 bool Pools::serves(int node) const {
-    // Lanes also exist for nodes that may be added later, so check the index.
+    // Subpools also exist for nodes that may be added later, so check the index.
     return node >= 0 && node < worker_.topology().size() && !worker_.topology()[node].leaving &&
            (node == primary_ || worker_.topology()[node].standby);
 }

@@ -99,7 +99,7 @@ class ConnectionSettings {
     bool has_temp_schema_ = false;
 };
 
-// A session that draws sequence values. `identity` is never reused; 0 means no session.
+// A session that uses sequences. `identity` is never reused; 0 means no session.
 struct SequenceUser {
     uint64_t identity;
     uint32_t index; // the session's index in the worker
@@ -265,7 +265,7 @@ class OwnQueryResult {
     bool take_failed() { return std::exchange(failed_, false); }
     const Error &error() const { return error_; }
     std::string take_report() { return std::exchange(report_, {}); } // body of the ErrorResponse
-    std::string take_value() { return std::exchange(value_, {}); }   // numbers, ticket, check: as from append_columns()
+    std::string take_value() { return std::exchange(value_, {}); }   // the row, as from append_columns()
     ProbeResult take_probe() { return std::move(probe_); }
 
   private:

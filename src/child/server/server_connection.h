@@ -177,7 +177,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void send_internal_query(std::string_view sql, Purpose purpose);
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
-    // Rows (kind, name, value) collected by the last probe.
+    // Returns the result of the last probe.
     ProbeResult take_probe() { return own_result_.take_probe(); }
 
     // -- Statements that go to the server in front of a session's first message. They cost no round trip: the session
@@ -300,7 +300,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     inline size_t stream_message(MessageHeader header, std::string_view data, bool for_client);
     inline size_t stream_rest(std::string_view data);
     inline void take_whole(char type, std::string_view message, bool for_client);
-    // The on_*() functions and report_batch_error() return true if the message is to be forwarded. The other tell_*()
+    // The on_*() functions and report_batch_error() return true if the message is to be forwarded. The send_with_*()
     // functions return true if they have sent a replacement. `for_client` says that the reply belongs to the client.
     bool on_message(char type, std::string_view body, bool for_client);
     bool on_error(std::string_view body, bool for_client);

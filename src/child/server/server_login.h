@@ -76,8 +76,8 @@ class LoginToServer {
 // Resolves a node's host name to an address without blocking the event loop.
 //
 // Numeric addresses and socket directories are answered at once; names go to libevent's resolver, which reads
-// /etc/hosts and /etc/resolv.conf. Answers are kept for kKeep, so a burst of connections asks once or a few times. One
-// per worker.
+// /etc/hosts and /etc/resolv.conf. Answers are kept for kCacheTime, so a burst of connections asks once or a few times.
+// One per worker.
 class Resolver {
   public:
     explicit Resolver(EventLoop &loop) : names_(loop) {}

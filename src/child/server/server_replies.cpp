@@ -252,8 +252,8 @@ bool ServerConnection::on_parameter_status(std::string_view body) {
     return session_ != nullptr && told == value && note_parameter_status(*session_, name, value);
 }
 
-// Clients recognize their own notifications by the process id that they were told at login. A session that listens also
-// gets those that come amid the answer to a statement of pgbalancer's.
+// Clients recognize their own notifications by the process id that they got at login. A listening session also gets
+// notifications that arrive during the answer to one of pgbalancer's own queries.
 void ServerConnection::pass_notification(std::string_view body, bool for_client) {
     FieldReader fields(body);
     const uint32_t sender = fields.u32();

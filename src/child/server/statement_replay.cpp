@@ -326,7 +326,7 @@ StatementReplay::Made StatementReplay::materialise(const Classification &what) {
             send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
             named.has_client_name = true;
             made.any = true;
-            made.pins_session |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it at once; see settle()
+            made.pins_session |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it; see settle_traces()
         }
     };
     if (here_.deallocating) {

@@ -1,7 +1,7 @@
 // batch.cpp: the messages of the extended protocol. A *batch* is all messages up to a Sync.
 //
 // Parse and Bind take the same steps as a Query (statement.cpp). The client's statement names exist only in the
-// session; Preparing replaces them with pgbalancer's names on the way to the server.
+// session; StatementReplay replaces them with pgbalancer's names on the way to the server.
 #include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 

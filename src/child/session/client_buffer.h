@@ -159,7 +159,7 @@ class ClientBuffer {
     AfterMessage after_message_ = AfterMessage::nothing;
     bool forwards_ = false;
     bool working_ = false;
-    bool again_ = false; // handle_input() was called while working_ was set
+    bool again_ = false; // resume() was called while working_ was set
     bool cut_ = false;
     bool ended_ = false;
 };

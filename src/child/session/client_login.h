@@ -1,7 +1,7 @@
 // client_login.h: a client's way from its first byte to its first ReadyForQuery, and its entries in the limits.
 //
-// Login (../login/login.h) decides who gets in. ClientLogin does the I/O for it, checks the limits, and gets the
-// parameters to report from a server. client_tls.cpp has the steps before the startup packet.
+// Login (../login/login.h) decides which clients log in. ClientLogin does the I/O for it, checks the limits, and gets
+// the parameters to report from a server. client_tls.cpp has the steps before the startup packet.
 #pragma once
 
 #include "child/login/login.h"
@@ -83,11 +83,11 @@ class ClientLogin {
 void publish_client(Session &session, int64_t active_us);
 
 // A client's entries in shared memory: its share of the worker's client count, its cancel key, and its
-// places in max_client_conn and in the limits per user and database.
+// slots in max_client_conn and in the limits per user and database.
 //
 // The session owns the Registration and must report every change to it; nothing is released automatically. A client
-// that moves to another worker keeps its places in the old worker until the new worker has moved them. So no other
-// client can take the places in between.
+// that moves to another worker keeps its slots in the old worker until the new worker has moved them. So no other
+// client can take the slots in between.
 class Registration {
   public:
     // The registration of a client that moves to another worker. Plain data, which is sent with the client.
@@ -110,18 +110,18 @@ class Registration {
 
     // Counts the client as one of this worker's, and publishes its cancel key.
     void show();
-    // Undoes show(). The client keeps its places in the limits.
+    // Undoes show(). The client keeps its slots in the limits.
     void hide();
     void set_cancel_key(uint64_t key);
 
-    // Takes a place in the counter `slot` (kAllClients). Returns false if `limit` clients already have one.
+    // Counts the client in the counter `slot` (kAllClients). Returns false if that has reached `limit`.
     [[nodiscard]] bool admit_to_slot(int slot, uint32_t limit);
-    // Takes a place in the limit of a user or a database. Returns the result of SharedState::admit_by_name().
+    // Counts the client against the limit of a user or a database. Returns the result of SharedState::admit_by_name().
     [[nodiscard]] int admit_by_name(LimitKind kind, std::string_view name, uint32_t limit);
     void release_places();
 
     Transferred transferred() const;
-    // Takes over the key and places of a client that comes from another worker. Does not call show().
+    // Takes over the key and slots of a client that comes from another worker. Does not call show().
     void arrive(const Transferred &transferred);
 
   private:

@@ -78,7 +78,7 @@ class DeferredTransaction {
     // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
 
-    // -- With the session. The functions above only keep the state.
+    // -- These functions answer the client or send to the server. The functions above only keep the state.
     bool run_command(Session &session, const StatementRef &statement, std::string_view text, std::string &out);
     bool answer_query(Session &session, const StatementRef &statement, std::string_view text);
     void send_begin(Session &session);

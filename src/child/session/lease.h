@@ -121,7 +121,7 @@ inline void mark_whole_database(TableMarksShm &marks, const CatalogFacts &facts,
     marks.raise(facts.any_change_key(), time_us);
 }
 
-// The tables that the transaction on a server connection may have changed; see shm/table_marks.h. Belongs to the server
+// The tables that the transaction on a server connection may have changed; see TableMarksShm. Belongs to the server
 // connection, so that an idle session needs no memory for it.
 struct ChangedTables {
     TableSet tables;

@@ -33,7 +33,7 @@ enum class SequenceClaim : uint8_t {
 
 class SessionSequences {
   public:
-    // What the session knows about its sequence values; null if it is not known to have used a sequence.
+    // Returns what the session knows about its sequence values; null if it is not known to have used a sequence.
     const SessionSequenceValues *values() const { return values_.get(); }
     // Whether some server connection may still hold sequence values of this session.
     bool any_on_servers() const { return on_servers_; }

@@ -355,7 +355,7 @@ bool must_finish_first(const Session &session) {
     return session.server() != nullptr && session.buffer.rest() == 0 && session.server()->ends_by_itself();
 }
 
-// The client has hung up, or the connection broke.
+// Called when the client has hung up, or the connection has broken.
 void Session::on_client_gone() {
     if (worker.config().log_disconnections && registration.shown()) {
         log_at(LogLevel::log, "session {}: client {} disconnected", index_, client_address());

@@ -229,7 +229,7 @@ class SessionTransfer {
     static UniqueFd leave_unencrypted(Session &session);
     // Restores a moved session in a new Session, instead of Session::start(). Returns false if `state` is invalid.
     [[nodiscard]] static bool restore(Session &session, std::string_view state);
-    // Releases a moved client's places in the connection limits when the receiving worker has no slot for it.
+    // Releases a moved client's slots in the connection limits when the receiving worker has no slot for it.
     static void discard(ServingWorker &worker, std::string_view state);
 };
 

@@ -393,7 +393,7 @@ void on_ready_in_block(Session &session, char status) {
 bool note_parameter_status(Session &session, std::string_view name, std::string_view value) {
     Lease &lease = session.this_lease;
     if (session.phase() != Phase::ready) {
-        return false; // complete() reports all parameters
+        return false; // ClientLogin::complete() reports all parameters
     }
     if (session.settings.was_reported(name, value)) {
         return false;

@@ -90,7 +90,7 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
         const std::string answer =
             asks ? session.sequences.substitute_call(data.substr(kHeaderBytes, header.body())) : std::string();
         then = session.transaction.deferred() ? ClientBuffer::AfterMessage::barrier
-                                              : ClientBuffer::AfterMessage::nothing; // as in send()
+                                              : ClientBuffer::AfterMessage::nothing; // as for a Query
         open_deferred_transaction(session);
         // A FunctionCall neither begins nor ends a transaction.
         note_unknown_statement(session, sent_kind(StatementKind::write));
@@ -119,7 +119,7 @@ size_t on_large_message(Session &session, MessageHeader header, std::string_view
     if (session.sequences.claim(session, kPinSequence) == SequenceClaim::wait) {
         return 0; // the unread text may use sequences, like a FunctionCall
     }
-    const bool is_barrier = header.type == 'Q' && session.transaction.deferred(); // as in send()
+    const bool is_barrier = header.type == 'Q' && session.transaction.deferred(); // as for a Query
     open_deferred_transaction(session);
     note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
     if (header.type == 'P') {

@@ -67,7 +67,7 @@ void limit_waiting(Session &session, int64_t now_ms) {
     }
 }
 
-// Replies are outstanding that the server may keep back until a Sync comes.
+// Whether replies are outstanding that the server may keep back until a Sync comes.
 bool in_open_batch(const Session &session) {
     return session.buffer.can_proceed() && session.server() != nullptr && !session.buffer.forwards() &&
            !session.server()->expected().empty() && !session.server()->ends_by_itself() &&

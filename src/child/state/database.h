@@ -35,18 +35,20 @@ class CodeNames {
     bool overflow_ = false;
 };
 
+// The query of one function check (see FunctionWatch), and what the worker knew when it sent the query.
 struct FunctionQuestion {
     enum class Asks : uint8_t { nothing, digest, details };
     Asks asks = Asks::nothing;
     int64_t sent_ms = 0;
-    uint64_t generation = 0;       // CatalogVersionShm::functions when the question was sent
+    uint64_t generation = 0;       // CatalogVersionShm::functions when the check was sent
     uint64_t number = 0;           // serial number; answers on different connections may arrive out of order
-    std::string known_digest = {}; // digest of the details that were known when the question was sent
+    std::string known_digest = {}; // digest of the details that were known when the check was sent
 
     explicit operator bool() const { return asks != Asks::nothing; }
     std::string sql() const;
 };
 
+// The server's answer to a function check.
 struct FunctionAnswer {
     std::string digest;
     // The details, if they were asked for:
@@ -69,7 +71,7 @@ bool read_function_row(std::string_view kind, std::string_view name, std::string
 //   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
 //     for the others if it finds the digest that they know.
 //
-// One object per database and worker. No I/O: Pools and Session send the questions. Times are monotonic milliseconds.
+// One object per database and worker. No I/O: Pools and Session send the checks. Times are monotonic milliseconds.
 class FunctionWatch {
   public:
     static constexpr int64_t kIntervalMs = 5000;
@@ -100,7 +102,7 @@ class FunctionWatch {
     const std::string &digest(int node) { return node_at(node).digest; }
     // Counts another worker's check, sent at `sent_ms`, as this worker's own, because it found the same digest.
     void confirm(int node, int64_t sent_ms, uint64_t generation);
-    // Notes that the check has failed on the server. The question is asked again at the next regular check.
+    // Notes that the check has failed on the server. The query is repeated at the next regular check.
     void take_failure(int node, const FunctionQuestion &question);
 
     const FunctionAnswer &details() const { return details_; }
@@ -126,6 +128,7 @@ class FunctionWatch {
     uint64_t answered_ = 0;
 };
 
+// A worker's state for one database, shared by the pools of all its users.
 struct Database {
     Database(uint32_t number, std::string_view name, CatalogVersionShm &shared_version)
         : facts(number, name), version(shared_version) {}

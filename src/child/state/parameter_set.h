@@ -137,7 +137,7 @@ ParameterSet::Entry setting_in_statement(std::string_view statement);
 // no SET is equivalent.
 std::string without_query(std::string_view statement);
 // Statements, joined by semicolons, that turn a server connection with the settings `from` into one with `to`.
-// Empty when there is nothing to do. All of it is one implicit transaction when sent as one Query. In two parts,
+// Empty if there is nothing to do. Sent as one Query, they are one implicit transaction. There are two parts,
 // because client_encoding and standard_conforming_strings decide how the text of the others is read.
 enum class SettingsPart : uint8_t { reading, others };
 std::string settings_difference(const ParameterSet &from, const ParameterSet &to, SettingsPart part);

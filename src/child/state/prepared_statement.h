@@ -149,8 +149,8 @@ struct NamedStatement : ClientStatement {
     std::string name;
     // A Close was sent. The statement is gone unless the server skips that Close.
     bool closed = false;
-    // Until the Parse or Close is answered: the numbers of its Note and of its batch. A later batch that uses this name
-    // depends on the answer.
+    // Until the Parse or Close is answered: the numbers of its ReplyNote and of its batch. A later batch that uses this
+    // name depends on the answer.
     uint32_t undecided = 0;
     uint32_t batch = 0;
 
@@ -169,7 +169,7 @@ class ServerStatements {
     struct Prepared {
         PreparedStatementRef statement;
         uint32_t version = 0;
-        uint32_t undecided = 0; // until the Parse is answered: the number of its Note (`batch` is its batch)
+        uint32_t undecided = 0; // until the Parse is answered: the number of its ReplyNote (`batch` is its batch)
         uint32_t batch = 0;
         uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
         // See reserve().
@@ -230,7 +230,7 @@ class ShapeHash {
 // -- Undoing messages about prepared statements needs the following data, as long as the server may still
 // fail or skip these messages.
 //
-// An expected reply (Expectation) refers to a Note by number. Or it has the number kUnnamedNote or kBoundNote, and
+// An expected reply (Expectation) refers to a ReplyNote by number. Or it has the number kUnnamedNote or kBoundNote, and
 // then an entry in UnnamedChanges or BoundNames. These two queues run parallel to the queue of expected replies.
 
 // Rarely needed details of an expected reply.
@@ -243,7 +243,7 @@ struct ReplyNote {
     bool materialise = false; // the statement was being prepared under the client's own name
     std::string substitute;   // unless empty, the ErrorResponse that the client gets instead of the server's
 };
-// Used instead of a Note for frequent messages: the message has an entry in UnnamedChanges, or in BoundNames.
+// Used instead of a ReplyNote for frequent messages: the message has an entry in UnnamedChanges, or in BoundNames.
 constexpr uint32_t kUnnamedNote = UINT32_MAX;
 constexpr uint32_t kBoundNote = kUnnamedNote - 1;
 
@@ -273,7 +273,7 @@ class UnnamedChanges {
         changes_.pop();
     }
     // take_back() undoes the oldest `count` changes, which failed or were skipped. The earlier state goes to the next
-    // change, or else to `clients` and `servers`. Lost says which side has lost its statement all the same.
+    // change, or else to `clients` and `servers`. `lost` says which side still loses its statement.
     struct Lost {
         bool clients;
         bool servers;
@@ -389,7 +389,7 @@ class LeaseStatements {
         uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
     };
     Need need_of(const ClientStatement &known, OnServer there);
-    // Notes that the statement waits for its comparison. The next need_of_prepared() then accepts any version of it.
+    // Notes that the statement waits for its comparison. The next need_of() then accepts any version of it.
     void note_compared(const PreparedStatement &statement) { compared_ = &statement; }
 
     // The statement name in the DEALLOCATE in progress, or null if there is none.

@@ -68,14 +68,14 @@ struct ProbeResult {
 struct UnreadCalls {
     static constexpr size_t kMost = 32;
 
-    // `name` is as in Classification. More than kMost names, or a non-ASCII name, set `any`: any function may be meant.
+    // `name` is as in Classification. Too many names, or a non-ASCII name, set `any`: any function may be meant.
     void add(std::string_view name);
 
     std::vector<std::string> names; // each name with and without the prefix that may be its schema
     bool any = false;
 };
 
-// The probe's time limit. With `clients`, the client's statement_timeout applies. With `ours` there is no limit, but
+// The probe's time limit. With `of_client`, the client's statement_timeout applies. With `none` there is no limit, but
 // statement_timeout is then recorded as if the client had set it.
 enum class ProbeTimeout : bool { of_client, none };
 

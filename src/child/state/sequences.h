@@ -102,7 +102,7 @@ class SequenceSources {
     // Returns null if the catalog has not been searched for these sources.
     const Known *find(const std::string &sources) const;
     void learn(const std::string &sources, const SavedSequenceValues &saved);
-    // Sets Known::sure if `values` has values for all sequences of these sources, unless doubt() was called for them.
+    // Sets Known::sure if `values` has values for all sequences of these sources, unless they are marked unreliable.
     void confirm(const std::string &sources, const SequenceNumbers &values);
     // Clears Known::sure, because a statement with these sources has not used all of their sequences.
     void doubt(const std::string &sources);
@@ -122,7 +122,7 @@ class SequenceReaders {
   public:
     bool has_asked(const ParameterSetRef &startup) const;
     bool any() const { return !asked_.empty(); }
-    // Whether so many applications have asked that every application is assumed to ask.
+    // Whether so many applications read sequence values that every application is assumed to read them.
     bool all_read() const { return asked_.size() == kMost; }
     void note_question(const ParameterSetRef &startup);
 
