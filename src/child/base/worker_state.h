@@ -117,7 +117,7 @@ class Worker {
         const Secret *proven = listed != nullptr ? listed : proven_.find(database, user);
         return proven != nullptr ? proven : auth_query_.find(database, user);
     }
-    // Clear-text passwords that were verified elsewhere, such as by LDAP or PAM. They are kept for logins to servers.
+    // Clear-text passwords that LDAP, PAM or another worker has verified. They are kept for logins to servers.
     FetchedSecrets &proven() { return proven_; }
     const TlsAcceptorRef &tls() const { return tls_; } // null if TLS for clients is off
     ProxiedClients &proxied() { return proxied_; }

@@ -21,7 +21,7 @@ class Worker;
 // after it reads a client's message or a server's answer, and before it forwards that. So a forwarded answer describes
 // work that was done within the lease. When the lease ends, all traffic with the primary pauses briefly
 // (write_right_policy.h). If the lease is not renewed, work in progress there is given up, and new requests are refused
-// at once (pool_pause.cpp).
+// at once (pool/pool_pause.cpp).
 class WriteLease {
   public:
     explicit WriteLease(Worker &worker);
@@ -48,13 +48,13 @@ class WriteLease {
 // Whether a change may be acknowledged, where other pgbalancers must know of it first.
 //
 // With read_your_writes = global and use_watchdog, a read through any pgbalancer must see all changes acknowledged
-// before it. So the others must know that this one writes before it acknowledges a write (watchdog/leases/silence.h). A
+// before it. So the others must know that this one writes before it acknowledges a write (watchdog/commit_notice.h). A
 // worker announces that at a transaction's first change, while the server executes it. The server's answer is forwarded
 // only if it was read while the announcement was valid; otherwise it is held until the announcement becomes valid
 // (HeldReplies).
 class Announcement {
   public:
-    // `watchdog` is the bell that wakes the watchdog process, which sends the announcement.
+    // `watchdog` is the descriptor that wakes the watchdog process, which sends the announcement.
     Announcement(SharedState &shared, int watchdog) : shared_(shared), watchdog_(watchdog) {}
 
     // Requests the announcement. Called when a session makes a change that will be acknowledged to its client.

@@ -1,4 +1,4 @@
-// write_right_policy.h: whether this instance may use the primary, and if not, whether that is worth waiting for. Pure.
+// write_right_policy.h: whether this instance may use the primary, and if not, whether sessions wait for that. Pure.
 //
 // The right to write expires at WatchdogShm::writes_until_us. If the leader is lost and the other instances are busy,
 // the right may expire just before the next leader renews it. It returns soon if a majority is reachable. An instance

@@ -74,7 +74,7 @@ struct HbaDecision {
     HbaMatch match = HbaMatch::no; // a needs_* value means that the caller must look that up and ask again
 };
 
-// An empty rule set refuses every client.
+// The rules of pool_hba in file order, with the maps of pool_ident. An empty rule set refuses every client.
 class HbaRules {
   public:
     // Loads pool_hba and its included files, and pool_ident if a rule has map=. Returns nullopt on any error.

@@ -41,7 +41,7 @@ inline bool ends_with_ready(Reply reply) {
 // inside the client's batch, such as that of a deferred BEGIN.
 enum class Purpose : uint8_t {
     client,
-    reading,    // applying the settings that affect how the others are parsed; also an extra Sync of pgbalancer's
+    reading,    // applying settings that affect how other settings are parsed; also pgbalancer's extra Sync
     settings,   // applying the session's other settings
     begin,      // the deferred BEGIN
     fail,       // starting a transaction and making it fail on purpose

@@ -39,8 +39,8 @@ struct StartupMessage {
 };
 using FirstPacket = std::variant<EncryptionRequest, CancelRequest, StartupMessage>;
 
-// For an error without a SQLSTATE, the connection is closed without a message, as in PostgreSQL. Such packets come from
-// port probes, and from drivers that give up and send Terminate.
+// The functions below may return an error without a SQLSTATE. The connection is then closed without a message, as in
+// PostgreSQL. Such packets come from port probes, and from drivers that give up and send Terminate.
 
 // The error message for a PROXY header where a startup packet was expected. Only trusted proxies may send one.
 inline constexpr std::string_view kProxyHeader = "received a PROXY protocol header";

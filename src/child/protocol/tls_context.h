@@ -20,7 +20,7 @@ namespace pgbalancer {
 class TlsAcceptor;
 using TlsAcceptorRef = std::shared_ptr<const TlsAcceptor>;
 
-// Immutable.
+// The TLS configuration for client connections. Immutable.
 class TlsAcceptor {
   public:
     // Builds a new acceptor. A file or value that cannot be used is reported in `errors` and keeps its value from
@@ -66,7 +66,7 @@ bool certificate_names_host(const X509 &certificate, const std::string &host);
 class TlsConnector;
 using TlsConnectorRef = std::shared_ptr<const TlsConnector>;
 
-// Immutable, except for the flag that note_encrypted() sets.
+// The TLS configuration for the connections to one node. Immutable, except for the flag that note_encrypted() sets.
 class TlsConnector {
   public:
     // Builds a new connector. A file that cannot be used is reported in `errors` and keeps its contents from `former`,

@@ -177,7 +177,7 @@ class NodeChoice {
     bool was_sent() const { return sent_; }
 
     // -- The choice.
-    // Sets a route that needs no look at the request: the same node as before, or the primary.
+    // Sets a route that does not depend on the request: the same node as before, or the primary.
     void go(const Route &route) {
         route_ = route;
         sent_ = false;

@@ -19,7 +19,8 @@
 
 namespace pgbalancer {
 
-// Returns the need from the text and catalog facts, without the configured lists. `effects` is CachedStatement's.
+// Returns the need from the text and catalog facts, without the configured lists. `effects` comes from
+// CachedStatement::effects().
 [[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
 // Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
 [[nodiscard]] DeferredKind deferred_kind_of(const Classification &begin, DefaultIsolation isolation);

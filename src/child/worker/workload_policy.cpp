@@ -11,6 +11,7 @@ namespace {
 
 constexpr uint32_t kLongWaitMs = 500;
 constexpr uint32_t kNegligibleWaitMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
+// The following thresholds are for Workload::busy and Workload::queued, in thousandths of the time.
 constexpr uint32_t kOverloaded = 800;
 constexpr uint32_t kClearlyLess = 300;
 constexpr uint32_t kProcessorsTaken = 100;

@@ -1,4 +1,4 @@
-// authenticator.h: the process that has passwords checked by an external service (LDAP or PAM).
+// authenticator.h: the process that starts the checks of passwords at an external service (LDAP or PAM).
 //
 // A worker passes it a socket that holds one login request, which the authenticator never reads. It forks a process per
 // request, which asks the service, answers on the socket and exits. So the libraries may block without delaying other

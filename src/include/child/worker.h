@@ -1,8 +1,8 @@
 // worker.h: the worker process: client sessions over pooled server connections, one event loop.
 //
-// The supervisor forks the worker and passes everything in a WorkerContext. Start reading in worker.cpp. run_worker()
-// returns the process's exit code: 0 after a requested shutdown, 1 if the supervisor is gone or the worker failed (it
-// will be replaced), 2 if a replacement would fail the same way.
+// The supervisor forks the worker and passes everything in a WorkerContext. Start at child/worker/worker.cpp.
+// run_worker() returns the process's exit code: 0 after a requested shutdown, 1 if the supervisor is gone or the worker
+// failed (it will be replaced), 2 if a replacement would fail the same way.
 #pragma once
 
 #include "common/unique_fd.h"

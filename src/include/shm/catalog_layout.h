@@ -96,8 +96,8 @@ struct CatalogVersionShm {
 };
 inline constexpr size_t kCatalogVersions = 16384;
 
-// When any worker last found a certain digest of functions in a database on a node (FunctionWatch in src/child).
-// `finding` is a hash of those three. Times are monotonic milliseconds.
+// When any worker last found a certain digest of functions in a database on a node (FunctionWatch,
+// child/state/database.h). `finding` is a hash of those three. Times are monotonic milliseconds.
 class FunctionChecksShm {
   public:
     void note(uint64_t finding, int64_t time_ms) {

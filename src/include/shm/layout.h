@@ -224,7 +224,7 @@ using LimitKeyShm = std::atomic<uint64_t>;          // 0 = the slot was never us
 using ClientCountShm = std::atomic<uint32_t>;
 
 // ---- Clients ----
-// What every worker can read about the clients of all workers (see layout.h).
+// What every worker can read about the clients of all workers.
 //
 // An idle client has no server process. So pgbalancer itself must find it for pg_cancel_backend(), and count it for
 // DROP DATABASE.
@@ -440,12 +440,12 @@ struct alignas(kCacheLineBytes) SegmentShm {
     alignas(kCacheLineBytes) std::atomic<uint64_t> nodes_generation;
     std::atomic<uint32_t> node_count;  // entries used in the node table; grows when a reload adds nodes
     std::atomic<int32_t> primary_node; // index, -1 = none
-    std::atomic<uint64_t> hold;        // low bits: the HoldReasons that apply now; high bits: a change count
+    std::atomic<uint64_t> hold;        // low bits: the HoldReason flags that apply now; high bits: a change count
     // The cluster's identity and history; see main/nodes/node_policy.h. 0 or -1 = not known.
     std::atomic<uint64_t> system_identifier;
     std::atomic<uint32_t> timeline;
     std::atomic<int32_t> former_primary;       // index of the node that last accepted writes
-    std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see main/nodes/maintenance.h
+    std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see SharedState::in_maintenance()
     // Written by the supervisor: operations that have succeeded, by OperationKind.
     std::array<std::atomic<uint64_t>, kOperationKinds> operations_succeeded;
     // Grows after the health process publishes a NodePosition, and when a worker calls note_server_reload().

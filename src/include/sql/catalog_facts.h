@@ -142,7 +142,7 @@ std::string_view function_details_query();
 
 class CatalogGraph;
 
-// Returns the catalog query: some SET LOCAL, then SELECTs whose rows are CatalogRows. Send it as one simple Query
+// Returns the catalog query: some SET LOCAL, then SELECTs whose rows fit CatalogRow. Send it as one simple Query
 // outside a transaction. It works for any user and search_path, also on a standby.
 std::string_view catalog_facts_query();
 // One row of the catalog query; see catalog_queries.cpp. Columns that a row lacks are empty.

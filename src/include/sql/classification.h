@@ -171,7 +171,7 @@ struct Classification {
     // The statement may have committed work before it fails or is interrupted: CALL and DO outside a transaction block,
     // and statements not allowed in one (VACUUM, CREATE INDEX CONCURRENTLY). In a batch it commits before Sync.
     bool commits_inside = false;
-    // The statement runs a query whose text is not stored (as a view's is). So known sequence values may replace its
+    // The statement runs a query without storing its text, unlike CREATE VIEW. So known sequence values may replace its
     // calls of currval() and lastval() (sequence_calls.h).
     bool runs_query = false;
     // The statement is kOpaque only because the relation that it creates has no schema and so may be temporary.
