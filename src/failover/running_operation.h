@@ -44,7 +44,7 @@ class ServerSession {
         std::string statement;
         Result<Rows> answer = Error{};
 
-        // Returns the only row of the answer, or null unless there is exactly one with so many columns.
+        // Returns the only row of the answer, or null unless there is exactly one with this many columns.
         const std::vector<std::string> *row(size_t columns) const {
             return answer && answer->size() == 1 && answer->front().size() == columns ? &answer->front() : nullptr;
         }

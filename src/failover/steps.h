@@ -1,4 +1,4 @@
-// steps.h: the operations, and the steps that they share. Each section names the source that holds it. Everything here
+// steps.h: the operations, and the steps that they share. Each section names its source file. Everything here
 // runs in an operation's process, and may block.
 #pragma once
 
@@ -15,7 +15,7 @@
 
 namespace pgbalancer {
 
-// ---- The operations, each in the source of its name. They return the process's exit code ----
+// ---- The operations, each in the source file of that name. They return the process's exit code ----
 
 int run_failover(RunningOperation &op);
 int run_switchover(RunningOperation &op);
@@ -30,8 +30,7 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
 
 // Queries the standbys that may be promoted, and all synchronous standbys. Repeats until their positions stop changing,
 // because WAL from a primary that has just died may still be in transit. A restarted standby gets 3 s to replay its
-// WAL, since it cannot report the end position before that. Then chooses the standby to promote. `is_switchover` is
-// true for a switchover.
+// WAL, since it cannot report the end position before that. Then chooses the standby to promote.
 Succession survey_standbys(RunningOperation &op, bool is_switchover = false);
 
 // The SQLSTATE of an error that means the promotion request was withdrawn: the standby is known to stay in recovery.

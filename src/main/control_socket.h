@@ -1,6 +1,6 @@
 // control_socket.h: the Unix-domain socket in work_dir through which `pgbalancer ctl` reaches the running service.
 //
-// Carries the `request` and `answer` messages of control_message.h, with nodes named by number. Only the service's
+// Carries the `request` and `answer` messages of ipc/control_channel.h, with nodes named by number. Only the service's
 // account and root may connect. Supervisor only, except for connect_control_socket().
 #pragma once
 

@@ -85,7 +85,7 @@ class ProcessTable {
     int others_running() const; // counts all children except workers
     int ready(ChildKind kind) const;
     int worker_count() const { return workers_; }
-    // Returns true if every wanted child is ready. A child that clients do not need is ignored after a quick death.
+    // Returns true if every wanted child is ready. A child that clients do not need is ignored after an early exit.
     bool all_ready() const;
     // Returns true if another worker is running, or will be restarted.
     bool other_worker_left(const ChildRecord &child) const;

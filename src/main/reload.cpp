@@ -84,7 +84,7 @@ std::string change_text(const ParameterChange &change) {
            (change.reloadable ? "" : " (needs a restart)");
 }
 
-// Reads the file that `running` came from, and the operators' overrides (config/overrides.h). `changes` are new
+// Reads the file that `running` came from, and the operators' overrides (config/config_loader.h). `changes` are new
 // overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
 // and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
 Result<Reloaded> reload_configuration(const Config &running, const std::string &changes) {
@@ -144,7 +144,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     return reloaded;
 }
 
-// Like reload_configuration(), for a new list of discovered members (config/members.h). Reads no file: `text` is the
+// Like reload_configuration(), for a new list of discovered members (config/discovery.h). Reads no file: `text` is the
 // text that `running` was loaded from.
 Result<Reloaded> reload_members(const Config &running, const std::string &text,
                                 const std::vector<DiscoveredNode> &members) {

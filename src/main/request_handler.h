@@ -19,7 +19,7 @@
 
 namespace pgbalancer {
 
-// Maintenance is maintenance mode. While it is on, pgbalancer changes nothing on the servers by itself: it starts no
+// Maintenance mode. While it is on, pgbalancer changes nothing on the servers by itself: it starts no
 // failover and repoints no standby. Clients are served as usual, and operators' requests are carried out.
 //
 // The mode is published in shared memory, and saved in the state file to survive a restart. If it is left on by

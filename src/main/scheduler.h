@@ -35,7 +35,7 @@ class Scheduler {
     // Notes the highest schedule number that any pgbalancer has assigned, so that it is not used again.
     void note_last(uint64_t id) { last_id_ = std::max(last_id_, id); }
 
-    // Drops and reports saved schedules whose time has passed. Call it once at startup, before look().
+    // Drops and reports saved schedules whose time has passed. Call it once at startup, before check().
     void drop_missed();
     // Starts the operations that are due. Call it after every change of nodes or operations, and at the returned time.
     NextCheck check();

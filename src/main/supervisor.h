@@ -52,7 +52,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
 
     Supervisor(Config config, Parts parts);
 
-    // Serves until told to stop and every child has gone. Returns the exit code.
+    // Runs until a shutdown is complete and every child has exited. Returns the exit code.
     int run();
     // Returns why the supervisor stopped by itself, or an empty string if it was told to stop.
     const std::string &failure() const { return failure_; }

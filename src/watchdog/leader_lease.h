@@ -13,17 +13,17 @@
 // gives up its lease first.
 //
 // Writing. Two peers must never write to different primaries. A node is promoted only by a leader that has led without
-// a gap since `led_since`, and only when each peer either complies with the previously agreed hold on writes or can no
-// longer write. A peer may write until kWriteLeaseUs after
+// a gap since `led_since_us`, and only when each peer either complies with the previously agreed hold on writes or can
+// no longer write. A peer may write until kWriteLeaseUs after
 // a) it sent a heartbeat that reached a leader during the leader's lease, and that showed that the peer had applied
 //    everything agreed until then and complied with the hold, if any (`granted`); or
 // b) a moment at which there was certainly no leader: the peer and others were all unbound at that moment, and the
 //    remaining peers are no majority. The peer must also have applied everything that any of these unbound peers knows
 //    to be agreed. For a single peer, and for one of two, b) applies whenever the peer itself is unbound.
 // The leader knows when it last gave each peer a grant. An earlier leader gave no grants after its lease ended, which
-// was before `led_since`. Case b) cannot have occurred since `led_since`, because a majority was always bound to the
-// leader. So kWriteEndUs after the later of the last grant and `led_since`, a peer that does not comply cannot write.
-// The margin over kWriteLeaseUs covers clock rates, and a statement sent at the last moment. The time after the
+// was before `led_since_us`. Case b) cannot have occurred since `led_since_us`, because a majority was always bound to
+// the leader. So kWriteEndUs after the later of the last grant and `led_since_us`, a peer that does not comply cannot
+// write. The margin over kWriteLeaseUs covers clock rates, and a statement sent at the last moment. The time after the
 // promotion is safe too: the leader has waited until a majority knew of the hold, so at least one of the unbound peers
 // in b) knows of it. The voters may change meanwhile, unknown to an isolated peer. So before the voters change, the new
 // set is agreed (`planned`), and a majority of the current voters must know it. Then any group of peers that could rule

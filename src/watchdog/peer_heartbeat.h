@@ -43,9 +43,8 @@ struct PeerHeartbeat {
     // Leadership, as the sender sees it.
     bool leads = false;
     uint64_t term = 0;
-    uint64_t leader = 0; // identity; 0 = none
-    int64_t promise_us =
-        0; // to the receiver as leader: how long the sender abstains after the echoed heartbeat arrived
+    uint64_t leader = 0;     // identity; 0 = none
+    int64_t promise_us = 0;  // to a leader: how long the sender abstains after the echoed heartbeat arrived
     int64_t released_us = 0; // time since the sender's last promise to another leader ended; negative if it still holds
     int64_t free_us = -1;    // how long the sender has been bound by no promise; negative if it is bound
     Voters voters = 0;       // the voters, as far as the sender knows; 0 if unknown

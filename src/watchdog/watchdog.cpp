@@ -151,7 +151,7 @@ class WatchdogProcess final : private ControlLoop, private Environment {
         }
     }
 
-    // ---- Surroundings ----
+    // ---- Environment ----
 
     int64_t now_us() const override { return monotonic_now_us(); }
     int64_t wall_us() const override { return wall_now_us(); }

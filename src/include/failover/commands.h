@@ -31,7 +31,7 @@ struct CommandNodes {
 // Replaces the placeholders in `command`. A % before an unknown letter is left unchanged.
 ShellCommand expand_command(std::string_view command, const CommandNodes &nodes, std::string_view action = {});
 
-// Formats the values of a expand_command() result, as in ` with %h = "db1", %p = "5432"`. Empty if there is no
+// Formats the values of an expand_command() result, as in ` with %h = "db1", %p = "5432"`. Empty if there is no
 // placeholder.
 std::string values_for_log(const ShellCommand &command);
 

@@ -46,7 +46,7 @@ struct PrimaryPast {
 PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,
                          const PrimaryPast &past);
 
-// Tracks how long the primary has been missing. Call look() after every change, and at the time that it returns.
+// Tracks how long the primary has been missing. Call check() after every change, and at the time that it returns.
 class PrimaryWatch {
   public:
     // Returns when a failover is due; a time up to `now` means at once. Returns nullopt if this state needs no

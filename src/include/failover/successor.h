@@ -51,7 +51,7 @@ std::string node_label(const BackendConfig &backend);
 // Returns the facts that the node's state and configuration give. The fields for the server's own answer stay unset.
 NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig &backend);
 
-// Returns true if the node's status and role allow a promotion, so that the node is worth querying.
+// Returns true if the node's status and role allow a promotion, so that the node should be queried.
 bool is_candidate(const NodeFacts &node);
 
 struct SuccessionRules {
@@ -61,7 +61,7 @@ struct SuccessionRules {
     uint64_t primary_lsn = 0;       // the primary's WAL position at its last sample; 0 if unknown
     uint32_t num_sync = 0;          // every acknowledged commit is on at least this many synchronous standbys
     SynchronousDoubt doubt = SynchronousDoubt::none;
-    uint64_t require_lag_below = 0; // most bytes of WAL that the successor may lack; 0 means no limit
+    uint64_t require_lag_below = 0; // maximum bytes of WAL that the successor may lack; 0 means no limit
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
     bool is_switchover = false;     // a switchover: the successor receives all WAL before it is promoted
     int wanted = -1;                // index of the node that an operator has chosen, or -1
@@ -104,7 +104,7 @@ NodeSnapshot current_snapshot(const SharedState &shared, int node);
 // Returns node_facts() for the node's current state.
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
 
-// Copies into `facts` the node's problems that hinder its promotion. `is_switchover` is true for a switchover.
+// Copies into `facts` the node's problems that hinder its promotion.
 void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool is_switchover);
 
 // Returns the rules for choosing a new primary. The caller adds system_identifier, timeline and the operator's options.

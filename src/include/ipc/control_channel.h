@@ -39,7 +39,7 @@ enum class ControlType : uint16_t {
     // child → supervisor
     ready = 16,          // no body: the child has started and is serving
     node_suspect = 17,   // NodeBody: a connection to the node failed; forwarded to health, which checks it at once
-    facts_changed = 18,  // no body: DDL was seen. Reserved; the supervisor ignores it, as shared memory has the news
+    facts_changed = 18,  // no body: DDL was seen. Reserved; the supervisor ignores it, as shared memory shows it
     reload_done = 19,    // text: the child has applied the latest configuration, except for what the text names
     drained = 20,        // no body: during a smart shutdown, this worker's last session has ended
     node_report = 21,    // NodeBody, from health only: the node's observation in shared memory has changed
@@ -58,10 +58,10 @@ enum class ControlType : uint16_t {
     tls_client = 50,      // TlsClientBody and the socket of a client that is about to start TLS, and cannot move later
     client = 51,          // no body; the socket of a client that has just connected
     // between the supervisor and the watchdog process; texts come in a sealed memfd
-    agreed = 56,   // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed/agreed_state.h)
-    in_force = 57, // InForceBody, supervisor → watchdog: sent when either of its revisions has changed
-    propose = 58,  // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
-    proposed = 59, // ProposedBody: watchdog → supervisor
+    agreed = 56,        // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed_state.h)
+    in_force = 57,      // InForceBody, supervisor → watchdog: sent when either of its revisions has changed
+    propose = 58,       // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
+    proposed = 59,      // ProposedBody: watchdog → supervisor
     ask_leader = 60,    // PeerRequestBody and an optional text: a request on its way to the leader's supervisor
     leader_answer = 61, // PeerAnswerBody and an optional text: the reply to ask_leader
     // DistantCancelBody: a cancel request whose key matches no session of this instance. It travels worker → supervisor

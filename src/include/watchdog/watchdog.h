@@ -18,7 +18,7 @@ struct WatchdogContext {
     SharedState *shared;        // the segment, mapped before the fork; outlives the process
     std::vector<int> listeners; // sockets on which peers connect; open as long as the process lives
     UniqueFd control;           // socketpair to the supervisor
-    int wakeup = -1;            // readable when a worker wakes this process; see common/bell.h
+    int wakeup = -1;            // readable when a worker wakes this process; see common/descriptors.h
     std::vector<int> worker_wakeups = {};
 };
 

@@ -108,8 +108,6 @@ bool is_own(const HardwareAddress &address) {
 
 } // namespace
 
-// ---- Netlink ----
-
 // ---- Addresses of devices (rtnetlink(7)) ----
 
 namespace {

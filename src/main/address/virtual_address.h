@@ -69,8 +69,8 @@ Status check_virtual_address(const Config &config);
 std::optional<PeerAddress> virtual_address_in(const Config &config);
 
 // ---- The leader's commands ----
-// Runs the operator's commands for a change of leadership: if_up_cmd, arping_cmd and
-// wd_escalation_command when this pgbalancer gains it; if_down_cmd and wd_de_escalation_command when it loses it.
+// The operator's commands for a change of leadership: if_up_cmd, arping_cmd and wd_escalation_command when this
+// pgbalancer gains it; if_down_cmd and wd_de_escalation_command when it loses it.
 //
 // A helper process (HelperProcess) runs the commands in turn, and lives as long as this instance is the leader. It
 // undoes their effect when it is dismissed, when the lease ends, or when the supervisor dies. If the helper itself is
@@ -83,7 +83,7 @@ struct LeaderCommands {
     std::string gained;
     std::string lost;
     std::string address;     // delegate_ip; empty = no virtual address
-    std::string marker_file; // marker file; exists from before add_address runs until the address is removed
+    std::string marker_file; // exists from before add_address runs until the address is removed
 
     static LeaderCommands from(const Config &config);
     // Returns true if the marker file exists: add_address may have added an address that was not removed yet.

@@ -2,7 +2,7 @@
 //
 // The inputs are health reports, operators' requests and the results of operations. node_policy decides, and the result
 // is published in shared memory with an epoch number, a log line and a history event. Some decisions depend on time:
-// after any change, the caller must ask next_check() and call look() at that time. Supervisor only.
+// after any change, the caller must call check() at the time that next_check() returns. Supervisor only.
 #pragma once
 
 #include "common/clock.h"
@@ -73,7 +73,7 @@ class NodeTable {
     // Applies the new observation that health has published for this node.
     bool observe(int index);
     // Returns true if another node also claims to be a primary, and is not yet marked as diverged. Checking the current
-    // primary soon settles the doubt.
+    // primary soon shows whether both run as primaries.
     bool has_rival_primary() const;
     // Called when every node has been checked, or has had enough time to answer. Until then no primary is chosen,
     // because a node that has not answered yet may have newer data. The exceptions are a single node, and a

@@ -26,7 +26,6 @@ namespace pgbalancer {
 //
 // The file is JSON in work_dir, and is replaced whole. It names nodes by number, because their indexes in the node
 // table may differ at the next start. An invalid file causes only a warning, and the service starts without it.
-// Supervisor only.
 
 struct SavedState {
     SavedNodes nodes;
@@ -93,7 +92,7 @@ struct ClusterState {
     uint64_t last_schedule = 0;       // the highest schedule number ever assigned
     int64_t maintenance_since_us = 0; // 0 = off, here and in the next field
     int64_t paused_since_us = 0;
-    std::string parameters; // the parameters changed by request, see config/overrides.h
+    std::string parameters; // the parameters changed by request, see config/config_loader.h
 };
 
 using NamedTexts = std::map<std::string, std::string, std::less<>>;

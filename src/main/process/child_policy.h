@@ -39,7 +39,7 @@ inline bool is_quick_death(std::chrono::nanoseconds lifetime) { return lifetime 
 inline SpawnDecision decide_spawn(const ChildExit &end) {
     constexpr std::chrono::milliseconds kFirstDelay{100};
     constexpr std::chrono::milliseconds kLongestDelay{5000};
-    // Give up after this many quick deaths during startup. The service has no clients yet that would gain from retries.
+    // Give up after this many early exits during startup. The service has no clients yet that would gain from retries.
     constexpr int kQuickDeathsAtStart = 5;
     if (end.clients_need_it && WIFEXITED(end.wait_status) && WEXITSTATUS(end.wait_status) == kExitDoNotRestart) {
         if (!end.service_ready || end.needed_to_serve) {
@@ -50,7 +50,7 @@ inline SpawnDecision decide_spawn(const ChildExit &end) {
     if (!end.service_ready && end.clients_need_it && end.quick_deaths >= kQuickDeathsAtStart) {
         return {.action = SpawnAction::stop_service, .exit_code = 1};
     }
-    // After the first quick death the child is replaced at once. From the second on, the delay doubles each time.
+    // After the first early exit the child is replaced at once. From the second on, the delay doubles each time.
     if (end.quick_deaths <= 1) {
         return {.action = SpawnAction::replace, .delay = {}};
     }
@@ -113,7 +113,7 @@ struct ShutdownView {
     int others = 0;
     bool others_stopping = false;
     bool operation = false;               // a cluster operation, or the process of the leader's commands, is running
-    std::chrono::nanoseconds in_phase{0}; // time since the mode was set, the leave began, or the others were told
+    std::chrono::nanoseconds in_phase{0}; // time since the mode was set, the leave began, or stop_others began
     Leave leave = Leave::none;
 };
 
