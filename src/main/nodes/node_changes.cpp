@@ -38,6 +38,9 @@ std::string cause_of(StreamingProblem hindrance) {
 } // namespace
 
 // ---- Operations ----
+//
+// An operation of another pgbalancer may concern a node that this configuration lacks. Its index is -1, and nothing
+// changes here.
 
 // Sets a node's status and role, and discards the health checks that began before now.
 void NodeTable::set_view(int index, NodeView view) {
@@ -49,6 +52,9 @@ void NodeTable::set_view(int index, NodeView view) {
 }
 
 void NodeTable::promote(int index, int former) {
+    if (index < 0) {
+        return;
+    }
     set_view(index, {.status = NodeStatus::up, .role = NodeRole::primary});
     at(index).admin_state = AdminState::in_service;
     at(index).diverged = false;
@@ -65,6 +71,9 @@ void NodeTable::promote(int index, int former) {
 }
 
 void NodeTable::recovered(int index) {
+    if (index < 0) {
+        return;
+    }
     at(index).steady_at = 0ns;
     at(index).losses = 0;
     update_status();
@@ -72,6 +81,9 @@ void NodeTable::recovered(int index) {
 
 // Takes the node out of use only if it is in service, so that the end of the restart never undoes an operator's detach.
 void NodeTable::begin_restart(int index) {
+    if (index < 0) {
+        return;
+    }
     Node &node = at(index);
     if (node.admin_state == AdminState::in_service) {
         node.admin_state = AdminState::restarting;
@@ -81,10 +93,10 @@ void NodeTable::begin_restart(int index) {
 }
 
 void NodeTable::end_restart(int index, bool restarted) {
-    Node &node = at(index);
-    if (node.admin_state != AdminState::restarting) {
+    if (index < 0 || at(index).admin_state != AdminState::restarting) {
         return;
     }
+    Node &node = at(index);
     node.admin_state = AdminState::in_service;
     if (restarted) {
         set_view(index, {.status = NodeStatus::up, .role = NodeRole::standby});
