@@ -131,7 +131,7 @@ NextCheck ClusterOperations::check() {
         due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
     }
     if (running() && restarts_primary()) {
-        return std::nullopt; // look() runs again when the restart ends
+        return std::nullopt; // check() runs again when the restart ends
     }
     const bool now = due && monotonic_now() >= *due;
     if (maintenance) {
@@ -144,7 +144,7 @@ NextCheck ClusterOperations::check() {
     withheld_ = false;
     recovery_withheld_ = false;
     if (running()) {
-        // look() runs again when the operation ends. A due failover cancels a recovery, which may take hours and has
+        // check() runs again when the operation ends. A due failover cancels a recovery, which may take hours and has
         // lost its source, and the restart of a standby, which may be needed now. It waits for a restart that was
         // requested after the loss, because that may make the failover possible.
         if (moves_primary() || (operation_.kind == OperationKind::restart && began_without_primary_)) {
@@ -221,10 +221,10 @@ NextCheck ClusterOperations::check_auto_recovery() {
            parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
     const StartResult begun = recover(decision.node, false);
     if (begun.code == AnswerCode::begun) {
-        return std::nullopt; // look() runs again when the recovery ends
+        return std::nullopt; // check() runs again when the recovery ends
     }
     log_at(LogLevel::error, "auto_recovery: {}", begun.message);
-    return monotonic_now(); // look again at once, which starts the pause before the next attempt
+    return monotonic_now(); // check again at once, which starts the pause before the next attempt
 }
 
 void ClusterOperations::log_withheld_recovery() {
@@ -491,23 +491,37 @@ void ClusterOperations::apply_hold(bool on) {
         }
         return;
     }
-    if (on == (held_since_ > 0ns)) {
-        return;
-    }
-    shared_.set_hold(hold_reason(operation_.kind), on);
-    if (on) {
+    set_holds(on ? uint64_t{hold_reason(operation_.kind)} : 0);
+    if (!on) {
+        record_hold_time();
+    } else if (held_since_ == 0ns) {
         held_since_ = monotonic_now();
-        return;
     }
-    operation_.hold_us = microseconds(monotonic_now() - held_since_);
-    held_since_ = 0ns;
-    shared_.publish_operation(operation_);
+}
+
+// Makes `reasons` the only holds of operations. A new hold begins before an old one ends, so no session slips through.
+void ClusterOperations::set_holds(uint64_t reasons) {
+    for (const bool on : {true, false}) {
+        for (const HoldReason reason : kOperationHolds) {
+            if (((reasons & reason) != 0) == on && ((shared_.hold() & reason) != 0) != on) {
+                shared_.set_hold(reason, on);
+            }
+        }
+    }
+}
+
+void ClusterOperations::record_hold_time() {
+    if (held_since_ > 0ns) {
+        operation_.hold_us = microseconds(monotonic_now() - std::exchange(held_since_, 0ns));
+        shared_.publish_operation(operation_);
+    }
 }
 
 // ---- The end of an operation ----
 
 void ClusterOperations::finish(OperationState state, std::string_view message) {
     hold(false);
+    record_hold_time(); // with other pgbalancers, the release may not be agreed yet
     operation_.state = state;
     operation_.ended_us = wall_now_us();
     operation_.message.set(shortened(message, operation_.message.kMaxBytes));
@@ -695,12 +709,7 @@ void ClusterOperations::apply_agreed(const AgreedOperation &before) {
     if (restarts) {
         parts_.nodes.begin_restart(published.node);
     }
-    for (const HoldReason reason : kOperationHolds) {
-        const bool on = (record_.hold & reason) != 0 && !restarts;
-        if (((shared_.hold() & reason) != 0) != on) {
-            shared_.set_hold(reason, on);
-        }
-    }
+    set_holds(restarts ? 0 : record_.hold);
 }
 
 // ---- On the leader ----
@@ -715,14 +724,9 @@ void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
     }
     agreed_promise_ = agreed.promised;
     check_promotion();
-    if (agreed.hold != 0 || record_.hold != 0) {
-        return;
-    }
-    apply_hold(false);
-    for (const HoldReason reason : kOperationHolds) { // also release holds that an earlier leader began
-        if ((shared_.hold() & reason) != 0) {
-            shared_.set_hold(reason, false);
-        }
+    if (agreed.hold == 0 && record_.hold == 0) {
+        set_holds(0); // also those that an earlier operation or leader began
+        record_hold_time();
     }
 }
 

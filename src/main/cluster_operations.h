@@ -100,7 +100,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
     // promotion. Returns when to call again if nothing changes.
     NextCheck check();
-    // Returns true if `pid` was an operation's process. The caller must then call look().
+    // Returns true if `pid` was an operation's process. The caller must then call check().
     bool reap(pid_t pid, int wait_status);
     // Called when a shutdown begins. No new operation starts afterwards.
     void stop() { stopped_ = true; }
@@ -154,6 +154,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void finish(OperationState state, std::string_view message);
     void hold(bool on);
     void apply_hold(bool on);
+    void set_holds(uint64_t reasons);
+    void record_hold_time();
 
     // With other pgbalancers
     bool decides() const;
@@ -193,7 +195,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool recovery_withheld_ = false;          // auto_recovery would start, but maintenance mode is on
     int former_primary_ = -1;                 // the current primary, or the last one if there is none now
     bool no_candidate_ = false;               // the primary is lost, and no standby can be promoted
-    bool in_maintenance_ = false;             // maintenance mode at the last look()
+    bool in_maintenance_ = false;             // maintenance mode at the last check()
     bool began_without_primary_ = false;      // there was no primary when the last operation began
     bool withheld_ = false;                   // a failover is due, but maintenance mode is on
     std::chrono::nanoseconds leads_since_{0}; // when this instance became the leader; 0 = it is not the leader
