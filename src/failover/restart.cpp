@@ -5,7 +5,9 @@
 #include "pgclient/server_text.h"
 #include "shm/names.h"
 
+#include <algorithm>
 #include <optional>
+#include <thread>
 
 namespace pgbalancer {
 
@@ -37,6 +39,9 @@ constexpr std::chrono::milliseconds kFirstAnswerTime = 100ms;
 constexpr auto kBeginTime = 5s;
 // A worker may still start a transaction on the standby until the current turn of its event loop ends.
 constexpr auto kTurnTime = 25ms;
+// The time that the pgbalancers get to take a standby out of use, even if switchover_drain_timeout is shorter.
+constexpr std::chrono::milliseconds kTakeOutTime = 2s;
+constexpr int kHoldPercent = 30; // the progress that is reported with the hold
 
 constexpr const char *kFactsQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('server_version_num'), "
@@ -90,8 +95,8 @@ class Restart {
     }
 
     int hold_and_restart() {
-        op_.reporter.hold(30, "waiting for transactions to end");
-        if (!await_idle() && !op_.force) {
+        op_.reporter.hold(kHoldPercent, "waiting for transactions to end");
+        if (const bool idle = is_primary_ ? await_idle_primary() : await_idle_standby(); !idle && !op_.force) {
             return op_.reporter.fail(fmt::format(
                 "not restarted: transactions on {} did not end within switchover_drain_timeout", op_.name(node_)));
         }
@@ -135,21 +140,31 @@ class Restart {
         return obstacle_of(problems, node_, kHindersRestart);
     }
 
-    bool await_idle() {
-        const auto began = monotonic_now();
-        // The standby gets no new reads here, and the other pgbalancers have finished their reads on it.
-        const auto is_drained_elsewhere = [&] {
-            NodeSnapshot node;
-            return op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.all_comply();
-        };
-        const auto idle = [&] {
-            return is_primary_ ? (op_.shared.hold() & kHoldRestart) != 0 && op_.shared.all_held()
-                               : monotonic_now() - began >= kTurnTime && is_drained_elsewhere() &&
-                                     op_.shared.leases(node_).none();
-        };
+    bool await_idle_primary() {
+        const auto is_held = [&] { return (op_.shared.hold() & kHoldRestart) != 0 && op_.shared.all_held(); };
+        return await(is_held, op_.config.switchover_drain_timeout, kRestartPoll);
+    }
+
+    // Returns true if the standby gets no new reads here, and the other pgbalancers have finished their reads on it.
+    bool is_taken_out_everywhere() const {
+        // The supervisor publishes the progress after it has begun the hold. Until then, all_comply() means nothing.
+        Operation published;
+        NodeSnapshot node;
+        return op_.shared.read_operation(op_.operation.id, published) && published.percent >= kHoldPercent &&
+               op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.all_comply();
+    }
+
+    bool await_idle_standby() {
+        const std::chrono::milliseconds timeout = op_.config.switchover_drain_timeout;
+        const auto deadline = monotonic_now() + timeout;
+        if (!await([&] { return is_taken_out_everywhere(); }, std::max(timeout, kTakeOutTime), kRestartPoll)) {
+            return false;
+        }
+        std::this_thread::sleep_for(kTurnTime);
+        const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(deadline - monotonic_now());
         // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
-        return await(idle, op_.config.switchover_drain_timeout, kRestartPoll) ||
-               (!is_primary_ && is_drained_elsewhere() && op_.shared.leases(node_).active == 0);
+        return await([&] { return op_.shared.leases(node_).none(); }, left, kRestartPoll) ||
+               op_.shared.leases(node_).active == 0;
     }
 
     int restart() {

@@ -23,6 +23,8 @@ constexpr auto kLeaderChangeInterval = 200ms;
 // Polling for compliance starts fast, because all pgbalancers wait for it, and slows down if it takes long.
 constexpr std::chrono::microseconds kFirstPollDelay = 1ms;
 constexpr std::chrono::microseconds kMaxPollDelay = 50ms;
+// A worker may still start a read on a standby that was just taken out of use, until the turn of its event loop ends.
+constexpr auto kWorkerTurnTime = 25ms;
 constexpr auto kProposalRetry = 50ms;
 // After this time a reload counts as applied, so that one slow process cannot keep this instance from following.
 constexpr int64_t kReloadTimeoutUs = 1'000'000;
@@ -196,6 +198,7 @@ void WatchdogClient::on_agreed(const AgreedBody &body, std::string_view text) {
         }
         adopt_decisions();
     }
+    adopted_at_ = monotonic_now();
     synchronize();
 }
 
@@ -312,7 +315,8 @@ void WatchdogClient::adopt_events(const std::vector<AgreedEvent> &events) {
     seen_events_ = events.empty() ? seen_events_ : std::max(seen_events_, events.back().revision);
 }
 
-// Returns the agreed operation, with indexes in the node table instead of node numbers.
+// Returns the agreed operation, with indexes in the node table instead of node numbers. A node that this
+// configuration lacks becomes -1.
 AgreedOperation WatchdogClient::agreed_operation() const {
     AgreedOperation operation = agreed_.state.operation;
     for (int *node : {&operation.published.node, &operation.published.old_primary, &operation.promised}) {
@@ -496,12 +500,15 @@ bool WatchdogClient::is_in_force() {
 bool WatchdogClient::complies() const {
     const AgreedOperation &operation = parts_.operations.record();
     const bool restarts = operation.published.kind == OperationKind::restart && operation.hold != 0 &&
-                          operation.published.node != operation.published.old_primary;
+                          operation.published.node >= 0 && operation.published.node != operation.published.old_primary;
     if (operation.hold == 0 && parts_.nodes.is_draining()) {
         return false; // an unfinished drain delays compliance, but never an operation's hold
     }
-    return ((shared_.hold() & kHoldReasons) == 0 || shared_.workers_held()) &&
-           (!restarts || shared_.leases(operation.published.node).active == 0);
+    if (restarts &&
+        (monotonic_now() - adopted_at_ < kWorkerTurnTime || shared_.leases(operation.published.node).active != 0)) {
+        return false;
+    }
+    return (shared_.hold() & kHoldReasons) == 0 || shared_.workers_held();
 }
 
 // Publishes what this instance could not apply. This must precede the report of the applied revision, so that the peers

@@ -131,7 +131,7 @@ class LeaderRequests {
 
 // ---- Changes of leader ----
 
-// Describes the change of leader since the last call, if any. Having no leader is reported only after kPatience. Pure.
+// Describes the change of leader since the last call, if any. Having no leader is reported only after kDelay. Pure.
 class LeadershipChange {
   public:
     static constexpr std::chrono::microseconds kDelay{3000000};
@@ -270,6 +270,7 @@ class WatchdogClient {
     TimerEvent leader_timer_; // polls: no message announces that a peer has lost a node, or that the lease has ended
 
     InForceBody reported_{};
+    std::chrono::nanoseconds adopted_at_{0}; // when the latest agreed state was adopted
     std::string published_gap_;
     int64_t reloading_since_us_ = 0;
     std::chrono::microseconds poll_delay_{0};

@@ -143,6 +143,14 @@ def test_a_restart_of_a_standby_waits_for_the_reads_of_all(moving, guards):
     assert await_outcome(peers.balancers[leader], "restart", 2).startswith("succeeded")
 
 
+def test_an_idle_standby_needs_no_time_to_drain(moving, guards):
+    peers = guards(**restarting(moving), switchover_drain_timeout="0")
+    leader = peers.balancers[peers.await_leader()]
+    await_writes(leader)
+    assert leader.command("ctl", "restart", "1").returncode == 0
+    assert await_outcome(leader, "restart").startswith("succeeded")
+
+
 def test_the_leader_is_lost_with_the_primary(moving, guards):
     peers = guards()
     leader = peers.await_leader()

@@ -135,6 +135,12 @@ def test_a_transaction_that_does_not_end(moving, guard):
     assert writes(balancer)
 
 
+def test_an_idle_standby_needs_no_time_to_drain(moving, guard):
+    balancer = guard(**restarting(moving), switchover_drain_timeout="0")
+    ctl(balancer, "restart", "1")
+    assert await_outcome(balancer, "restart").startswith("succeeded")
+
+
 def scheduled(balancer) -> list[list[str]]:
     """Number, operation and node of what is to be done later, the next first."""
     return [line.split()[:3] for line in ctl(balancer, "schedules").splitlines()[1:]]

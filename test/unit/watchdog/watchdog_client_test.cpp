@@ -11,6 +11,7 @@
 #include <cstring>
 #include <deque>
 #include <limits>
+#include <sys/wait.h>
 
 #include "unit/test.h"
 
@@ -122,6 +123,17 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
         while (!proposals.empty()) {
             commit();
         }
+    }
+
+    // Commits the operation that was just begun, and reaps its process, which fails because work_dir does not exist.
+    bool run_operation() {
+        client.after_turn();
+        while (!proposals.empty()) {
+            commit();
+        }
+        int status = 0;
+        const pid_t pid = wait(&status);
+        return operations.reap(pid, status);
     }
 
     void pause(int64_t since_us) { requests.adopt(since_us, shared.maintenance_since_us()); }
@@ -270,6 +282,76 @@ TEST(a_restart_counts_the_proposed_primary_as_the_primary) {
     assert_true(begun.code == AnswerCode::begun);
     assert_int_equal(here.nodes.primary(), -1);
     assert_int_equal(here.operations.record().published.old_primary, 0);
+}
+
+// Returns a state in which pgbalancer 0 runs an operation on the node with this number.
+ClusterState state_with_operation(OperationKind kind, int node) {
+    ClusterState state = state_of_the_peers();
+    state.operation.peer = 0;
+    state.operation.published.id = 1;
+    state.operation.published.kind = kind;
+    state.operation.published.node = node;
+    state.operation.published.old_primary = 0;
+    state.operation.hold = kind == OperationKind::restart ? uint64_t{kHoldRestart} : 0;
+    return state;
+}
+
+TEST(an_operation_on_a_node_that_is_missing_here_changes_no_node) {
+    const int missing = 7;
+    for (const OperationKind kind : {OperationKind::restart, OperationKind::recovery}) {
+        for (const int primary : {0, missing}) {
+            for (const bool takes_over : {false, true}) {
+                Instance here;
+                ClusterState state = state_with_operation(kind, missing);
+                state.operation.published.old_primary = primary;
+                here.agree(state, false);
+                const std::string before = here.nodes.description();
+                if (!takes_over) {
+                    state.operation.promoted = kind == OperationKind::restart && primary == missing;
+                    state.operation.hold = 0;
+                    state.operation.published.state = OperationState::succeeded;
+                }
+                here.agree(state, takes_over);
+                assert_true(here.nodes.description() == before);
+                assert_true(here.operations.record().published.state != OperationState::running);
+            }
+        }
+    }
+}
+
+// A worker may still start a read on the standby in the current turn of its loop.
+TEST(a_follower_does_not_confirm_the_restart_of_a_standby_at_once) {
+    Instance here;
+    const auto began = monotonic_now();
+    here.agree(state_with_operation(OperationKind::restart, 2), false);
+    while (here.in_force.complied == 0 && monotonic_now() - began < 10s) {
+        (void)here.loop.turn();
+    }
+    assert_true(monotonic_now() - began >= 25ms);
+    assert_int_equal(here.in_force.complied, here.agreed.revision());
+}
+
+TEST(an_operation_that_ends_before_its_release_is_agreed_reports_its_hold) {
+    Instance here;
+    here.lead(state_of_the_peers());
+    (void)here.operations.promote(-1, true);
+    assert_true(here.run_operation());
+    assert_true((here.shared.hold() & kHoldReasons) == kHoldFailover);
+    assert_true(here.operations.record().published.hold_us > 0);
+}
+
+TEST(an_earlier_hold_does_not_keep_a_failover_from_holding) {
+    Instance here;
+    here.config.restart_command = "true";
+    here.lead(state_of_the_peers());
+    (void)here.operations.promote(-1, true);
+    assert_true(here.run_operation());
+    // The restart of a standby begins before the release of the failover's hold is agreed.
+    (void)here.operations.restart({.node = 1, .force = false, .conditions = {}, .patience = 1s});
+    assert_true(here.run_operation());
+    assert_int_equal(here.shared.hold() & kHoldReasons, 0);
+    (void)here.operations.promote(-1, true);
+    assert_int_equal(here.shared.hold() & kHoldReasons, kHoldFailover);
 }
 
 TEST(a_majority_must_find_a_node_lost) {
