@@ -70,7 +70,7 @@ class AuthenticatorProcess final : private ControlLoop {
     }
 
     void on_reload(ConfigLoad load) override {
-        context_.config = reloadable_part(context_.config, *load.config);
+        context_.config = config_after_reload(context_.config, *load.config);
         reconfigure_log(context_.config);
         (void)context_.control.send(ControlType::reload_done);
     }

@@ -164,7 +164,7 @@ class LdapConversation {
   public:
     LdapConversation(std::string uri, std::chrono::milliseconds timeout) : uri_(std::move(uri)), timeout_(timeout) {}
 
-    PasswordCheckResult ask(const LdapRule &rule, const PasswordCheckRequest &request) {
+    PasswordCheckResult authenticate(const LdapRule &rule, const PasswordCheckRequest &request) {
         if (!connect(rule)) {
             return refuse();
         }
@@ -418,7 +418,7 @@ PasswordCheckResult check_with_ldap(const LdapRule &rule, const PasswordCheckReq
     PasswordCheckResult answer;
     for (const std::string &uri : *uris) {
         LdapConversation conversation(uri, each);
-        answer = conversation.ask(rule, request);
+        answer = conversation.authenticate(rule, request);
         if (answer.accepted || !conversation.was_unreachable()) {
             break;
         }

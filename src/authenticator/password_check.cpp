@@ -70,7 +70,7 @@ template <class Rule, class Do> void each_field_of_ldap(Rule &rule, Do &&with) {
     with(rule.bind_dn), with(rule.bind_password), with(rule.attribute), with(rule.filter);
 }
 
-template <class Question, class Do> void each_field(Question &request, Do &&with) {
+template <class Request, class Do> void each_field(Request &request, Do &&with) {
     if (auto *pam = std::get_if<PamRule>(&request.rule)) {
         with(pam->service), with(pam->uses_host_name);
     } else {

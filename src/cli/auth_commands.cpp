@@ -136,7 +136,7 @@ Status write_entry(const std::string &path, const Config &config, const std::str
     if (!entry) {
         return entry.error();
     }
-    SecretText text(file->has_mark ? "\xef\xbb\xbf" : "");
+    SecretText text(file->has_byte_order_mark ? "\xef\xbb\xbf" : "");
     text.append(entry->view());
     Status replaced = replace_edited_file(path, text.view());
     if (replaced && is_new) {
@@ -242,7 +242,7 @@ int run_hba_test(const CommandLine &line) {
         fprintf(stderr, "pool_hba_file is not set: client_auth_method applies to all clients\n");
         return kExitNotTested;
     }
-    (void)forget_libpq_environment();
+    (void)clear_libpq_environment();
     const auto verdict = find_hba_line(*config, *client);
     if (!verdict) {
         fprintf(stderr, "%s\n", verdict.error().message.c_str());

@@ -122,7 +122,7 @@ bool try_logins(const Config &config) {
         const std::string node = configured_node_label(backend);
         for (const RequiredLogin &needed : required_logins(config, backend)) {
             const LoginTestResult result = try_login(config, backend, needed, kLoginTimeout);
-            if (result.is_silent) {
+            if (result.accepts_no_logins) {
                 fprintf(stderr, "%s cannot be reached: %s\n", node.c_str(), result.reason.c_str());
                 all_work = false;
                 break;
@@ -182,7 +182,7 @@ bool is_service_account(const Config &config) {
 class ClusterCheck {
   public:
     explicit ClusterCheck(const Config &config)
-        : config_(config), cluster_{.config = config}, environment_(forget_libpq_environment()) {
+        : config_(config), cluster_{.config = config}, environment_(clear_libpq_environment()) {
         // Do not pass libpq's variables to the commands, because the service does not have the user's settings.
         std::erase_if(environment_, [](const auto &variable) {
             return !variable.first.starts_with("PGBALANCER_") && !variable.first.starts_with("PG_");
@@ -231,11 +231,11 @@ class ClusterCheck {
             return;
         }
         state.answers = read_answers(*rows);
-        state.role = role_in(state.answers);
+        state.role = reported_role(state.answers);
         state.present = true;
-        if (const auto portrait = inspect_server(link)) {
-            facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(portrait->cluster));
-            facts.timeline = portrait->timeline;
+        if (const auto server_info = inspect_server(link)) {
+            facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(server_info->cluster));
+            facts.timeline = server_info->timeline;
         }
         if (const auto conninfo = link.query("SHOW primary_conninfo")) {
             facts.conninfo = conninfo->front().front();
@@ -384,7 +384,7 @@ class ClusterCheck {
 
 // Runs the check in the child. Writes each finding as '!' (if it `prevents`) or ' ', then its text and a zero byte.
 [[noreturn]] void write_findings_as(const ServiceOwner &owner, const Config &config, int output) {
-    if (chdir("/") != 0 || (geteuid() != owner.user && !become_account(owner.user, owner.group, false))) {
+    if (chdir("/") != 0 || (geteuid() != owner.user && !switch_user(owner.user, owner.group, false))) {
         _exit(1);
     }
     drop_file_capabilities();
@@ -400,7 +400,7 @@ std::string configured_node_label(const BackendConfig &backend) {
     return fmt::format("node {} ({})", backend.id, host_and_port(backend.hostname, backend.port));
 }
 
-bool are_named_files_usable(Config config) {
+bool check_configured_files(Config config) {
     if (!succeeded(read_ssl_passphrase(config))) {
         return false;
     }
@@ -473,8 +473,8 @@ std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Co
 
 int run_check(const CommandLine &line) {
     const auto config = load_configuration(line).config;
-    if (!config || !succeeded(become_service_account(*config, AccountFor::check)) || !are_named_files_usable(*config) ||
-        !succeeded(check_virtual_address(*config))) {
+    if (!config || !succeeded(become_service_account(*config, AccountPurpose::check)) ||
+        !check_configured_files(*config) || !succeeded(check_virtual_address(*config))) {
         return kExitDoNotRestart;
     }
     const std::vector<std::string> problems = find_setup_problems(*config);

@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 // Prints the problems with the keys, certificates and other files that the configuration names. Returns false if any
 // of them is an error.
-bool are_named_files_usable(Config config);
+bool check_configured_files(Config config);
 
 // Returns the problems found in pool_passwd, certificates and directories, with this process's rights. Contacts no
 // server.

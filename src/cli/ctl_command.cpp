@@ -112,7 +112,7 @@ OptionHandler store_ctl_seconds(std::string_view option, CtlRequest &request) {
             request.wait = std::chrono::seconds(*seconds);
         } else {
             request.body.seconds = *seconds;
-            request.body.patient = option == "drain";
+            request.body.wait_until_detached = option == "drain";
         }
         return Ok{};
     };

@@ -128,14 +128,14 @@ std::string name_of(const ServerAddress &server) { return host_and_port(server.h
 
 // Returns advice on how to make an unreachable standby reachable.
 std::string unreachable_standby_hint(const UnreachableStandby &standby, const ServerAddress &primary) {
-    if (const auto admission = hba_advice(standby.place, standby.reason)) {
+    if (const auto admission = hba_advice(standby.address, standby.reason)) {
         return *admission + "\n    Then run \"pgbalancer init\" again";
     }
     if (find_sqlstate(standby.reason) == "28P01") {
         return "the standby has not replayed the new roles yet. Run \"pgbalancer init\" again when it has caught up";
     }
     return fmt::format("{}. Give the standby's host and port: pgbalancer init postgresql://{},{}:PORT", standby.reason,
-                       name_of(primary), standby.place.host);
+                       name_of(primary), standby.address.host);
 }
 
 ServerAddress backend_address(const BackendConfig &backend) { return {.host = backend.hostname, .port = backend.port}; }
@@ -184,7 +184,7 @@ class InitCommand {
     void report_unreachable_servers();
     void report_remaining_work();
     void report_unreadable_files();
-    std::vector<ConfigSection> parts() const;
+    std::vector<ConfigSection> sections() const;
     Result<BlockingConnection> connect_as_admin(const ServerAddress &server) const;
     bool may_create_superuser() const;
     bool wants_commands() const;
@@ -195,7 +195,7 @@ class InitCommand {
     std::string api_secret_;
     ServiceStarter starter_ = ServiceStarter::none;
     ServiceOwner owner_;
-    ExistingConfig present_;
+    ExistingConfig existing_;
     InspectedCluster cluster_;
     std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
@@ -286,12 +286,12 @@ Status InitCommand::read_existing_config() {
     if (!present) {
         return present.error();
     }
-    present_ = std::move(*present);
+    existing_ = std::move(*present);
     // Keep the role names from an earlier run, which may have had another --role.
-    const std::string &former = present_.config.health_check_user;
-    own_.user = !former.empty() && present_.config.cluster_admin_user == former + "_admin" ? former : own_.user;
+    const std::string &former = existing_.config.health_check_user;
+    own_.user = !former.empty() && existing_.config.cluster_admin_user == former + "_admin" ? former : own_.user;
     starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::none;
-    auto owner = find_service_owner(present_.config.work_dir);
+    auto owner = find_service_owner(existing_.config.work_dir);
     if (!owner) {
         return owner.error();
     }
@@ -300,17 +300,18 @@ Status InitCommand::read_existing_config() {
 }
 
 Status InitCommand::examine_cluster() {
-    InitLogin login(options_.conninfo.empty() ? configured_login(present_.config) : options_.conninfo, prompt_password);
+    InitLogin login(options_.conninfo.empty() ? configured_login(existing_.config) : options_.conninfo,
+                    prompt_password);
     if (Status good = login.check(); !good) {
         return good;
     }
-    auto cluster = inspect_cluster(login, present_.config);
+    auto cluster = inspect_cluster(login, existing_.config);
     if (!cluster) {
         return cluster.error();
     }
     cluster_ = std::move(*cluster);
     own_.database = cluster_.primary.database();
-    if (!present_.sets("health_check_password")) {
+    if (!existing_.sets("health_check_password")) {
         own_.user = role_name_unused_by_standbys(cluster_.primary, own_.user);
     }
     tls_ = login.tls();
@@ -332,7 +333,7 @@ Status InitCommand::use_named_servers() {
             return Error{"--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2"};
         }
         const auto same = [&](const ServerAddress &other) { return is_same_server(server, other); };
-        const BackendConfig *node = node_at(present_.config, server);
+        const BackendConfig *node = node_at(existing_.config, server);
         if (std::ranges::none_of(cluster_.members, same, &ServerInfo::address)) {
             cluster_.members.emplace_back().address = node != nullptr ? backend_address(*node) : server;
             cluster_.members.back().login_is_superuser = true;
@@ -345,56 +346,56 @@ bool InitCommand::may_create_superuser() const { return cluster_.members.front()
 
 // Returns true if the server commands should be configured. That needs the data directories, read by a superuser.
 bool InitCommand::wants_commands() const {
-    return manages_servers(present_, cluster_.manager) && may_create_superuser() &&
+    return manages_servers(existing_, cluster_.manager) && may_create_superuser() &&
            !cluster_.members.front().data_directory.empty();
 }
 
-std::vector<ConfigSection> InitCommand::parts() const {
-    const bool has_directories = is_default_config_file(config_file_) || present_.sets("work_dir");
-    std::vector<ConfigSection> parts{
-        draft_nodes(present_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
-        draft_logins(present_, own_, cluster_.manager.empty() && may_create_superuser()),
+std::vector<ConfigSection> InitCommand::sections() const {
+    const bool has_directories = is_default_config_file(config_file_) || existing_.sets("work_dir");
+    std::vector<ConfigSection> sections{
+        draft_nodes(existing_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
+        draft_logins(existing_, own_, cluster_.manager.empty() && may_create_superuser()),
         draft_server_tls(tls_),
-        draft_clients(present_, own_, cluster_.passwords),
-        draft_api(present_, has_directories ? present_.config.work_dir : "state", api_secret_),
+        draft_clients(existing_, own_, cluster_.passwords),
+        draft_api(existing_, has_directories ? existing_.config.work_dir : "state", api_secret_),
     };
     if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
-        parts.push_back(draft_commands(present_, server_program_path()));
+        sections.push_back(draft_commands(existing_, server_program_path()));
     }
     if (!options_.listen.empty()) {
-        parts.push_back({.comment = "The addresses on which pgbalancer accepts clients.",
-                         .settings = {{"listen_addresses", options_.listen}}});
+        sections.push_back({.comment = "The addresses on which pgbalancer accepts clients.",
+                            .settings = {{"listen_addresses", options_.listen}}});
     }
     if (!has_directories) {
-        parts.push_back(draft_state_paths());
+        sections.push_back(draft_state_paths());
     }
     if (starter_ == ServiceStarter::none && geteuid() == 0) {
-        parts.push_back({.comment = "The account that pgbalancer switches to when root starts it.",
-                         .settings = {{"pgbalancer_user", owner_.name}}});
+        sections.push_back({.comment = "The account that pgbalancer switches to when root starts it.",
+                            .settings = {{"pgbalancer_user", owner_.name}}});
     }
     // A running pgbalancer occupies its own ports. The default pid file is another pgbalancer's if this one is new.
-    if (!has_directories || !is_running(present_.config)) {
-        parts.push_back(draft_free_ports(present_));
-        parts.push_back(draft_sockets(present_, owner_));
+    if (!has_directories || !is_running(existing_.config)) {
+        sections.push_back(draft_free_ports(existing_));
+        sections.push_back(draft_sockets(existing_, owner_));
     }
-    return parts;
+    return sections;
 }
 
 // Builds text_ and config_. config_ lists the nodes even with backend_discovery, because the later checks need them.
 Status InitCommand::load_draft() {
-    std::vector<ConfigSection> all = parts();
-    auto text = append_sections(present_, all);
+    std::vector<ConfigSection> all = sections();
+    auto text = append_sections(existing_, all);
     if (!text) {
         return text.error();
     }
     config_ = std::move(*load_config_text(*text, config_file_).config);
-    if (present_.sets("backend_discovery")) {
+    if (existing_.sets("backend_discovery")) {
         all.erase(all.begin());
-        text = append_sections(present_, all);
+        text = append_sections(existing_, all);
     } else if (!discovery_.empty()) {
         all.front() = {.comment = "pgbalancer gets the list of servers from Patroni. Patroni chooses the primary.",
                        .settings = {{"backend_discovery", discovery_}}};
-        text = append_sections(present_, all);
+        text = append_sections(existing_, all);
     }
     if (!text) {
         return text.error();
@@ -410,7 +411,7 @@ Status InitCommand::create_roles() {
     }
     const RequiredRoles needs = required_roles(config_, own_);
     const Passwords passwords =
-        present_.sets("health_check_password") ? Passwords::from_configuration : Passwords::newly_generated;
+        existing_.sets("health_check_password") ? Passwords::from_configuration : Passwords::newly_generated;
     if (const Status made = create_or_alter_roles(cluster_.primary, needs, passwords); !made) {
         const char *hint =
             "\nIf you have no superuser login, print the SQL for your administrator: pgbalancer init --print-sql";
@@ -436,35 +437,35 @@ Result<BlockingConnection> InitCommand::connect_as_admin(const ServerAddress &se
 // Matches the configured nodes with the servers that were found, which the configuration may know by other names.
 void InitCommand::match_configured_nodes() {
     std::map<std::string, const BackendConfig *> known; // keyed by ServerInfo::instance
-    for (const BackendConfig &backend : present_.config.backends) {
+    for (const BackendConfig &backend : existing_.config.backends) {
         const ServerAddress address = backend_address(backend);
         const auto link =
             find_unreachable(address) == nullptr ? connect_as_admin(address) : Result<BlockingConnection>(Error{});
-        const auto portrait = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
-        if (!portrait) {
+        const auto server_info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
+        if (!server_info) {
             continue;
         }
-        const auto [first, is_first] = known.emplace(portrait->instance, &backend);
-        const auto member = std::ranges::find(cluster_.members, portrait->instance, &ServerInfo::instance);
+        const auto [first, is_first] = known.emplace(server_info->instance, &backend);
+        const auto member = std::ranges::find(cluster_.members, server_info->instance, &ServerInfo::instance);
         if (!is_first) {
             add_to_do("{} is the same server as {}: remove one of them from {}", configured_node_label(backend),
                       configured_node_label(*first->second), config_file_);
         } else if (member != cluster_.members.end()) {
             member->address = address;
-        } else if (portrait->cluster == cluster_.members.front().cluster && portrait->in_recovery) {
-            cluster_.members.push_back(*portrait);
-        } else if (std::ranges::find(cluster_.former, portrait->instance, &ServerInfo::instance) ==
+        } else if (server_info->cluster == cluster_.members.front().cluster && server_info->in_recovery) {
+            cluster_.members.push_back(*server_info);
+        } else if (std::ranges::find(cluster_.former, server_info->instance, &ServerInfo::instance) ==
                    cluster_.former.end()) {
             add_to_do("{} is not a standby of {}: {}", configured_node_label(backend),
                       name_of(cluster_.members.front().address), recovery_hint(config_, backend));
-            if (portrait->cluster == cluster_.members.front().cluster) {
-                former_nodes_.push_back(*portrait);
+            if (server_info->cluster == cluster_.members.front().cluster) {
+                former_nodes_.push_back(*server_info);
             }
         }
     }
     for (const ServerInfo &former : cluster_.former) {
         const std::string primary = name_of(cluster_.members.front().address);
-        if (const BackendConfig *node = node_at(present_.config, former.address)) {
+        if (const BackendConfig *node = node_at(existing_.config, former.address)) {
             former_nodes_.emplace_back(former).address = backend_address(*node);
             add_to_do("{} is an old primary that has been replaced by {}: {}", configured_node_label(*node), primary,
                       recovery_hint(config_, *node));
@@ -477,8 +478,8 @@ void InitCommand::match_configured_nodes() {
 }
 
 const UnreachableServer *InitCommand::find_unreachable(const ServerAddress &server) const {
-    const auto found = std::ranges::find(cluster_.silent, server, &UnreachableServer::address);
-    return found == cluster_.silent.end() ? nullptr : &*found;
+    const auto found = std::ranges::find(cluster_.unreachable, server, &UnreachableServer::address);
+    return found == cluster_.unreachable.end() ? nullptr : &*found;
 }
 
 void InitCommand::find_standbys() {
@@ -486,12 +487,13 @@ void InitCommand::find_standbys() {
     MemberSearchResult found = find_members(std::move(cluster_.members),
                                             [this](const ServerAddress &server) { return connect_as_admin(server); });
     cluster_.members = std::move(found.members);
-    for (const UnreachableStandby &standby : found.hidden) {
-        add_to_do("the standby \"{}\" at {} could not be reached: {}", standby.name, standby.place.host,
+    for (const UnreachableStandby &standby : found.unreachable) {
+        add_to_do("the standby \"{}\" at {} could not be reached: {}", standby.name, standby.address.host,
                   unreachable_standby_hint(standby, cluster_.members.front().address));
     }
     for (ServerInfo &member : cluster_.members) {
-        member.address = node_at(present_.config, member.address) == nullptr ? fastest_address(member) : member.address;
+        member.address =
+            node_at(existing_.config, member.address) == nullptr ? fastest_address(member) : member.address;
         add_done(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
     }
     if (!new_roles_.empty()) {
@@ -503,7 +505,7 @@ void InitCommand::detect_cluster_manager() {
     if (cluster_.manager.empty()) {
         return;
     }
-    if (cluster_.manager == "Patroni" && !present_.sets("backend_discovery") && !present_.sets("backend_hostname0")) {
+    if (cluster_.manager == "Patroni" && !existing_.sets("backend_discovery") && !existing_.sets("backend_hostname0")) {
         std::vector<std::string> hosts;
         for (const ServerInfo &member : cluster_.members) {
             hosts.push_back(member.address.host);
@@ -512,7 +514,7 @@ void InitCommand::detect_cluster_manager() {
     }
     add_done("Managed by",
              cluster_.manager + ": pgbalancer uses the primary that this tool chooses, and never promotes a standby");
-    if (cluster_.manager == "Patroni" && discovery_.empty() && !present_.sets("backend_discovery")) {
+    if (cluster_.manager == "Patroni" && discovery_.empty() && !existing_.sets("backend_discovery")) {
         add_to_do(
             "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "
             "{} and remove the servers there, so that pgbalancer follows Patroni without delay",
@@ -523,15 +525,15 @@ void InitCommand::detect_cluster_manager() {
 void InitCommand::check_logins() {
     for (const BackendConfig &backend : config_.backends) {
         const ServerAddress server = backend_address(backend);
-        const UnreachableServer *silent = find_unreachable(server);
+        const UnreachableServer *unreachable = find_unreachable(server);
         for (const RequiredLogin &needed : required_logins(config_, backend)) {
-            const LoginTestResult result = silent != nullptr
-                                               ? LoginTestResult{.reason = silent->reason, .is_silent = true}
-                                               : try_login(config_, backend, needed, kInitLoginTimeout);
+            const LoginTestResult result =
+                unreachable != nullptr ? LoginTestResult{.reason = unreachable->reason, .accepts_no_logins = true}
+                                       : try_login(config_, backend, needed, kInitLoginTimeout);
             if (result.verdict == LoginVerdict::accepted) {
                 continue;
             }
-            if (result.is_silent) {
+            if (result.accepts_no_logins) {
                 add_to_do("{} cannot be reached: {}\n    pgbalancer runs without this node, and uses the node when it "
                           "answers as a standby",
                           configured_node_label(backend), result.reason);
@@ -548,7 +550,7 @@ void InitCommand::check_logins() {
 }
 
 void InitCommand::check_operations() {
-    if (wants_commands() && !present_.sets("recovery_command") && config_.recovery_command.empty()) {
+    if (wants_commands() && !existing_.sets("recovery_command") && config_.recovery_command.empty()) {
         add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
                   "\n    Install the program, and run \"pgbalancer init\" again",
                   server_program_path());
@@ -563,11 +565,11 @@ void InitCommand::check_operations() {
 
 // Reports the servers that were named, but were not added to the configuration because they did not answer.
 void InitCommand::report_unreachable_servers() {
-    for (const UnreachableServer &silent : cluster_.silent) {
-        if (node_at(config_, silent.address) == nullptr) {
+    for (const UnreachableServer &unreachable : cluster_.unreachable) {
+        if (node_at(config_, unreachable.address) == nullptr) {
             add_to_do(
                 "{} cannot be reached and was not added: {}\n    Run \"pgbalancer init\" again when the server answers",
-                name_of(silent.address), silent.reason);
+                name_of(unreachable.address), unreachable.reason);
         }
     }
 }
@@ -597,7 +599,7 @@ Status InitCommand::write_files() {
             return made;
         }
     }
-    if (Status written = write_password_files(); !written || text_ == present_.text) {
+    if (Status written = write_password_files(); !written || text_ == existing_.text) {
         return written;
     }
     add_done("Written", config_file_);

@@ -99,7 +99,7 @@ int reload_by_signal(const Config &config) {
 int run_serve(const CommandLine &line, ProcessTitle &title) {
     ConfigLoad load = load_configuration(line);
     // Get the passphrase before becoming a daemon, because the user may have to type it on the terminal.
-    if (!load.config || !succeeded(become_service_account(*load.config, AccountFor::service)) ||
+    if (!load.config || !succeeded(become_service_account(*load.config, AccountPurpose::service)) ||
         !succeeded(read_ssl_passphrase(*load.config))) {
         return kExitDoNotRestart;
     }
@@ -156,9 +156,9 @@ int run_reload(const CommandLine &line) {
     // Skip the file check if this account cannot read root's private keys. The running pgbalancer reports their errors.
     const bool skip_files = !config->pgbalancer_user.empty() && geteuid() != 0;
     // The files are checked with the rights of the running pgbalancer, which owns the pid file.
-    const bool usable = succeeded(become_service_account(*config, AccountFor::command)) &&
+    const bool usable = succeeded(become_service_account(*config, AccountPurpose::command)) &&
                         succeeded(become_owner_of(config->pid_file_name, *config)) &&
-                        (skip_files || are_named_files_usable(*config));
+                        (skip_files || check_configured_files(*config));
     CtlRequest request;
     request.body.kind = RequestKind::reload;
     const int exit_code =

@@ -177,7 +177,7 @@ std::optional<UniqueFd> take_descriptor(int socket) {
     }
 }
 
-Result<UniqueFd> listen_privately(const std::string &path, int backlog) {
+Result<UniqueFd> listen_private_socket(const std::string &path, int backlog) {
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {
         return system_error("could not remove", path);
     }
@@ -194,7 +194,7 @@ Result<UniqueFd> listen_privately(const std::string &path, int backlog) {
     return fd;
 }
 
-Result<UniqueFd> connect_privately(const std::string &path) {
+Result<UniqueFd> connect_private_socket(const std::string &path) {
     UniqueFd fd = new_socket();
     if (!fd || !call_with_address(connect, fd, path)) {
         return system_error("could not connect to", path);
@@ -202,15 +202,15 @@ Result<UniqueFd> connect_privately(const std::string &path) {
     return fd;
 }
 
-bool is_peer_own_account(int fd) {
+bool is_peer_same_user_or_root(int fd) {
     ucred peer{};
     socklen_t size = sizeof peer;
     return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && (peer.uid == 0 || peer.uid == geteuid());
 }
 
-UniqueFd accept_privately(int listener, bool &refused) {
+UniqueFd accept_private_socket(int listener, bool &refused) {
     UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_CLOEXEC | SOCK_NONBLOCK));
-    refused = fd && !is_peer_own_account(fd.get());
+    refused = fd && !is_peer_same_user_or_root(fd.get());
     return refused ? UniqueFd() : std::move(fd);
 }
 

@@ -194,8 +194,8 @@ const std::string *HostNames::find(const PeerAddress &address) {
         std::erase_if(entries_,
                       [now](const auto &entry) { return !entry.second.pending && entry.second.until <= now; });
     }
-    const auto [place, is_new] = entries_.try_emplace(Key{address.family, address.bytes}, Entry{.address = address});
-    Entry &entry = place->second;
+    const auto [position, is_new] = entries_.try_emplace(Key{address.family, address.bytes}, Entry{.address = address});
+    Entry &entry = position->second;
     if (is_new || (!entry.pending && entry.until <= now)) {
         entry.pending = true;
         look_up(entry); // may finish at once

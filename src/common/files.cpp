@@ -68,14 +68,14 @@ Result<EditedFile> read_edited_file(const std::string &path, size_t max_bytes) {
         }
         if (n == 0) {
             const std::string_view own = without_byte_order_mark(text.view());
-            const bool has_mark = own.size() != text.view().size();
+            const bool has_byte_order_mark = own.size() != text.view().size();
             auto lines = as_utf8_lines(own);
-            return EditedFile{.text = lines      ? std::move(*lines)
-                                      : has_mark ? SecretText(own)
-                                                 : std::move(text),
+            return EditedFile{.text = lines                 ? std::move(*lines)
+                                      : has_byte_order_mark ? SecretText(own)
+                                                            : std::move(text),
                               .mode = status.st_mode & 07777,
                               .owner = status.st_uid,
-                              .has_mark = has_mark};
+                              .has_byte_order_mark = has_byte_order_mark};
         }
         text.append({chunk.data(), n < 0 ? 0 : static_cast<size_t>(n)});
     }

@@ -30,9 +30,9 @@ size_t strict_character_size(std::string_view text) {
 
 // Returns the length of the prefix of `text` that needs no JSON escaping. Stops at `max_bytes`, but completes the last
 // character.
-size_t plain_length(std::string_view text, size_t most) {
+size_t plain_length(std::string_view text, size_t max_bytes) {
     size_t length = 0;
-    while (length < std::min(most, text.size())) {
+    while (length < std::min(max_bytes, text.size())) {
         const auto byte = static_cast<unsigned char>(text[length]);
         const bool plain = byte >= 0x20 && byte < 0x80 && byte != '"' && byte != '\\';
         const size_t more = plain ? 1 : byte >= 0x80 ? strict_character_size(text.substr(length)) : 0;
@@ -47,9 +47,9 @@ size_t plain_length(std::string_view text, size_t most) {
 void append_escaped(std::string &out, char c) {
     constexpr std::string_view kNamed = "\"\\\b\f\n\r\t";
     constexpr std::string_view kNames = "\"\\bfnrt";
-    if (const size_t place = kNamed.find(c); place != std::string_view::npos) {
+    if (const size_t index = kNamed.find(c); index != std::string_view::npos) {
         out += '\\';
-        out += kNames[place];
+        out += kNames[index];
     } else if (static_cast<unsigned char>(c) < 0x20) {
         out += c < 0x10 ? "\\u000" : "\\u001";
         out += "0123456789ABCDEF"[c & 15];
@@ -90,8 +90,8 @@ std::string valid_utf8(std::string_view text) {
     return out;
 }
 
-size_t append_json_text(std::string &out, std::string_view text, size_t most) {
-    const size_t end = out.size() + most;
+size_t append_json_text(std::string &out, std::string_view text, size_t max_bytes) {
+    const size_t end = out.size() + max_bytes;
     size_t done = 0;
     while (done < text.size() && out.size() < end) {
         const std::string_view rest = text.substr(done);

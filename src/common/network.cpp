@@ -39,7 +39,7 @@ template <class Address> bool can_bind(Address address, int family) {
 }
 
 constexpr int kBacklog = 65535; // the kernel takes the smaller of this and net.core.somaxconn
-constexpr int kBindAgainMs = 20;
+constexpr int kBindRetryMs = 20;
 
 std::string address_name(const addrinfo &address) {
     char host[NI_MAXHOST];
@@ -214,7 +214,7 @@ bool is_own_name(std::string_view host) {
                        : equals_ignoring_case(host.substr(0, host.find('.')), name.substr(0, name.find('.'))));
 }
 
-std::string own_address_towards(const std::string &host, uint16_t port) {
+std::string local_address_for(const std::string &host, uint16_t port) {
     addrinfo wanted{};
     wanted.ai_socktype = SOCK_DGRAM;
     addrinfo *found = nullptr;
@@ -267,7 +267,7 @@ Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &ad
         }
         int error = bind_tcp(*at, free_bind, listener.fd);
         while (error == EADDRINUSE && monotonic_now() < deadline) {
-            poll(nullptr, 0, kBindAgainMs);
+            poll(nullptr, 0, kBindRetryMs);
             error = bind_tcp(*at, free_bind, listener.fd);
         }
         reason = fmt::format("{}: {}", listener.name, strerror(error));

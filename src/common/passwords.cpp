@@ -114,7 +114,7 @@ Key operator^(const Key &a, const Key &b) {
     return out;
 }
 
-bool same_bytes(std::string_view a, std::string_view b) {
+bool constant_time_equal(std::string_view a, std::string_view b) {
     return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
 }
 

@@ -47,7 +47,7 @@ constexpr size_t kMaxKeyBytes = 1 << 20;
 
 struct RootKey {
     EditedFile file;
-    UniqueFd copy; // the in-memory file whose path private_key_name() returns
+    UniqueFd copy; // the in-memory file whose path readable_key_path() returns
     pid_t copied_by = 0;
 };
 
@@ -95,7 +95,7 @@ void drop_file_capabilities() {
     }
 }
 
-Status become_account(uid_t user, gid_t group, bool network) {
+Status switch_user(uid_t user, gid_t group, bool network) {
     if (capng_get_caps_process() != 0) {
         return system_error("could not read the capabilities of this process");
     }
@@ -158,7 +158,7 @@ Result<EditedFile> read_private_key(const std::string &path) {
     return kept != root_keys().end() ? Result(kept->second.file) : read_edited_file(path, kMaxKeyBytes);
 }
 
-std::string private_key_name(const std::string &path) {
+std::string readable_key_path(const std::string &path) {
     const auto kept = root_keys().find(path);
     if (kept == root_keys().end() || access(path.c_str(), R_OK) == 0) {
         return path;

@@ -132,12 +132,12 @@ class ReferenceWriter {
                 continue;
             }
             const Placeholder &placeholder = take_mark();
-            out_ += is_lost_argument(placeholder) ? "\"\"" : "'" + reference_to(placeholder) + "'";
+            out_ += needs_empty_argument(placeholder) ? "\"\"" : "'" + reference_to(placeholder) + "'";
         }
     }
 
     // In ssh HOST 'script %D %H' an empty value must remain an argument for the second shell, as in pgpool-II.
-    bool is_lost_argument(const Placeholder &placeholder) const {
+    bool needs_empty_argument(const Placeholder &placeholder) const {
         return starts_shell_ && placeholder.value.empty() && out_.ends_with(' ') &&
                (rest_.empty() || at('\'') || ends_shell_word(rest_.front()));
     }
@@ -255,7 +255,7 @@ class ReferenceWriter {
         while (!rest_.empty()) {
             if (at(kValueMark)) {
                 const Placeholder &placeholder = take_mark();
-                out_ += is_lost_argument(placeholder) ? "\"\"" : "${" + placeholder.variable + "}";
+                out_ += needs_empty_argument(placeholder) ? "\"\"" : "${" + placeholder.variable + "}";
             } else {
                 expansion_or_character(true);
             }

@@ -334,19 +334,19 @@ bool begins_with_typographic_quote(std::string_view text) {
 
 // ---- Points in time (RFC 3339, ISO 8601) ----
 
-std::string explain(TimestampFault fault, std::string_view text) {
+std::string explain(TimestampError fault, std::string_view text) {
     return fmt::format("\"{}\" {}", printable(text),
-                       fault == TimestampFault::no_zone
+                       fault == TimestampError::no_zone
                            ? "has no time zone: end it with Z or an offset such as +01:00"
                            : "is not a valid time; write it like 2026-12-24T03:00:00+01:00");
 }
 
-Result<int64_t, TimestampFault> parse_timestamp(std::string_view text) {
+Result<int64_t, TimestampError> parse_timestamp(std::string_view text) {
     constexpr std::string_view kBasic = "00000000T0000";
     constexpr std::string_view kExtended = "0000-00-00T00:00";
     const bool is_basic = has_shape(text, kBasic);
     if (!is_basic && !has_shape(text, kExtended)) {
-        return TimestampFault::unreadable;
+        return TimestampError::unreadable;
     }
     const size_t minutes = is_basic ? kBasic.size() : kExtended.size();
     std::string_view rest = text.substr(minutes);
@@ -360,22 +360,22 @@ Result<int64_t, TimestampFault> parse_timestamp(std::string_view text) {
         rest.remove_prefix(std::min(rest.find_first_not_of("0123456789", 1), rest.size()));
     }
     if (rest.empty()) {
-        return TimestampFault::no_zone;
+        return TimestampError::no_zone;
     }
     rest.remove_prefix(rest.starts_with(' ') ? 1 : 0);
     if (!is_utc(rest) && !is_offset(rest)) {
-        return TimestampFault::unreadable;
+        return TimestampError::unreadable;
     }
     tm parts{};
     const char *end = strptime((digits += is_utc(rest) ? "Z" : rest).c_str(), "%Y%m%d%H%M%S%z", &parts);
     if (end == nullptr || *end != '\0') {
-        return TimestampFault::unreadable;
+        return TimestampError::unreadable;
     }
     const long offset = parts.tm_gmtoff;
     const int day = parts.tm_mday;
     const time_t seconds = timegm(&parts);
     if (parts.tm_mday != day) { // a day that does not exist, such as February 30
-        return TimestampFault::unreadable;
+        return TimestampError::unreadable;
     }
     const int64_t time_us = (int64_t{seconds} - offset) * 1000000;
     return time_us == 0 ? 1 : time_us;

@@ -28,7 +28,7 @@ Error file_error(const std::string &path, const std::string &what) { return make
 
 // Like file_error(), with OpenSSL's reason added.
 Error openssl_error(const std::string &path, const std::string &what) {
-    return make_error("{}: {} ({})", path, what, tls_problem());
+    return make_error("{}: {} ({})", path, what, last_tls_error());
 }
 
 Result<EditedFile> read_pem(const std::string &path) {
@@ -62,7 +62,7 @@ int supply_passphrase(char *room, int size, int, void *given) noexcept {
 }
 
 // The same checks as PostgreSQL's check_ssl_key_file_permissions().
-Status check_secrecy(const std::string &path, const EditedFile &file) {
+Status check_key_file_permissions(const std::string &path, const EditedFile &file) {
     if (file.owner != 0 && file.owner != geteuid()) {
         return file_error(path, "private key file must be owned by the user that pgbalancer runs as, or root");
     }
@@ -101,8 +101,8 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     if (!file) {
         return file_error(identity.key, file.error().message);
     }
-    if (identity.secret_key) {
-        if (Status secret = check_secrecy(identity.key, *file); !secret) {
+    if (identity.check_permissions) {
+        if (Status secret = check_key_file_permissions(identity.key, *file); !secret) {
             return secret;
         }
     }
@@ -110,7 +110,7 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     const Bio reader = reader_of(*file);
     const PrivateKey key(PEM_read_bio_PrivateKey(reader.get(), nullptr, supply_passphrase, &passphrase));
     if (!key && passphrase.wanted) {
-        const std::string why = tls_problem();
+        const std::string why = last_tls_error();
         return file_error(identity.key, identity.passphrase.empty()
                                             ? "the private key is encrypted, but no passphrase was given"
                                             : fmt::format("the passphrase is wrong ({})", why));
@@ -184,7 +184,7 @@ bool add_or_keep(SSL_CTX &context, const Result<std::vector<Handle>> &read, SSL_
 
 } // namespace
 
-std::string tls_problem() {
+std::string last_tls_error() {
     const unsigned long code = ERR_peek_last_error();
     const char *why = ERR_reason_error_string(code);
     ERR_clear_error();
@@ -195,7 +195,7 @@ Result<TlsContext> make_tls_context() {
     ERR_clear_error();
     TlsContext context(SSL_CTX_new(TLS_method()));
     if (!context || SSL_CTX_set_min_proto_version(context.get(), TLS1_2_VERSION) != 1) {
-        return make_error("could not set up TLS ({})", tls_problem());
+        return make_error("could not set up TLS ({})", last_tls_error());
     }
     SSL_CTX_set_options(context.get(), SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     return context;
@@ -213,8 +213,8 @@ bool copy_identity(SSL_CTX &context, SSL_CTX &from) {
            SSL_CTX_use_cert_and_key(&context, certificate, SSL_CTX_get0_privatekey(&from), chain, 1) == 1;
 }
 
-bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
-                            std::vector<std::string> &errors) {
+bool use_identity_or_previous(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
+                              std::vector<std::string> &errors) {
     // A context cannot forget a certificate whose key turns out to be bad, so the files are tried on another one.
     const auto trial = make_tls_context();
     const Status loaded = trial ? use_identity(**trial, identity) : Status(trial.error());

@@ -144,7 +144,7 @@ std::vector<std::string> changes_needing_restart(const Config &running, const Co
     return names;
 }
 
-Config reloadable_part(const Config &running, const Config &next) {
+Config config_after_reload(const Config &running, const Config &next) {
     Config merged = running;
     merged.members = next.members;
     if (slots_suffice(running, next)) {

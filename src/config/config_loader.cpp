@@ -24,7 +24,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr char kBorder = '\0'; // separates the parts of a ConfigText
+constexpr char kPartSeparator = '\0'; // separates the parts of a ConfigText
 // Slots for nodes that are added after the start: without discovery, and with it.
 constexpr size_t kSpareBackends = 16;
 constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet at the start
@@ -396,14 +396,14 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
 }
 
 std::string ConfigText::joined() const {
-    std::string text = file + kBorder + overrides + kBorder + members + kBorder;
+    std::string text = file + kPartSeparator + overrides + kPartSeparator + members + kPartSeparator;
     for (const int number : slots) {
         text += std::to_string(number) + " ";
     }
-    text +=
-        kBorder + (own_number < 0 ? std::string() : std::to_string(own_number)) + kBorder + variables + kBorder + keys;
+    text += kPartSeparator + (own_number < 0 ? std::string() : std::to_string(own_number)) + kPartSeparator +
+            variables + kPartSeparator + keys;
     // Omit empty parts at the end.
-    while (!text.empty() && text.back() == kBorder) {
+    while (!text.empty() && text.back() == kPartSeparator) {
         text.pop_back();
     }
     return text;
@@ -411,12 +411,12 @@ std::string ConfigText::joined() const {
 
 ConfigText ConfigText::split(std::string_view text) {
     ConfigText parts;
-    parts.file = take_until(text, kBorder);
-    parts.overrides = take_until(text, kBorder);
-    parts.members = take_until(text, kBorder);
-    std::string_view slots = take_until(text, kBorder);
-    parts.own_number = parse_number<int>(take_until(text, kBorder)).value_or(-1);
-    parts.variables = take_until(text, kBorder);
+    parts.file = take_until(text, kPartSeparator);
+    parts.overrides = take_until(text, kPartSeparator);
+    parts.members = take_until(text, kPartSeparator);
+    std::string_view slots = take_until(text, kPartSeparator);
+    parts.own_number = parse_number<int>(take_until(text, kPartSeparator)).value_or(-1);
+    parts.variables = take_until(text, kPartSeparator);
     parts.keys = text;
     while (const auto number = parse_number<int>(take_until(slots, ' '))) {
         parts.slots.push_back(*number);

@@ -54,7 +54,7 @@ std::string values_for_log(const ShellCommand &command) {
     return text;
 }
 
-int percent_in(std::string_view line) {
+int parse_percent(std::string_view line) {
     for (size_t end = line.rfind('%'); end != std::string_view::npos && end > 0; end = line.rfind('%', end - 1)) {
         size_t begin = end;
         while (begin > 0 && line[begin - 1] >= '0' && line[begin - 1] <= '9') {
@@ -104,7 +104,7 @@ EnvironmentVariables command_environment(const Config &config, const CommandSubj
             {"PGBALANCER_FORCE", subject.force ? "on" : ""}};
 }
 
-bool names_server_command(const std::string &command) { return command.find("pgbalancer-server") != std::string::npos; }
+bool runs_server_command(const std::string &command) { return command.find("pgbalancer-server") != std::string::npos; }
 
 std::string option_value(const std::vector<ConninfoOption> &options, std::string_view keyword) {
     const auto found = std::ranges::find(options, keyword, &ConninfoOption::keyword);

@@ -30,11 +30,12 @@ class CheckedNode {
     }
     // These return true if the node is present, has this role, and did not report the other role in its answers.
     bool is_standby() const {
-        return asked().present && asked().role == NodeRole::standby && role_in(asked().answers) != NodeRole::primary;
+        return asked().present && asked().role == NodeRole::standby &&
+               reported_role(asked().answers) != NodeRole::primary;
     }
     bool is_primary() const {
         return asked().present && node == cluster.primary && asked().role == NodeRole::primary &&
-               role_in(asked().answers) != NodeRole::standby;
+               reported_role(asked().answers) != NodeRole::standby;
     }
     // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
     // answers.
@@ -127,7 +128,7 @@ inline constexpr std::string_view kStartErrorQuery =
 
 bool needs_directory(const std::string &command) {
     return command.find("%D") != std::string::npos || command.find("PGBALANCER_NODE_DIRECTORY") != std::string::npos ||
-           names_server_command(command);
+           runs_server_command(command);
 }
 
 std::string_view without_last_slashes(std::string_view path) { return path.substr(0, path.find_last_not_of('/') + 1); }
@@ -156,7 +157,7 @@ std::string wrong_directory_for(const CheckedNode &subject, const std::string &p
     // A path where the server finds no data may still be right for a user's command, for example outside a container. A
     // path that the server could not be asked about is accepted only for pgbalancer-server, which checks it itself.
     const bool finds_none = has_found(answer, "none", server);
-    const bool wrong = has_found(answer, "other", server) || finds_none == names_server_command(command);
+    const bool wrong = has_found(answer, "other", server) || finds_none == runs_server_command(command);
     return wrong ? fmt::format("{} would use the wrong directory \"{}\" (set in {}){}", parameter,
                                server.data_directory, name, correction)
                  : "";
@@ -317,7 +318,7 @@ std::string lower_limit(const CheckedNode &standby, const CheckedNode &primary, 
     return {};
 }
 
-std::string promotion_would_stop_it(const CheckedNode &subject) {
+std::string promotion_would_stop_standby(const CheckedNode &subject) {
     std::string cause = lower_limit(subject, subject.primary());
     if (cause.empty() && subject.answer("paused_by_limits") == "true") {
         cause = "the primary has run with a higher max_connections or a similar setting";
@@ -454,7 +455,7 @@ constexpr Condition kConditions[] = {
               "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
               "'max_worker_processes']) name",
      .hinders = kHindersPromotion,
-     .problem = promotion_would_stop_it,
+     .problem = promotion_would_stop_standby,
      .hint = "raise the setting on the standby and restart it"},
     {.name = "limits_in_files",
      .query = "SELECT string_agg(n || chr(10) || coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = n "
@@ -618,7 +619,7 @@ Answers read_answers(std::span<const std::vector<std::string>> rows) {
     return answers;
 }
 
-NodeRole role_in(const Answers &answers) {
+NodeRole reported_role(const Answers &answers) {
     const auto found = answers.find(kInRecoveryAnswer);
     if (found == answers.end()) {
         return NodeRole::unknown;
@@ -628,7 +629,7 @@ NodeRole role_in(const Answers &answers) {
 
 bool has_no_source(const Answers &answers) {
     const auto found = answers.find("standby_name");
-    return role_in(answers) == NodeRole::standby && found != answers.end() && found->second.empty();
+    return reported_role(answers) == NodeRole::standby && found != answers.end() && found->second.empty();
 }
 
 bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers) {

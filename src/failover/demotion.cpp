@@ -124,8 +124,8 @@ Status clear_recovery_targets(RunningOperation &op, int node) {
 using namespace std::chrono_literals;
 
 constexpr auto kDemotionPoll = 10ms;
-constexpr auto kQuickPoll = 2ms;  // short polling interval, because clients are waiting
-constexpr auto kOrderPoll = 10ms; // must match the sleep in restart_script()
+constexpr auto kQuickPoll = 2ms;   // short polling interval, because clients are waiting
+constexpr auto kScriptPoll = 10ms; // must match the sleep in restart_script()
 constexpr auto kStreamTime = 30000ms;
 constexpr std::chrono::milliseconds kFirstQueryTimeout = 100ms;
 // After this time the old primary is polled too, because its WAL format may be unknown to ends_with_shutdown().
@@ -137,7 +137,7 @@ constexpr uint64_t kEndBytes = 256; // more than the size of a shutdown checkpoi
 // The line of pg_controldata's output that shows where a stopped server's last record, a checkpoint, begins.
 constexpr std::string_view kCheckpointLine = "Latest checkpoint location:";
 
-std::string checkpoint_in(const std::vector<std::string> &lines) {
+std::string parse_checkpoint_location(const std::vector<std::string> &lines) {
     for (const std::string &line : lines) {
         if (line.starts_with(kCheckpointLine)) {
             std::string location =
@@ -151,14 +151,14 @@ std::string checkpoint_in(const std::vector<std::string> &lines) {
 
 // Returns a script that waits in the data directory for the file `order`, and restarts the server on "stop". It must
 // outlive the server. With logging_collector its output is discarded, because the inherited pipe ends with the server.
-std::string restart_script(const std::string &order, std::chrono::milliseconds patience,
+std::string restart_script(const std::string &order, std::chrono::milliseconds timeout,
                            const std::string &bin_directory, bool collects_log) {
     return fmt::format(
         "(setsid sh -c 'n={}; while [ ! -s {} ]; do [ $n -gt 0 ] || exit; n=$((n - 1)); sleep 0.01; done; read -r "
         "order <{}; if [ $order = stop ]; then : >standby.signal; read -r pid <postmaster.pid; kill -INT $pid; fi; rm "
         "{}; [ $order = stop ] || exit; while [ -e postmaster.pid ]; do sleep 0.01; done; exec \"{}/pg_ctl\" -D "
         "\"$PWD\" -W restart' </dev/null {} &)",
-        patience / kOrderPoll, order, order, order, bin_directory, collects_log ? ">/dev/null 2>&1" : ">&2");
+        timeout / kScriptPoll, order, order, order, bin_directory, collects_log ? ">/dev/null 2>&1" : ">&2");
 }
 
 std::vector<unsigned char> from_hex(const std::string &text) {
@@ -230,8 +230,8 @@ Status Demotion::prepare_stop() {
         return row.error();
     }
     const std::string order = fmt::format("pgbalancer.order.{}", op_.operation.started_us);
-    const auto patience = op_.config.failover_command_timeout + op_.config.switchover_drain_timeout;
-    const std::string script = restart_script(order, patience, (*row)[0], (*row)[1] == "on");
+    const auto timeout = op_.config.failover_command_timeout + op_.config.switchover_drain_timeout;
+    const std::string script = restart_script(order, timeout, (*row)[0], (*row)[1] == "on");
     if (Status begun = op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(script)); !begun) {
         return begun;
     }
@@ -239,13 +239,13 @@ Status Demotion::prepare_stop() {
     return Ok{};
 }
 
-Status Demotion::send_order(const std::string &text) {
+Status Demotion::send_script_command(const std::string &text) {
     return op_.execute(primary_, fmt::format("COPY (SELECT {}) TO {}", sql_literal(text), sql_literal(order_)));
 }
 
 void Demotion::cancel() {
     if (!order_.empty()) {
-        (void)send_order("stay");
+        (void)send_script_command("stay");
     }
 }
 
@@ -264,7 +264,7 @@ Result<std::string> Demotion::stop_by_command(const std::function<void()> &succe
     const auto began = monotonic_now();
     bool ready = false;
     const auto lines = op_.run_demote_command(successor_, "stop", [&] {
-        if (!ready && monotonic_now() - began >= kPromoteEarlyAfter && successor_has_all()) {
+        if (!ready && monotonic_now() - began >= kPromoteEarlyAfter && successor_has_all_wal()) {
             ready = true;
             successor_is_ready();
         }
@@ -272,7 +272,7 @@ Result<std::string> Demotion::stop_by_command(const std::function<void()> &succe
     if (!lines) {
         return lines.error();
     }
-    const std::string checkpoint = checkpoint_in(*lines);
+    const std::string checkpoint = parse_checkpoint_location(*lines);
     return checkpoint.empty() && flushed ? *flushed : checkpoint;
 }
 
@@ -285,17 +285,17 @@ Result<std::string> Demotion::flushed_position() {
 }
 
 Result<std::string> Demotion::restart_as_standby() {
-    const auto begun = send_order("stop");
+    const auto begun = send_script_command("stop");
     // The server may end before it has answered.
     if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
         return begun.error();
     }
-    asked_since_ = monotonic_now();
+    polling_since_ = monotonic_now();
     bool received = false;
     Role role = Role::unknown;
     const auto over = [&] {
-        received = successor_has_all();
-        if (!received && monotonic_now() - asked_since_ >= kPollPrimaryAfter) {
+        received = successor_has_all_wal();
+        if (!received && monotonic_now() - polling_since_ >= kPollPrimaryAfter) {
             role = query_role();
         }
         return received || role != Role::unknown;
@@ -308,7 +308,7 @@ Result<std::string> Demotion::restart_as_standby() {
 
 // Returns true if the successor's WAL ends with a shutdown checkpoint, the old primary's last record. That record
 // cannot come from an earlier shutdown, because an online checkpoint followed prepare().
-bool Demotion::successor_has_all() {
+bool Demotion::successor_has_all_wal() {
     const auto position =
         op_.query_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')");
     const uint64_t end = position ? number_or_zero<uint64_t>(position->front()) : 0;
@@ -327,7 +327,7 @@ bool Demotion::successor_has_all() {
 
 // A login during a server restart may never be answered, so the first attempts use a short timeout.
 Demotion::Role Demotion::query_role() {
-    const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - asked_since_);
+    const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - polling_since_);
     const auto answer = op_.query_row(
         primary_, "SELECT pg_catalog.pg_is_in_recovery(), checkpoint_lsn FROM pg_catalog.pg_control_checkpoint()", 2,
         std::clamp(waited / 4, kFirstQueryTimeout, kStatementTime));
@@ -344,7 +344,7 @@ Status Demotion::start() {
             return ended.error();
         }
     }
-    asked_since_ = monotonic_now();
+    polling_since_ = monotonic_now();
     bool receives = false;
     const auto over = [&] {
         const Role role = query_role();
@@ -378,7 +378,7 @@ Status Demotion::resume() {
             return ended.error();
         }
     }
-    asked_since_ = monotonic_now();
+    polling_since_ = monotonic_now();
     Role role = Role::unknown;
     const auto answers = [&] {
         role = query_role();

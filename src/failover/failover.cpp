@@ -139,7 +139,7 @@ class PrimaryRecheck {
     explicit PrimaryRecheck(RunningOperation &op) : op_(op), primary_(op.operation.old_primary) {
         if (primary_ >= 0 && op.snapshot(primary_).status == NodeStatus::down) {
             ended_ = false;
-            asking_ = std::jthread([this](const std::stop_token &stop) { ask(stop); });
+            asking_ = std::jthread([this](const std::stop_token &stop) { run_queries(stop); });
         }
     }
 
@@ -150,7 +150,7 @@ class PrimaryRecheck {
     }
 
   private:
-    void ask(const std::stop_token &stop) {
+    void run_queries(const std::stop_token &stop) {
         for (bool silent = true; silent && !stop.stop_requested();) {
             const auto asked_at = monotonic_now();
             const auto recovers = op_.query_row(primary_, "SELECT pg_catalog.pg_is_in_recovery()", 1, kRecheckTime);

@@ -18,12 +18,12 @@ PrimaryCondition condition_of(const NodeSnapshot &former, bool switchover_interr
     switch (former.status) {
     case NodeStatus::down: return PrimaryCondition::down;
     case NodeStatus::connecting:
-    case NodeStatus::starting: return PrimaryCondition::waited_for;
+    case NodeStatus::starting: return PrimaryCondition::not_ready;
     case NodeStatus::up:
         if (former.role != NodeRole::standby) {
             return PrimaryCondition::no_failover;
         }
-        return switchover_interrupted ? PrimaryCondition::down : PrimaryCondition::waited_for;
+        return switchover_interrupted ? PrimaryCondition::down : PrimaryCondition::not_ready;
     case NodeStatus::draining:
     case NodeStatus::removed:
     case NodeStatus::detached: return PrimaryCondition::no_failover;
@@ -41,17 +41,17 @@ PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
             return PrimaryCondition::no_failover;
         }
         if (node.status == NodeStatus::connecting || node.status == NodeStatus::starting) {
-            return PrimaryCondition::waited_for;
+            return PrimaryCondition::not_ready;
         }
         down = down || node.status == NodeStatus::down;
     }
-    return down ? PrimaryCondition::down : PrimaryCondition::waited_for;
+    return down ? PrimaryCondition::down : PrimaryCondition::not_ready;
 }
 
 } // namespace
 
 PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,
-                         const PrimaryPast &past) {
+                         const PrimaryRecord &past) {
     const int former = past.former;
     PrimaryView view;
     view.known = former >= 0;
@@ -76,8 +76,8 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const Ba
     return view;
 }
 
-std::optional<std::chrono::nanoseconds> PrimaryWatch::look(const PrimaryView &view, std::chrono::nanoseconds now,
-                                                           const FailoverSettings &settings) {
+std::optional<std::chrono::nanoseconds> PrimaryWatch::check(const PrimaryView &view, std::chrono::nanoseconds now,
+                                                            const FailoverSettings &settings) {
     if (std::exchange(answering_, view.answering) < view.answering || view.condition == PrimaryCondition::present) {
         retry_delay_ = 0ms;
         retry_at_ = 0ns;

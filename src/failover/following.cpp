@@ -92,12 +92,12 @@ uint32_t timeline_of(RunningOperation &op, int primary) {
 struct Follower {
     int node = -1;
     RestoreWatch restore;
-    bool noticed_hang = false; // a hang in the standby's restore_command has already been handled
+    bool hang_handled = false; // a hang in the standby's restore_command has already been handled
     uint64_t received_lsn = 0; // the standby's receive position at the last progress check
     bool catching_up = false;  // the standby is still catching up on an older timeline
 };
 
-bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.noticed_hang; }
+bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.hang_handled; }
 
 // Waits for the standbys in `waiting`, and removes each one that follows. Returns early if a restore_command hangs.
 void await_followers(RunningOperation &op, std::vector<Follower> &waiting, int new_primary) {
@@ -128,7 +128,7 @@ void await_followers(RunningOperation &op, std::vector<Follower> &waiting, int n
 
 // Restarts the standby without its hanging restore_command. A recovery does not, as it may be automatic and repeated.
 void bypass_restore_command(RunningOperation &op, Follower &follower) {
-    follower.noticed_hang = true;
+    follower.hang_handled = true;
     log_at(LogLevel::warning, "{}, and cannot follow the new primary", follower.restore.cause());
     if (op.operation.kind != OperationKind::recovery && follower.restore.can_bypass()) {
         (void)follower.restore.bypass();

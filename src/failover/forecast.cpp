@@ -19,7 +19,7 @@ using namespace std::chrono_literals;
 constexpr int64_t kCaughtUpUs = 1000000;
 constexpr auto kUsualPromotion = 500ms;
 constexpr uint64_t kReplayBytesPerMs = 64 << 10; // 64 MB/s
-constexpr int kMeasured = 5;
+constexpr int kMaxMeasuredFailovers = 5;
 
 class Forecaster {
   public:
@@ -113,7 +113,7 @@ class Forecaster {
             facts.query_error = login.is_bad() ? std::string(login.error.view()) : "the node has not been checked yet";
             return facts;
         }
-        facts.reported = logins.standing;
+        facts.reported = logins.server_status;
         if (facts.role != NodeRole::unknown) { // the role may have changed since the server's answer
             facts.reported.in_recovery = facts.role == NodeRole::standby;
         }
@@ -212,7 +212,8 @@ class Forecaster {
         }
         std::chrono::microseconds held{0};
         const uint64_t last = shared_.last_operation();
-        for (uint64_t id = last; id > 0 && id + kOperationEntries > last && wait.measured < kMeasured; id--) {
+        for (uint64_t id = last; id > 0 && id + kOperationEntries > last && wait.measured < kMaxMeasuredFailovers;
+             id--) {
             Operation operation;
             if (shared_.read_operation(id, operation) && operation.kind == OperationKind::failover &&
                 operation.state == OperationState::succeeded) {
@@ -241,9 +242,9 @@ Forecast forecast_failover(const SharedState &shared, const Config &config) {
 }
 
 std::string synchronous_remark(const SharedState &shared, const Config &config, int node) {
-    const auto place = static_cast<size_t>(node);
-    const bool contradicts = place < config.backends.size() && config.backends[place].tags.nosync() &&
-                             !config.backends[place].removed && shared.is_synchronous(node);
+    const auto slot = static_cast<size_t>(node);
+    const bool contradicts = slot < config.backends.size() && config.backends[slot].tags.nosync() &&
+                             !config.backends[slot].removed && shared.is_synchronous(node);
     return contradicts ? "commits wait for this standby although it has the tag nosync; check synchronous_standby_names"
                        : "";
 }

@@ -30,7 +30,7 @@ std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int
         if (rows) {
             ServerAnswers &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
             asked.answers = read_answers(*rows);
-            asked.role = role_in(asked.answers);
+            asked.role = reported_role(asked.answers);
             asked.present = asked.present || asked.role == NodeRole::standby;
         }
     }
@@ -195,7 +195,7 @@ class PromotionWait {
 
     Status run() {
         Status promoted = await_end();
-        if (noticed_hang_) {
+        if (hang_handled_) {
             reenable_restore_command(op_, node_);
         }
         return promoted;
@@ -207,7 +207,7 @@ class PromotionWait {
     Status await_end() {
         Event event = await_event();
         if (event == Event::hangs) {
-            noticed_hang_ = true;
+            hang_handled_ = true;
             log_at(LogLevel::warning, "{}, and cannot leave recovery", restore_.cause());
             op_.reporter.progress(restore_.cause());
             if (Status asked = bypass_command(); !asked) {
@@ -237,7 +237,7 @@ class PromotionWait {
             restore_.poll();
             event = op_.is_lost(node_)                         ? Event::lost
                     : waits_for_command() && primary_is_back() ? Event::primary_is_back
-                    : restore_.hangs() && !noticed_hang_       ? Event::hangs
+                    : restore_.hangs() && !hang_handled_       ? Event::hangs
                                                                : Event::timeout;
             return event != Event::timeout;
         };
@@ -288,7 +288,7 @@ class PromotionWait {
     // Withdraws the promotion request by restarting the standby. Otherwise the standby would become a primary whenever
     // its restore_command ends, perhaps while the old primary runs.
     Status withdraw() {
-        noticed_hang_ = true;
+        hang_handled_ = true;
         const bool back = primary_is_back();
         if (back) {
             op_.reporter.release();
@@ -318,7 +318,7 @@ class PromotionWait {
     Wake wake_;
     RestoreWatch restore_;
     int polls_ = 0;
-    bool noticed_hang_ = false;
+    bool hang_handled_ = false;
 };
 
 Status promote_by_command(RunningOperation &op, int node) {

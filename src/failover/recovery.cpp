@@ -56,7 +56,7 @@ class Recovery {
             return make_error("not recovered: {}", obstacle);
         }
         const auto address = op_.address_for(node_, primary_);
-        const bool uses_address = command.find("%H") != std::string::npos || names_server_command(command);
+        const bool uses_address = command.find("%H") != std::string::npos || runs_server_command(command);
         if (!address && uses_address) { // the command would copy the server from itself
             return address.error();
         }

@@ -107,8 +107,8 @@ class Restart {
         return restart();
     }
 
-    Result<ServerState> query_state(std::chrono::milliseconds patience) {
-        const auto row = op_.query_row(node_, kFactsQuery, 4, patience);
+    Result<ServerState> query_state(std::chrono::milliseconds timeout) {
+        const auto row = op_.query_row(node_, kFactsQuery, 4, timeout);
         if (!row) {
             return row.error();
         }
@@ -147,11 +147,11 @@ class Restart {
 
     // Returns true if the standby gets no new reads here, and the other pgbalancers have finished their reads on it.
     bool is_taken_out_everywhere() const {
-        // The supervisor publishes the progress after it has begun the hold. Until then, all_comply() means nothing.
+        // The supervisor publishes the progress after it has begun the hold. Until then, peers_comply() means nothing.
         Operation published;
         NodeSnapshot node;
         return op_.shared.read_operation(op_.operation.id, published) && published.percent >= kHoldPercent &&
-               op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.all_comply();
+               op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.peers_comply();
     }
 
     bool await_idle_standby() {
@@ -174,17 +174,17 @@ class Restart {
         const auto ended = op_.run({.parameter = "restart_command",
                                     .text = op_.config.restart_command,
                                     .nodes = {.node = &op_.backend(node_), .new_primary = source ? &*source : nullptr},
-                                    .timeout = op_.restart.patience});
+                                    .timeout = op_.restart.timeout});
         if (!ended) {
             return op_.reporter.fail(ended.error().message);
         }
         op_.reporter.progress(80, fmt::format("waiting for {} to accept connections", op_.name(node_)));
         const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
-        return finish(await_return(std::max(op_.restart.patience - passed, 0ms)));
+        return finish(await_return(std::max(op_.restart.timeout - passed, 0ms)));
     }
 
     // Waits until the server has restarted. Returns the result of the last query, which may be an error.
-    Result<ServerState> await_return(std::chrono::milliseconds patience) {
+    Result<ServerState> await_return(std::chrono::milliseconds timeout) {
         const auto began = monotonic_now();
         Result<ServerState> now = Error{};
         const auto is_back = [&] {
@@ -194,7 +194,7 @@ class Restart {
             return (now && (now->start_time != start_time_ || waited >= kBeginTime)) ||
                    !op_.reporter.supervisor_alive();
         };
-        (void)await(is_back, patience, kRestartPoll);
+        (void)await(is_back, timeout, kRestartPoll);
         return now;
     }
 

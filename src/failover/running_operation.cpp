@@ -288,7 +288,7 @@ void report_output(Reporter &reporter, std::string_view parameter, std::string_v
         log_at(LogLevel::notice, "{}: {}", parameter, line.substr(kNotice.size()));
     } else if (line.starts_with(kWarning)) {
         log_at(LogLevel::warning, "{}: {}", parameter, line.substr(kWarning.size()));
-    } else if (const int percent = percent_in(line); percent >= 0) {
+    } else if (const int percent = parse_percent(line); percent >= 0) {
         reporter.progress(percent);
     } else {
         reporter.progress(fmt::format("{}: {}", parameter, line));
@@ -311,7 +311,7 @@ RunningOperation::RunningOperation(OperationContext &context)
     : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
       operation(context.operation), force(context.force), system_identifier(context.system_identifier),
       timeline(context.timeline), restart(context.restart), needs_permission(context.needs_permission),
-      resumes(context.resumes), environment_(forget_libpq_environment()), commands_(context.commands) {
+      resumes(context.resumes), environment_(clear_libpq_environment()), commands_(context.commands) {
     for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
         NodeObservation seen;
         const int version = shared.read_observation(node, seen) ? seen.server_version : 0;

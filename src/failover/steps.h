@@ -98,9 +98,9 @@ class Demotion {
     Result<std::string> flushed_position();
     Result<std::string> stop_by_command(const std::function<void()> &successor_is_ready);
     Error stop_second_primary();
-    Status send_order(const std::string &text);
+    Status send_script_command(const std::string &text);
     Result<std::string> restart_as_standby();
-    bool successor_has_all();
+    bool successor_has_all_wal();
     Role query_role();
 
     RunningOperation &op_;
@@ -110,10 +110,10 @@ class Demotion {
 
     std::string order_; // with SQL: path of the file in which the restart script expects "stop" or "stay"
     WalLayout wal_;
-    uint64_t examined_lsn_ = 0; // the successor's receive position that successor_has_all() examined last
+    uint64_t examined_lsn_ = 0; // the successor's receive position that successor_has_all_wal() examined last
 
     std::string checkpoint_; // LSN of the last checkpoint, as the old primary reported it
-    std::chrono::nanoseconds asked_since_{0};
+    std::chrono::nanoseconds polling_since_{0};
     bool came_back_as_primary_ = false;
 };
 

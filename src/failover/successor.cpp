@@ -215,7 +215,7 @@ class SuccessorChoice {
                                       c.timeline, timeline);
                });
         avoid_long_replay();
-        const uint64_t received = most_received();
+        const uint64_t received = max_received_lsn();
         narrow([&](const Candidate &c) { return c.received_lsn == received; },
                [&](const Candidate &c) {
                    return fmt::format("the standby has received {} bytes less WAL than another standby",
@@ -261,7 +261,7 @@ class SuccessorChoice {
         return reason;
     }
 
-    uint64_t most_received() const {
+    uint64_t max_received_lsn() const {
         return std::ranges::max_element(candidates_, {}, &Candidate::received_lsn)->received_lsn;
     }
 
@@ -270,11 +270,11 @@ class SuccessorChoice {
     // standby is never preferred in this way. It still counts as a holder, because it may be the only one with a
     // commit.
     void avoid_long_replay() {
-        if (rules_.num_sync == 0 || rules_.doubt != SynchronousDoubt::none || holders_.empty() ||
+        if (rules_.num_sync == 0 || rules_.doubt != SynchronousWarning::none || holders_.empty() ||
             rules_.is_switchover) {
             return;
         }
-        const uint64_t received = most_received();
+        const uint64_t received = max_received_lsn();
         uint64_t least = UINT64_MAX;
         for (const Candidate &c : candidates_) {
             least = c.received_lsn == received ? std::min(least, c.replay_bytes) : least;
@@ -416,7 +416,7 @@ SuccessionRules rules_of(const SharedState &shared, const Config &config, int ol
     return {.old_primary = old_primary,
             .primary_lsn = shared.primary_lsn(),
             .num_sync = shared.num_sync(),
-            .doubt = shared.synchronous_doubt(),
+            .doubt = shared.synchronous_warning(),
             .require_lag_below = config.failover_require_lag_below,
             .by_command = !config.failover_command.empty(),
             .timeline_ends = {ends.begin(), ends.end()}};

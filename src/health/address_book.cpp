@@ -71,7 +71,7 @@ void AddressBook::configure(const Config &config) {
 
 void AddressBook::resolve_again(int node) {
     Entry &entry = *entries_[static_cast<size_t>(node)];
-    if (entry.is_name && monotonic_now() - entry.asked_at >= kSpacing) {
+    if (entry.is_name && monotonic_now() - entry.resolve_started_at >= kSpacing) {
         resolve(entry);
     }
 }
@@ -93,7 +93,7 @@ void AddressBook::prefer(int node, const std::string &address) {
 
 void AddressBook::on_period() {
     for (const auto &entry : entries_) {
-        if (entry->is_name && (entry->addresses.empty() || monotonic_now() - entry->asked_at >= kPeriod)) {
+        if (entry->is_name && (entry->addresses.empty() || monotonic_now() - entry->resolve_started_at >= kPeriod)) {
             resolve(*entry);
         }
     }
@@ -101,15 +101,15 @@ void AddressBook::on_period() {
 
 void AddressBook::resolve(Entry &entry) {
     if (entry.resolving) {
-        names_.refresh(); // the name servers of the pending lookup may have been replaced
+        dns_.refresh(); // the name servers of the pending lookup may have been replaced
         return;
     }
     entry.resolving = true;
-    entry.asked_at = monotonic_now();
+    entry.resolve_started_at = monotonic_now();
     const auto done = [this, &entry, host = entry.host](const DnsClient::Addresses &answer) {
         on_answer(entry, host, answer);
     };
-    if (!names_.resolve(entry.host, 0, AF_UNSPEC, done)) {
+    if (!dns_.resolve(entry.host, 0, AF_UNSPEC, done)) {
         abort();
     }
 }

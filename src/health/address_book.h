@@ -24,7 +24,7 @@ class AddressBook {
   public:
     // `on_change` is called when a node's addresses have changed, and when its first lookup has succeeded or failed.
     AddressBook(EventLoop &loop, std::function<void(int node)> on_change)
-        : loop_(loop), on_change_(std::move(on_change)), names_(loop) {}
+        : loop_(loop), on_change_(std::move(on_change)), dns_(loop) {}
 
     // Takes the host names from `config.backends`, whose indexes identify the nodes. Starts lookups for new names.
     void configure(const Config &config);
@@ -57,7 +57,7 @@ class AddressBook {
         bool is_name = false;
         bool answered = false;
         bool resolving = false;
-        std::chrono::nanoseconds asked_at{0};
+        std::chrono::nanoseconds resolve_started_at{0};
     };
     const Entry &entry(int node) const { return *entries_[static_cast<size_t>(node)]; }
     void on_period();
@@ -67,7 +67,7 @@ class AddressBook {
     EventLoop &loop_;
     std::function<void(int node)> on_change_;
     std::vector<std::unique_ptr<Entry>> entries_; // heap-allocated, because pending lookups point to the entries
-    DnsClient names_; // declared after entries_, so pending lookups are dropped before the entries are destroyed
+    DnsClient dns_; // declared after entries_, so pending lookups are dropped before the entries are destroyed
     TimerEvent period_;
 };
 

@@ -48,7 +48,7 @@ bool is_pooled(const SharedState &shared, const std::string &name) {
 }
 
 // Publishes the keys of the roles, or of the databases, that have CONNECTION LIMIT 0.
-void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKeysShm &keys) {
+void publish_zero_connection_limits(const DefaultsByName &all, bool Defaults::*is_closed, NameKeysShm &keys) {
     size_t used = 0;
     for (const auto &[name, defaults] : all) {
         if (defaults.*is_closed && used < keys.size()) {
@@ -233,7 +233,7 @@ DefaultsWatch::DefaultsWatch(EventLoop &loop, SharedState &shared, const Address
 int DefaultsWatch::node_to_query() const {
     const int primary = shared_.primary_node();
     const auto nodes = static_cast<int>(config_.backends.size());
-    return primary >= 0 ? (primary < nodes ? primary : -1) : known_ || nodes == 0 ? -1 : attempts_ % nodes;
+    return primary >= 0 ? (primary < nodes ? primary : -1) : defaults_ || nodes == 0 ? -1 : attempts_ % nodes;
 }
 
 void DefaultsWatch::follow_primary() {
@@ -278,7 +278,7 @@ void DefaultsWatch::query(const std::string &text, std::optional<Value> (*parse)
 void DefaultsWatch::on_open() {
     prepared_ = false;
     // If the last connection was lost while a change was being fetched, fetch the rows again.
-    if (!known_ || fetching_) {
+    if (!defaults_ || fetching_) {
         fetch_defaults();
     } else {
         prepare();
@@ -329,13 +329,13 @@ void DefaultsWatch::take(DefaultsSummary summary) {
 
 void DefaultsWatch::take(DefaultsByName now) {
     const uint64_t digest = digest_of(now);
-    if (!known_) {
+    if (!defaults_) {
         // Workers may already have connections. Renew them unless a previous health process saw the same defaults.
         if (shared_.primary_node() >= 0 && shared_.defaults_digest() != digest) {
             shared_.renew(Renewal::defaults);
         }
     } else {
-        std::vector<ChangedDefaults> changed = changed_defaults(*known_, now);
+        std::vector<ChangedDefaults> changed = changed_defaults(*defaults_, now);
         std::erase_if(changed, [this](const ChangedDefaults &one) {
             // Skip new names that no pool uses, because some servers get new roles constantly.
             return one.is_new && !is_pooled(shared_, one.name);
@@ -349,14 +349,14 @@ void DefaultsWatch::take(DefaultsByName now) {
             shared_.renew(one.other_role ? Renewal::role : Renewal::defaults,
                           one.name.empty() ? SharedState::kAllNames : SharedState::name_key(one.name));
         }
-        if (have_memberships_changed(*known_, now)) {
+        if (have_memberships_changed(*defaults_, now)) {
             // No role has the empty name, so this renews only connections on which a client has set a role.
             shared_.renew(Renewal::role, SharedState::name_key(""));
         }
     }
-    publish_closed(now, &Defaults::role_is_closed, shared_.closed_roles());
-    publish_closed(now, &Defaults::database_is_closed, shared_.closed_databases());
-    known_ = std::move(now);
+    publish_zero_connection_limits(now, &Defaults::role_is_closed, shared_.closed_roles());
+    publish_zero_connection_limits(now, &Defaults::database_is_closed, shared_.closed_databases());
+    defaults_ = std::move(now);
     shared_.note_defaults_digest(digest);
     query(kRoleMembersQuery, parse_role_members);
 }

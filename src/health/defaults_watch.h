@@ -92,7 +92,7 @@ class DefaultsWatch {
     bool prepared_ = false;                  // the statement is prepared on this connection
     int attempts_ = 0; // number of failed or timed-out attempts; selects the next node while there is no primary
     DefaultsSummary last_;
-    std::optional<DefaultsByName> known_;
+    std::optional<DefaultsByName> defaults_;
     std::string last_error_; // the last logged error, which is not logged again
     NodeConnection connection_;
     TimerEvent period_;

@@ -317,7 +317,7 @@ void Discovery::configure(const Config &config) {
     urls_ = std::move(urls);
     access_ = access;
     timeline_ = 0;
-    in_round_ = silent_ = false;
+    in_round_ = outage_logged_ = false;
     last_sent_.clear();
     answered_at_ = monotonic_now();
     next_.disarm();
@@ -334,16 +334,16 @@ void Discovery::configure(const Config &config) {
 }
 
 void Discovery::check_soon() {
-    again_ = in_round_;
-    if (!in_round_ && !soon_ && !urls_.empty()) {
-        soon_ = true;
+    repeat_round_ = in_round_;
+    if (!in_round_ && !early_round_scheduled_ && !urls_.empty()) {
+        early_round_scheduled_ = true;
         next_.arm<&Discovery::start_round>(loop_, std::min<std::chrono::milliseconds>(kFastInterval, period_), this);
     }
 }
 
 void Discovery::start_round() {
     in_round_ = true;
-    again_ = soon_ = false;
+    repeat_round_ = early_round_scheduled_ = false;
     pending_urls_ = urls_.size();
     failed_urls_ = 0;
     best_.reset();
@@ -380,12 +380,12 @@ void Discovery::conclude() {
     if (best_) {
         timeline_ = best_->timeline != 0 ? best_->timeline : timeline_;
         answered_at_ = monotonic_now();
-        if (std::exchange(silent_, false)) {
+        if (std::exchange(outage_logged_, false)) {
             log_at(LogLevel::notice, "backend_discovery: Patroni answers again");
         }
         send_if_changed(body_of(*best_));
     } else {
-        if (!std::exchange(silent_, true)) {
+        if (!std::exchange(outage_logged_, true)) {
             log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: {}",
                    last_error_);
         }
@@ -393,7 +393,7 @@ void Discovery::conclude() {
             send_if_changed({.complete = 0, .leader = -1, .count = 0, .members = {}});
         }
     }
-    if (again_ || (best_ && (best_->leader < 0 || shared_.primary_node() < 0))) {
+    if (repeat_round_ || (best_ && (best_->leader < 0 || shared_.primary_node() < 0))) {
         check_soon();
     } else {
         next_.arm<&Discovery::start_round>(loop_, period_, this);

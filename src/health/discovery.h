@@ -71,15 +71,15 @@ class Discovery {
     TimerEvent next_;                    // starts the next round
     TimerEvent grace_timer_;             // ends the round without the URLs that have not answered yet
     bool in_round_ = false;
-    bool again_ = false; // a node changed during this round, so its answers may be outdated
-    bool soon_ = false;  // the next round is already scheduled early
+    bool repeat_round_ = false;          // a node changed during this round, so its answers may be outdated
+    bool early_round_scheduled_ = false; // the next round is already scheduled early
     size_t pending_urls_ = 0;
     size_t failed_urls_ = 0;
     std::optional<PatroniCluster> best_; // the best answer of this round
     std::string last_error_;             // why a URL gave no usable answer in this round
     int64_t timeline_ = 0;               // the timeline of the last accepted answer
     std::chrono::nanoseconds answered_at_{0};
-    bool silent_ = false;
+    bool outage_logged_ = false;
     std::string last_sent_; // bytes of the last MembersBody sent to the supervisor
 };
 

@@ -54,7 +54,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
           control_(std::move(context.control)) {}
 
     int run() {
-        forget_libpq_environment();
+        clear_libpq_environment();
         ready_timer_.arm<&Health::report_ready>(loop_, kReadyTimeout, this);
         check_nodes();
         sample_positions();
@@ -141,15 +141,15 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     }
 
     void on_reload(ConfigLoad load) override {
-        const std::vector<int> places = slots_of(config_);
-        config_ = reloadable_part(config_, *load.config);
+        const std::vector<int> old_slots = slots_of(config_);
+        config_ = config_after_reload(config_, *load.config);
         reconfigure_log(config_);
         discovery_.configure(config_);
         check_nodes();
         for (const auto &[index, monitors] : nodes_) {
             monitors->checker.try_new_settings();
         }
-        if (places == slots_of(config_)) {
+        if (old_slots == slots_of(config_)) {
             positions_->configure(config_);
         } else {
             sample_positions();

@@ -242,7 +242,7 @@ void HistoryChecker::poll() {
     if (shared_.read_position(index_, own) && shared_.read_position(primary, of_primary)) {
         evidence_.take_positions(own, of_primary, monotonic_now_us());
     }
-    const bool may_compare = !config_.cluster_admin_user.empty() && !forbidden_;
+    const bool may_compare = !config_.cluster_admin_user.empty() && !permission_denied_;
     if (may_compare && !connection_.is_busy() && comparison_is_due(seen)) {
         compared_timeline_ = seen.timeline;
         compared_receiving_ = seen.receiving;
@@ -282,7 +282,7 @@ void HistoryChecker::query(int node, const std::string &text, const std::vector<
                            const OnRow &on_row) {
     const auto on_result = [this, on_row](const PGresult &result) {
         // Stop comparing after a permission error, because the server logs each one.
-        forbidden_ = result_sqlstate(result) == "42501";
+        permission_denied_ = result_sqlstate(result) == "42501";
         on_row(result_single_row(result));
     };
     connection_.close();
@@ -301,7 +301,7 @@ void HistoryChecker::on_standby_row(const std::vector<std::string> &row) {
           [this, wal = *standby](const auto &primary_row) {
               if (const auto comparison = compare_wal(wal, primary_row)) {
                   evidence_.take_comparison(wal, *comparison, monotonic_now_us());
-                  note_hindrance(wal, *comparison);
+                  note_streaming_problem(wal, *comparison);
               }
               end_comparison();
           });
@@ -314,7 +314,7 @@ void HistoryChecker::end_comparison() {
 }
 
 // Records the most likely reason why the standby receives no WAL.
-void HistoryChecker::note_hindrance(const StandbyWal &standby, const WalComparison &comparison) {
+void HistoryChecker::note_streaming_problem(const StandbyWal &standby, const WalComparison &comparison) {
     const auto address = conninfo_address(standby.conninfo);
     const auto leads_to = [&address](const BackendConfig &backend) {
         return address && is_reached_at(backend, *address);

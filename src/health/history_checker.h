@@ -96,7 +96,7 @@ class HistoryChecker {
     // Re-evaluates the standby in the next turn of the event loop. Called when a health check reports a change.
     void check_soon();
     // Call this after a reload. It retries the WAL comparison even if the user lacked the privilege before.
-    void configure() { forbidden_ = false; }
+    void configure() { permission_denied_ = false; }
 
   private:
     using OnRow = std::function<void(const std::vector<std::string> &)>;
@@ -107,7 +107,7 @@ class HistoryChecker {
     void query(int node, const std::string &text, const std::vector<std::string> &values, const OnRow &on_row);
     void on_standby_row(const std::vector<std::string> &row);
     void end_comparison();
-    void note_hindrance(const StandbyWal &standby, const WalComparison &comparison);
+    void note_streaming_problem(const StandbyWal &standby, const WalComparison &comparison);
 
     EventLoop &loop_;
     const SharedState &shared_;
@@ -117,7 +117,7 @@ class HistoryChecker {
     NodeChecker &checker_;
     StandbyHistory history_;
     HistoryEvidence evidence_{0, 0};
-    bool forbidden_ = false;         // the user may not read the server's files
+    bool permission_denied_ = false; // the user may not read the server's files
     int64_t compared_us_ = 0;        // monotonic time at which the last comparison ended; 0 if none has
     uint32_t compared_timeline_ = 0; // this and compared_receiving_ are the standby's state when the comparison began
     bool compared_receiving_ = false;

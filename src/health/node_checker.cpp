@@ -19,7 +19,7 @@ namespace {
 
 // The short check interval for a starting server and for a missing primary, which may be restarting. Clients are
 // waiting for such a server.
-constexpr auto kAwaitedPeriod = 200ms;
+constexpr auto kFastCheckPeriod = 200ms;
 constexpr int kMaxDoublings = 16;
 constexpr auto kFailureReportSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
@@ -119,7 +119,7 @@ CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool writes_wait, 
                 .next_in = std::min(settings.retry_delay * (1 << std::min(retries, kMaxDoublings)), longest)};
     }
     if (outcome == ProbeOutcome::starting || (outcome == ProbeOutcome::failed && writes_wait)) {
-        return {.concluded = true, .next_in = std::min<std::chrono::milliseconds>(settings.period, kAwaitedPeriod)};
+        return {.concluded = true, .next_in = std::min<std::chrono::milliseconds>(settings.period, kFastCheckPeriod)};
     }
     return {.concluded = true, .next_in = settings.period};
 }
@@ -150,7 +150,7 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
     if (!(target == target_)) {
         connection_.close();
         target_ = target;
-        plain_ = false;
+        role_only_ = false;
     }
     running_ = true;
     deadline_ = monotonic_now() + timeout;
@@ -159,7 +159,7 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
 
 void NodeProbe::on_first_turn() {
     if (connection_.is_idle()) {
-        kept_ = true;
+        reused_connection_ = true;
         send_query();
     } else {
         connect();
@@ -167,25 +167,25 @@ void NodeProbe::on_first_turn() {
 }
 
 void NodeProbe::connect() {
-    kept_ = false;
+    reused_connection_ = false;
     connection_.open(target_, deadline_, [this] { send_query(); });
 }
 
 void NodeProbe::send_query() {
-    connection_.query(plain_ ? kRecoveryQuery : kProbeQuery, deadline_,
+    connection_.query(role_only_ ? kRecoveryQuery : kProbeQuery, deadline_,
                       [this](const PGresult &answer) { on_query_result(answer); });
 }
 
 void NodeProbe::on_query_result(const PGresult &answer) {
-    if (result_sqlstate(answer) == kInsufficientPrivilege && !plain_ && connection_.is_idle()) {
-        plain_ = true;
+    if (result_sqlstate(answer) == kInsufficientPrivilege && !role_only_ && connection_.is_idle()) {
+        role_only_ = true;
         send_query();
         return;
     }
     NodeProbeResult result = answered(answer, connection_.server_version());
     result.address = connection_.address();
     if (result.outcome == ProbeOutcome::starting) {
-        give_up_connection(result);
+        abandon_connection(result);
     } else {
         finish(result);
     }
@@ -201,16 +201,16 @@ void NodeProbe::on_failure(const NodeConnection::Failure &failure) {
     } else if (during_login) {
         finish(refused(failure));
     } else if (failure.during == NodeConnection::Stage::querying) {
-        give_up_connection(failure_of(tidy_message(failure.message)));
+        abandon_connection(failure_of(tidy_message(failure.message)));
     } else if (!running_) {
         // If a probe has just begun, no report is needed: the probe finds the connection closed and opens a new one.
         on_connection_lost_();
     }
 }
 
-void NodeProbe::give_up_connection(const NodeProbeResult &result) {
+void NodeProbe::abandon_connection(const NodeProbeResult &result) {
     connection_.close();
-    if (kept_) {
+    if (reused_connection_) {
         connect();
     } else {
         finish(result);
@@ -220,7 +220,7 @@ void NodeProbe::give_up_connection(const NodeProbeResult &result) {
 void NodeProbe::finish(NodeProbeResult result) {
     first_turn_.disarm();
     running_ = false;
-    result.new_connection = !kept_;
+    result.new_connection = !reused_connection_;
     on_result_(result);
 }
 
@@ -229,7 +229,7 @@ void NodeProbe::finish(NodeProbeResult result) {
 NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
                          Owner &owner)
     : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index),
-      search_(loop, [this] { move_.arm<&NodeChecker::use_found_address>(loop_, 0us, this); }),
+      search_(loop, [this] { address_switch_timer_.arm<&NodeChecker::use_found_address>(loop_, 0us, this); }),
       probe_(
           loop, [this](const auto &result) { on_probe_result(result); }, [this] { suspect(); }),
       login_(loop, "pgbalancer health", [this](const auto &failure) { on_login_failure(failure); }) {
@@ -268,10 +268,10 @@ void NodeChecker::try_new_settings() {
     const bool changed = std::exchange(new_targets_, false) || !tls.ca_cert.empty() || !tls.cert.empty();
     is_new_ = !checked_;
     if (is_new_) {
-        untried_ = trying_ = true; // a new node's first probe already uses the new settings
+        reload_probe_pending_ = reload_probe_started_ = true; // a new node's first probe already uses the new settings
     } else if (changed && observation_.outcome != ProbeOutcome::failed) {
-        untried_ = true;
-        trying_ = tried_ = false;
+        reload_probe_pending_ = true;
+        reload_probe_started_ = reload_probe_done_ = false;
         suspect();
     }
 }
@@ -307,13 +307,13 @@ void NodeChecker::begin_probe() {
         return;
     }
     suspected_again_ = false;
-    awaited_ = std::exchange(suspected_, false);
+    must_report_ = std::exchange(suspected_, false);
     probe_began_ = monotonic_now();
     check_began_ = retries_ == 0 ? probe_began_ : check_began_;
-    untried_ = tries_new_settings();
-    trying_ = untried_;
+    reload_probe_pending_ = tries_new_settings();
+    reload_probe_started_ = reload_probe_pending_;
     answers_before_ = shared_.answers(index_);
-    try_login(awaited_);
+    try_login(must_report_);
     refused_.reset();
     refusals_ = 0;
     search_.start(targets_[target_], timeout_ / 2);
@@ -435,7 +435,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
     }
     const bool known = seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::starting;
     const NodeProbeResult result = apply_login_state(refused_ && !known && target_ != 0 ? *refused_ : seen);
-    tried_ = trying_;
+    reload_probe_done_ = reload_probe_started_;
     const auto now = monotonic_now();
     const int primary = shared_.primary_node();
     const CheckPlan plan = plan_after_probe(result.outcome, retries_, primary < 0 || primary == index_, settings_);
@@ -515,7 +515,7 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
 void NodeChecker::publish() {
     shared_.publish_observation(index_, observation_);
     const bool changed =
-        awaited_ || !checked_ || observation_.outcome != reported_.outcome ||
+        must_report_ || !checked_ || observation_.outcome != reported_.outcome ||
         observation_.in_recovery != reported_.in_recovery || !(observation_.address == reported_.address) ||
         observation_.system_identifier != reported_.system_identifier || observation_.timeline != reported_.timeline ||
         observation_.receiving != reported_.receiving || observation_.last_error != reported_.last_error ||

@@ -94,7 +94,7 @@ class NodeProbe {
     void on_query_result(const PGresult &answer);
     void on_failure(const NodeConnection::Failure &failure);
     // Closes an unusable connection. Reconnects if it was a kept connection; otherwise ends the probe with `result`.
-    void give_up_connection(const NodeProbeResult &result);
+    void abandon_connection(const NodeProbeResult &result);
     void finish(NodeProbeResult result);
 
     EventLoop &loop_;
@@ -102,8 +102,8 @@ class NodeProbe {
     std::function<void()> on_connection_lost_;
     NodeTarget target_;
     bool running_ = false;
-    bool kept_ = false;  // the connection was made by an earlier probe
-    bool plain_ = false; // the user lacks the privileges for the full query, so only the role is queried
+    bool reused_connection_ = false; // the connection was made by an earlier probe
+    bool role_only_ = false;         // the user lacks the privileges for the full query, so only the role is queried
     NodeConnection connection_;
     NodeConnection::Deadline deadline_{0};
     TimerEvent first_turn_;
@@ -140,7 +140,7 @@ class NodeChecker {
 
     // After a reload: tries a login soon, if the reload may have changed whether logins work.
     void try_new_settings();
-    bool tries_new_settings() const { return untried_ && (!tried_ || login_.is_busy()); }
+    bool tries_new_settings() const { return reload_probe_pending_ && (!reload_probe_done_ || login_.is_busy()); }
     // Returns why the server accepts none of the logins. Empty if it accepts one, or was down before the reload.
     std::string login_problem() const;
 
@@ -179,7 +179,7 @@ class NodeChecker {
     int receiver_pid_ = 0;         // process ID of the standby's WAL receiver at the last answer
     int retries_ = 0;              // retries so far in the current check
     bool suspected_ = false;       // suspect() was called since the last probe began
-    bool awaited_ = false;         // the current probe follows suspect(), so its result is reported even if unchanged
+    bool must_report_ = false;     // the current probe follows suspect(), so its result is reported even if unchanged
     bool suspected_again_ = false; // suspect() was called during a probe, which may have begun before the failure
     std::chrono::nanoseconds probe_began_{0};
     std::chrono::nanoseconds check_ended_{0};
@@ -190,11 +190,11 @@ class NodeChecker {
     bool other_address_ = false;              // the current probe was restarted at another address
     bool new_targets_ = false;                // targets_ has changed since the last try_new_settings()
     bool is_new_ = false;                     // the last reload has added the node
-    bool untried_ = false;                    // try_new_settings() has asked for a probe; still true while it runs
-    bool trying_ = false;                     // the probe for try_new_settings() has begun
-    bool tried_ = false;                      // the probe for try_new_settings() has ended
+    bool reload_probe_pending_ = false;       // try_new_settings() has asked for a probe; still true while it runs
+    bool reload_probe_started_ = false;       // the probe for try_new_settings() has begun
+    bool reload_probe_done_ = false;          // the probe for try_new_settings() has ended
     TimerEvent next_;
-    TimerEvent move_;
+    TimerEvent address_switch_timer_;
     AddressSearch search_;
     NodeProbe probe_;
     NodeConnection login_; // open only during a test login

@@ -233,9 +233,9 @@ std::optional<PositionSample> parse_position(const PGresult &answer) {
     return row.good() && sample.lsn != 0 ? std::optional(std::move(sample)) : std::nullopt;
 }
 
-// ---- PositionLink ----
+// ---- PositionConnection ----
 
-void PositionLink::configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout) {
+void PositionConnection::configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout) {
     timeout_ = timeout;
     if (target != target_) {
         close();
@@ -244,7 +244,7 @@ void PositionLink::configure(std::optional<NodeTarget> target, std::chrono::mill
     }
 }
 
-void PositionLink::sample_position() {
+void PositionConnection::sample_position() {
     const auto now = monotonic_now();
     // The timeout is checked here and not by a deadline, so a late answer still counts until the next sample is due.
     if (connection_.is_busy()) {
@@ -264,7 +264,7 @@ void PositionLink::sample_position() {
     }
 }
 
-void PositionLink::prepare() {
+void PositionConnection::prepare() {
     details_due_ = settings_due_ = 0ns;
     connection_.query(kPreparePositionQuery, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
         if (PQresultStatus(&answer) == PGRES_COMMAND_OK && connection_.is_idle()) {
@@ -275,9 +275,9 @@ void PositionLink::prepare() {
     });
 }
 
-void PositionLink::send_query() {
+void PositionConnection::send_query() {
     began_ = monotonic_now();
-    asked_us_ = std::chrono::duration_cast<std::chrono::microseconds>(began_).count();
+    queried_us_ = std::chrono::duration_cast<std::chrono::microseconds>(began_).count();
     if (began_ >= settings_due_) {
         connection_.query(kSettingsQuery, NodeConnection::kNoDeadline,
                           [this](const PGresult &answer) { on_settings_answer(answer); });
@@ -287,20 +287,20 @@ void PositionLink::send_query() {
     }
 }
 
-void PositionLink::on_settings_answer(const PGresult &answer) {
+void PositionConnection::on_settings_answer(const PGresult &answer) {
     if (!connection_.is_idle()) {
         owner_.on_position_lost(node_);
         return;
     }
     ServerSettings settings = parse_server_settings(answer);
     settings_due_ = monotonic_now() + (settings.refusal.empty() ? kSettingsSpacing : kRefusedSpacing);
-    owner_.on_settings(node_, std::move(settings), asked_us_);
+    owner_.on_settings(node_, std::move(settings), queried_us_);
     send_query();
 }
 
 // Called right after a position has arrived, so that the details query does not delay the next position.
 // The details query is repeated even after an error, because a missing privilege may be granted later.
-void PositionLink::query_details() {
+void PositionConnection::query_details() {
     const auto now = monotonic_now();
     if (connection_.is_idle() && now >= details_due_) {
         details_due_ = now + kDetailsSpacing;
@@ -310,11 +310,11 @@ void PositionLink::query_details() {
     }
 }
 
-void PositionLink::on_position_answer(const PGresult &answer) {
+void PositionConnection::on_position_answer(const PGresult &answer) {
     auto sample = PQresultStatus(&answer) == PGRES_TUPLES_OK ? parse_position(answer) : std::nullopt;
     if (sample) {
         last_error_.clear();
-        sample->asked_us = asked_us_;
+        sample->queried_us = queried_us_;
         owner_.on_position(node_, *sample);
         query_details();
         return;
@@ -327,7 +327,7 @@ void PositionLink::on_position_answer(const PGresult &answer) {
     owner_.on_position_lost(node_);
 }
 
-void PositionLink::on_failure(const NodeConnection::Failure &failure) {
+void PositionConnection::on_failure(const NodeConnection::Failure &failure) {
     // Log only refusals. The health check reports a server that does not answer.
     if (failure.is_refusal()) {
         log_error_once(tidy_message(failure.message));
@@ -335,7 +335,7 @@ void PositionLink::on_failure(const NodeConnection::Failure &failure) {
     owner_.on_position_lost(node_);
 }
 
-void PositionLink::log_error_once(std::string why) {
+void PositionConnection::log_error_once(std::string why) {
     if (why == last_error_) {
         not_before_ = monotonic_now() + kRefusedSpacing;
     } else {
@@ -344,7 +344,7 @@ void PositionLink::log_error_once(std::string why) {
     }
 }
 
-void PositionLink::close() {
+void PositionConnection::close() {
     if (!connection_.is_closed()) {
         connection_.close();
         owner_.on_position_lost(node_);
@@ -361,8 +361,8 @@ PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const Add
     for (int i = 0; i < static_cast<int>(config.backends.size()); i++) {
         shared_.publish_position(i, published_[static_cast<size_t>(i)]);
         shared_.publish_details(i, {});
-        links_.push_back(std::make_unique<PositionLink>(loop_, i, config.backends[static_cast<size_t>(i)].id,
-                                                        static_cast<PositionLink::Owner &>(*this)));
+        links_.push_back(std::make_unique<PositionConnection>(loop_, i, config.backends[static_cast<size_t>(i)].id,
+                                                              static_cast<PositionConnection::Owner &>(*this)));
     }
     configure(config);
 }
@@ -374,7 +374,7 @@ void PositionSampler::configure(const Config &config) {
         nosync_.push_back(backend.tags.nosync());
     }
     for (size_t i = 0; i < links_.size(); i++) {
-        if (settings_.hides_any(static_cast<int>(i))) {
+        if (settings_.has_hidden_settings(static_cast<int>(i))) {
             links_[i]->configure(std::nullopt, 0ms); // only a new login shows that a role's setting was reset
         }
         links_[i]->configure(config.sr_check_period == 0ms ? std::nullopt
@@ -427,17 +427,17 @@ void PositionSampler::note_synchronous(PositionSample sample) {
         shared_.note_num_sync(num_sync);
         on_synchronous_change_();
     }
-    const SynchronousDoubt doubt = synchronous_.doubt();
-    shared_.note_synchronous_doubt(doubt);
-    if (doubt != SynchronousDoubt::none && doubt != logged_doubt_) {
+    const SynchronousWarning doubt = synchronous_.doubt();
+    shared_.note_synchronous_warning(doubt);
+    if (doubt != SynchronousWarning::none && doubt != logged_doubt_) {
         logged_doubt_ = doubt;
         log_at(LogLevel::warning, "{}", warning_of(doubt).data());
     }
 }
 
-void PositionSampler::on_settings(int node, ServerSettings settings, int64_t asked_us) {
+void PositionSampler::on_settings(int node, ServerSettings settings, int64_t queried_us) {
     note_primary();
-    settings_.take(node, std::move(settings), asked_us);
+    settings_.take(node, std::move(settings), queried_us);
     publish();
 }
 

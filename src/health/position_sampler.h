@@ -24,10 +24,10 @@
 
 namespace pgbalancer {
 
-// Parses the rows of the position query into all fields except asked_us. Returns nullopt if they are malformed.
+// Parses the rows of the position query into all fields except queried_us. Returns nullopt if they are malformed.
 std::optional<PositionSample> parse_position(const PGresult &answer);
 
-// PositionLink is the connection that repeatedly queries one server's WAL position.
+// PositionConnection is the connection that repeatedly queries one server's WAL position.
 //
 // At most one query is pending, so a server that does not answer loses only its own samples. A lost connection is
 // reopened at most once a second. If the server keeps refusing the login or the query, the interval is ten seconds,
@@ -35,7 +35,7 @@ std::optional<PositionSample> parse_position(const PGresult &answer);
 // settings are queried before the first position, and then every second.
 //
 // The connection has the server's search_path, so its statements must give the schema of each name and operator.
-class PositionLink {
+class PositionConnection {
   public:
     class Owner {
       public:
@@ -43,14 +43,14 @@ class PositionLink {
         // Called when the connection is lost. Earlier samples may be invalid when the server is back.
         virtual void on_position_lost(int node) = 0;
         virtual void on_details(int node, const NodeDetails &details) = 0;
-        virtual void on_settings(int node, ServerSettings settings, int64_t asked_us) = 0;
+        virtual void on_settings(int node, ServerSettings settings, int64_t queried_us) = 0;
 
       protected:
         ~Owner() = default;
     };
 
     // `node` is the node's index in shared memory. `id` is its number in messages.
-    PositionLink(EventLoop &loop, int node, int id, Owner &owner)
+    PositionConnection(EventLoop &loop, int node, int id, Owner &owner)
         : node_(node), id_(id), owner_(owner),
           connection_(loop, "pgbalancer positions", [this](const auto &failure) { on_failure(failure); }) {
         connection_.keep_search_path();
@@ -79,14 +79,14 @@ class PositionLink {
     std::chrono::nanoseconds began_{0};      // when the current or last login or query began
     std::chrono::nanoseconds opened_{0};     // time of the last connection attempt
     std::chrono::nanoseconds not_before_{0}; // earliest time for the next attempt after repeated refusals
-    int64_t asked_us_ = 0;
+    int64_t queried_us_ = 0;
     std::chrono::nanoseconds details_due_{0};
     std::chrono::nanoseconds settings_due_{0};
     std::string last_error_; // the last logged error, which is not logged again
     NodeConnection connection_;
 };
 
-class PositionSampler final : private PositionLink::Owner {
+class PositionSampler final : private PositionConnection::Owner {
   public:
     // Starts sampling at once. Clears what an earlier sampler has published, except the set of synchronous standbys.
     // `on_synchronous_change` is called when that set has changed in shared memory.
@@ -101,7 +101,7 @@ class PositionSampler final : private PositionLink::Owner {
     void on_position(int node, const PositionSample &sample) override;
     void on_position_lost(int node) override;
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
-    void on_settings(int node, ServerSettings settings, int64_t asked_us) override;
+    void on_settings(int node, ServerSettings settings, int64_t queried_us) override;
     void note_primary();
     void note_synchronous(PositionSample sample);
     void publish();
@@ -114,10 +114,10 @@ class PositionSampler final : private PositionLink::Owner {
     PositionTable table_;
     SynchronousSet synchronous_;
     SettingsComparison settings_;
-    SynchronousDoubt logged_doubt_ = SynchronousDoubt::none; // the last warning logged about the synchronous set
+    SynchronousWarning logged_doubt_ = SynchronousWarning::none; // the last warning logged about the synchronous set
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_; // by node index: whether backend_tagsN has nosync
-    std::vector<std::unique_ptr<PositionLink>> links_;
+    std::vector<std::unique_ptr<PositionConnection>> links_;
     TimerEvent period_;
 };
 

@@ -21,7 +21,7 @@ void PositionHistory::add(uint64_t lsn, int64_t time_us) {
     }
     samples_.push_back({.lsn = lsn, .time_us = time_us});
     if (samples_.size() > kMaxSamples) {
-        thin_out();
+        drop_one_sample();
     }
 }
 
@@ -31,7 +31,7 @@ int64_t PositionHistory::time_of(uint64_t lsn) const {
 }
 
 // Removes the sample whose removal leaves the smallest time gap relative to its age.
-void PositionHistory::thin_out() {
+void PositionHistory::drop_one_sample() {
     size_t least = 1;
     double least_gap = 0;
     for (size_t i = 1; i + 1 < samples_.size(); i++) {
@@ -78,14 +78,14 @@ void PositionTable::take_primary(const PositionSample &sample) {
         restart(primary_, epoch_);
     }
     timeline_ = sample.timeline;
-    history_.add(sample.lsn, sample.asked_us);
-    flushes_.add(sample.flushed_lsn, sample.asked_us);
+    history_.add(sample.lsn, sample.queried_us);
+    flushes_.add(sample.flushed_lsn, sample.queried_us);
     flushed_record_lsn_ =
         sample.flushed_pages_only ? std::min(flushed_record_lsn_, sample.flushed_lsn) : sample.flushed_lsn;
     position(primary_).lsn = sample.lsn;
     position(primary_).flushed_lsn = sample.flushed_lsn;
     position(primary_).timeline = sample.timeline;
-    position(primary_).sampled_monotonic_us = sample.asked_us;
+    position(primary_).sampled_monotonic_us = sample.queried_us;
     note_senders(sample.senders);
 }
 
@@ -97,7 +97,7 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
     }
     now.lsn = sample.lsn;
     now.received_lsn = sample.received_lsn;
-    now.sampled_monotonic_us = sample.asked_us;
+    now.sampled_monotonic_us = sample.queried_us;
     Standby &standby = standbys_[static_cast<size_t>(node)];
     standby = {.timeline = sample.timeline,
                .receiver_pid = sample.receiver_pid,
@@ -204,7 +204,7 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
     if (sample.num_sync == 0) { // replication is asynchronous
         members_ = now.members;
         present_ = now;
-        doubt_ = SynchronousDoubt::none;
+        doubt_ = SynchronousWarning::none;
         return;
     }
     std::vector<uint64_t> flushed(count);
@@ -222,7 +222,7 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
         }
         unknown += known ? 0 : 1;
     }
-    doubt_ = unknown >= sample.num_sync ? SynchronousDoubt::unknown_standbys : SynchronousDoubt::none;
+    doubt_ = unknown >= sample.num_sync ? SynchronousWarning::unknown_standbys : SynchronousWarning::none;
     now.members.num_sync = unknown < sample.num_sync ? sample.num_sync - unknown : 1;
 
     if (now != present_) {

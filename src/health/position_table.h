@@ -28,7 +28,7 @@ struct WalSenderRow {
 
 // One server's answer to the query for its WAL position.
 struct PositionSample {
-    int64_t asked_us = 0; // monotonic time just before the query was sent
+    int64_t queried_us = 0; // monotonic time just before the query was sent
     bool in_recovery = false;
     // On a primary, the end of all written WAL, flushed or not. On a standby, the replay position. 0 if unknown.
     uint64_t lsn = 0;
@@ -71,7 +71,7 @@ class PositionHistory {
         uint64_t lsn;
         int64_t time_us;
     };
-    void thin_out();
+    void drop_one_sample();
 
     std::vector<Sample> samples_; // in ascending order of both lsn and time_us
 };
@@ -152,7 +152,7 @@ class SynchronousSet {
     void take(int primary, const PositionSample &sample, const std::vector<std::string> &application_names);
 
     const Members &members() const { return members_; }
-    SynchronousDoubt doubt() const { return doubt_; }
+    SynchronousWarning doubt() const { return doubt_; }
 
   private:
     // The standbys that commits wait for now.
@@ -167,7 +167,7 @@ class SynchronousSet {
     Present present_;
     // The primary's flush position when present_ last changed. Commits acknowledged before that end at or below it.
     uint64_t changed_lsn_ = 0;
-    SynchronousDoubt doubt_ = SynchronousDoubt::none;
+    SynchronousWarning doubt_ = SynchronousWarning::none;
 };
 
 } // namespace pgbalancer

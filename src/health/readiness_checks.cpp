@@ -109,10 +109,10 @@ void LoginChecker::on_status(const PGresult &result) {
         return;
     }
     if (const auto status = parse_server_status(result_single_row(result))) {
-        result_.standing = *status;
+        result_.server_status = *status;
         result_.status_monotonic_us = monotonic_now_us();
     }
-    if (knows_timelines()) {
+    if (has_timeline_history()) {
         query_privileges();
         return;
     }
@@ -131,22 +131,22 @@ void LoginChecker::query_privileges() {
     connection_.query(text, deadline_, [this](const PGresult &result) {
         if (check_result(result)) {
             const bool may_configure = result_single_row(result) == std::vector<std::string>{"t"};
-            conclude(check_failover_privileges(config_, may_configure, result_.standing.may_promote));
+            conclude(check_failover_privileges(config_, may_configure, result_.server_status.may_promote));
         }
     });
 }
 
 // Returns true if the timeline history need not be read. Only the primary's history counts, and timeline 1 has none.
-bool LoginChecker::knows_timelines() const {
+bool LoginChecker::has_timeline_history() const {
     TimelineHistory known;
-    return result_.standing.timeline <= 1 || shared_.primary_node() != index_ ||
-           (shared_.read_timelines(known) && known.timeline == result_.standing.timeline);
+    return result_.server_status.timeline <= 1 || shared_.primary_node() != index_ ||
+           (shared_.read_timelines(known) && known.timeline == result_.server_status.timeline);
 }
 
 // A failed query publishes an empty history, so that it is not repeated: the server logs each permission error.
 void LoginChecker::note_timelines(const PGresult &answer) {
     TimelineHistory history;
-    history.timeline = result_.standing.timeline;
+    history.timeline = result_.server_status.timeline;
     const Rows rows = PQresultStatus(&answer) == PGRES_TUPLES_OK ? result_rows(answer) : Rows();
     for (auto row = rows.rbegin(); row != rows.rend() && history.count < history.ends.size(); ++row) {
         history.ends[history.count++] = parse_timeline_end(*row);
@@ -160,8 +160,8 @@ void LoginChecker::on_failure(const NodeConnection::Failure &failure) {
 }
 
 // Ends the test of the current login. With the verdict `unknown`, the previous result is kept.
-void LoginChecker::conclude(const LoginTestResult &opinion) {
-    const auto &[state, error, is_silent] = opinion;
+void LoginChecker::conclude(const LoginTestResult &test_result) {
+    const auto &[state, error, accepts_no_logins] = test_result;
     connection_.close();
     const RequiredLogin &attempt = attempts_[current_];
     if (attempt.is_for_operations() && state == LoginVerdict::refused) {
@@ -208,8 +208,8 @@ ConditionWatch::ConditionWatch(EventLoop &loop, SharedState &shared, const Addre
 
 void ConditionWatch::query_again() {
     connection_.close();
-    asked_at_ = 0ns;
-    costly_asked_at_ = 0ns;
+    queried_at_ = 0ns;
+    costly_queried_at_ = 0ns;
 }
 
 // Returns the login with the most rights that the server has accepted. Refused logins are not repeated here.
@@ -227,16 +227,16 @@ std::optional<LoginPurpose> ConditionWatch::working_login() const {
 }
 
 void ConditionWatch::poll() {
-    const auto passed = monotonic_now() - asked_at_;
+    const auto passed = monotonic_now() - queried_at_;
     const bool busy = !connection_.is_closed();
-    const bool due = asked_at_ == 0ns || passed >= kConditionsPeriod ||
+    const bool due = queried_at_ == 0ns || passed >= kConditionsPeriod ||
                      (!busy && shared_.nodes_generation() != nodes_generation_) ||
                      (!busy && commits_wait_ && passed >= kWaitingCommitsPeriod);
     const auto purpose = due ? working_login() : std::nullopt;
     if (!purpose || addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
         return;
     }
-    asked_at_ = monotonic_now();
+    queried_at_ = monotonic_now();
     nodes_generation_ = shared_.nodes_generation();
     connection_.close(); // abandons a query that has not been answered for a whole period
     connection_.open(addresses_.target(index_, backend(), login_for(*purpose, config_, backend())),
@@ -245,10 +245,10 @@ void ConditionWatch::poll() {
 
 void ConditionWatch::send_query() {
     // Repeat the costly queries once a superuser logs in. Right after the start, only a lesser login may have worked.
-    const bool was_superuser = std::exchange(asked_as_superuser_, connection_.is_superuser());
-    const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod ||
-                        (asked_as_superuser_ && !was_superuser);
-    costly_asked_at_ = costly ? asked_at_ : costly_asked_at_;
+    const bool was_superuser = std::exchange(queried_as_superuser_, connection_.is_superuser());
+    const bool costly = costly_queried_at_ == 0ns || queried_at_ - costly_queried_at_ >= kCostlyConditionsPeriod ||
+                        (queried_as_superuser_ && !was_superuser);
+    costly_queried_at_ = costly ? queried_at_ : costly_queried_at_;
     const QueryScope scope{.superuser = connection_.is_superuser(), .costly = costly};
     connection_.query(conditions_query(backend(), scope), NodeConnection::kNoDeadline,
                       [this](const PGresult &result) { on_result(result); });
@@ -268,10 +268,10 @@ void ConditionWatch::on_result(const PGresult &result) {
     for (int row = 0; row < PQntuples(&result); row++) {
         answers[PQgetvalue(&result, row, 0)] = PQgetvalue(&result, row, 1);
     }
-    if (Answers earlier = last_answers(shared_, index_); role_in(earlier) == role_in(answers)) {
+    if (Answers earlier = last_answers(shared_, index_); reported_role(earlier) == reported_role(answers)) {
         answers.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
     } else if (!earlier.empty()) {
-        costly_asked_at_ = 0ns;
+        costly_queried_at_ = 0ns;
     }
     store_answers(shared_, index_, answers);
     log_changes();

@@ -41,10 +41,10 @@ class LoginChecker {
     void on_status(const PGresult &result);
     void query_privileges();
     bool check_result(const PGresult &result);
-    bool knows_timelines() const;
+    bool has_timeline_history() const;
     void note_timelines(const PGresult &answer);
     void on_failure(const NodeConnection::Failure &failure);
-    void conclude(const LoginTestResult &opinion);
+    void conclude(const LoginTestResult &test_result);
     void note(LoginPurpose purpose, LoginVerdict state, const std::string &error);
 
     EventLoop &loop_;
@@ -88,10 +88,10 @@ class ConditionWatch {
     const Config &config_;
     int index_;
     uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() at the last query
-    std::chrono::nanoseconds asked_at_{0};
-    std::chrono::nanoseconds costly_asked_at_{0};
+    std::chrono::nanoseconds queried_at_{0};
+    std::chrono::nanoseconds costly_queried_at_{0};
     bool commits_wait_ = false;
-    bool asked_as_superuser_ = false; // the last query ran as a superuser
+    bool queried_as_superuser_ = false; // the last query ran as a superuser
     bool failure_logged_ = false;
     std::map<std::string_view, std::string> logged_; // the logged message of each current problem, by condition name
     TimerEvent period_;

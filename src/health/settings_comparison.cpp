@@ -141,9 +141,9 @@ SettingsComparison::SettingsComparison(SharedState &shared, const Config &config
     compare();
 }
 
-void SettingsComparison::take(int node, ServerSettings settings, int64_t asked_us) {
+void SettingsComparison::take(int node, ServerSettings settings, int64_t queried_us) {
     Node &asked = nodes_[static_cast<size_t>(node)];
-    asked.asked_us = asked_us;
+    asked.queried_us = queried_us;
     asked.lost = false;
     if (asked.settings != settings) {
         asked.settings = std::move(settings);
@@ -170,14 +170,14 @@ void SettingsComparison::follow(int primary) {
     compare();
 }
 
-bool SettingsComparison::hides_any(int node) const {
+bool SettingsComparison::has_hidden_settings(int node) const {
     const auto &settings = nodes_[static_cast<size_t>(node)].settings;
     return settings && !settings->hidden.empty();
 }
 
 void SettingsComparison::describe(int node, NodePosition &position) const {
     position.settings_digest = nodes_[static_cast<size_t>(node)].digest;
-    position.settings_asked_us = nodes_[static_cast<size_t>(node)].asked_us;
+    position.settings_queried_us = nodes_[static_cast<size_t>(node)].queried_us;
 }
 
 void SettingsComparison::compare() {

@@ -39,15 +39,15 @@ class SettingsComparison {
     // Clears the remarks that an earlier comparison has left in `shared`.
     SettingsComparison(SharedState &shared, const Config &config);
 
-    // Stores the node's settings. `asked_us` is the monotonic time just before the query was sent.
-    void take(int node, ServerSettings settings, int64_t asked_us);
+    // Stores the node's settings. `queried_us` is the monotonic time just before the query was sent.
+    void take(int node, ServerSettings settings, int64_t queried_us);
     // Forgets a disconnected standby's settings. The primary's stay, so that standbys serve reads during a failover.
     void forget(int node);
     // Call this when the primary has changed, or when the same primary has returned after an outage.
     void follow(int primary);
 
     // Returns true if the querying role or database overrides a compared setting on this node.
-    bool hides_any(int node) const;
+    bool has_hidden_settings(int node) const;
     // Sets the members of `position` that are about settings.
     void describe(int node, NodePosition &position) const;
 
@@ -55,7 +55,7 @@ class SettingsComparison {
     struct Node {
         int id = 0;
         std::optional<ServerSettings> settings = {};
-        int64_t asked_us = 0;
+        int64_t queried_us = 0;
         uint64_t digest = 0;
         bool lost = false;
         std::string logged_remark = {};

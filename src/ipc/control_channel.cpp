@@ -47,9 +47,9 @@ bool is_known(uint16_t type) {
     case ControlType::in_force:
     case ControlType::propose:
     case ControlType::proposed:
-    case ControlType::ask_leader:
+    case ControlType::leader_request:
     case ControlType::leader_answer:
-    case ControlType::distant_cancel:
+    case ControlType::remote_cancel:
     case ControlType::leave: return true;
     }
     return false;

@@ -119,7 +119,7 @@ NextCheck ClusterOperations::check() {
         leads_since_ = monotonic_now();
     }
     if (resume_promotion()) {
-        return running() ? std::nullopt : std::optional(promise_due_);
+        return running() ? std::nullopt : std::optional(promotion_retry_at_);
     }
     const bool maintenance = shared_.in_maintenance();
     if (std::exchange(in_maintenance_, maintenance) && !maintenance) {
@@ -135,13 +135,13 @@ NextCheck ClusterOperations::check() {
     }
     const bool now = due && monotonic_now() >= *due;
     if (maintenance) {
-        if (!std::exchange(withheld_, now) && now) {
+        if (!std::exchange(failover_withheld_, now) && now) {
             log_at(LogLevel::error, "no failover: the primary is lost, but maintenance mode is on");
         }
         log_withheld_recovery();
         return now ? std::nullopt : due;
     }
-    withheld_ = false;
+    failover_withheld_ = false;
     recovery_withheld_ = false;
     if (running()) {
         // check() runs again when the operation ends. A due failover cancels a recovery, which may take hours and has
@@ -188,17 +188,17 @@ NextCheck ClusterOperations::check_rejoin() {
 }
 
 // Returns the nodes as AutoRecoveryWatch needs them. Empty unless auto_recovery is on and there is a primary.
-std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
+std::vector<RecoveryCandidate> ClusterOperations::recovery_candidates() const {
     const int primary = shared_.primary_node();
     if (!parts_.config.auto_recovery || primary < 0) {
         return {};
     }
     const Lineage &lineage = parts_.nodes.lineage();
     const std::vector<BackendConfig> &backends = parts_.config.backends;
-    std::vector<ReturnedNode> nodes;
+    std::vector<RecoveryCandidate> nodes;
     for (const NodeSnapshot &published : snapshots()) {
         const size_t index = nodes.size();
-        ReturnedNode &node = nodes.emplace_back(ReturnedNode{.status = published.status});
+        RecoveryCandidate &node = nodes.emplace_back(RecoveryCandidate{.status = published.status});
         NodeObservation seen;
         if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == ProbeOutcome::answered) {
             node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
@@ -212,7 +212,7 @@ std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
 }
 
 NextCheck ClusterOperations::check_auto_recovery() {
-    const std::vector<ReturnedNode> nodes = returned_nodes();
+    const std::vector<RecoveryCandidate> nodes = recovery_candidates();
     const AutoRecoveryDecision decision = auto_recovery_.check(nodes, monotonic_now());
     if (decision.node < 0) {
         return decision.check_at;
@@ -228,7 +228,7 @@ NextCheck ClusterOperations::check_auto_recovery() {
 }
 
 void ClusterOperations::log_withheld_recovery() {
-    const std::vector<ReturnedNode> nodes = returned_nodes();
+    const std::vector<RecoveryCandidate> nodes = recovery_candidates();
     const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
     if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
         log_at(LogLevel::warning, "auto_recovery does not recover node {}, because maintenance mode is on",
@@ -249,7 +249,7 @@ NextCheck ClusterOperations::failover_due() {
     }
     if (std::exchange(watched_, former_primary_) != former_primary_) {
         watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh
-        withheld_ = false;
+        failover_withheld_ = false;
     }
     const bool switchover_interrupted =
         operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
@@ -261,7 +261,7 @@ NextCheck ClusterOperations::failover_due() {
     if (!std::exchange(no_candidate_, alone) && alone && decides()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
     }
-    return watch_.look(
+    return watch_.check(
         view, monotonic_now(),
         {.confirm_time = parts_.config.failover_confirm_time, .startup_grace = parts_.config.startup_grace});
 }
@@ -345,9 +345,9 @@ Operations::StartResult ClusterOperations::restart(const Restart &asked) {
         const int expected = former_primary_ >= 0 ? former_primary_ : parts_.nodes.nominee();
         primary = expected >= 0 && !is_taken_out(expected) ? expected : -1;
     }
-    const auto patience = asked.patience > 0s ? asked.patience : parts_.config.startup_grace;
+    const auto timeout = asked.timeout > 0s ? asked.timeout : parts_.config.startup_grace;
     return begin(OperationKind::restart, asked.node, primary,
-                 {.force = asked.force, .restart = {.conditions = asked.conditions, .patience = patience}});
+                 {.force = asked.force, .restart = {.conditions = asked.conditions, .timeout = timeout}});
 }
 
 Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, int old_primary,
@@ -368,7 +368,7 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     const Operation before = std::exchange(operation_, operation);
     began_without_primary_ = shared_.primary_node() < 0;
     if (watchdog_ != nullptr) {
-        awaited_ = options;
+        pending_start_ = options;
         record_ = {
             .published = operation, .peer = watchdog_->self(), .promised = record_.promised, .asked = options.force};
     } else if (Status started = start(options); !started) {
@@ -632,14 +632,14 @@ void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
         decide_operation_takeover(agreed, {.leads = leads,
                                            .self = watchdog_->self(),
                                            .primary = shared_.primary_node(),
-                                           .has_process = ours && !awaited_ && !stopped_});
+                                           .has_process = ours && !pending_start_ && !stopped_});
     const AgreedOperation before = std::exchange(record_, agreed);
     if (takeover.step == TakeoverStep::keep) {
         record_.published = operation_;
     } else {
         abandon_as_follower();
     }
-    agreed_promise_ = agreed.promised;
+    agreed_promotion_ = agreed.promised;
     apply_agreed(before);
     unfinished_ = takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail;
     finish_takeover();
@@ -669,12 +669,12 @@ void ClusterOperations::finish_takeover() {
     record_.published = operation_;
     record_.peer = watchdog_->self();
     record_.attempt++;
-    awaited_ = Options{.force = true};
+    pending_start_ = Options{.force = true};
 }
 
 // Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
 void ClusterOperations::abandon_as_follower() {
-    if (std::exchange(awaited_, std::nullopt)) {
+    if (std::exchange(pending_start_, std::nullopt)) {
         log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
     }
     if (link_) {
@@ -716,13 +716,13 @@ void ClusterOperations::apply_agreed(const AgreedOperation &before) {
 
 void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
     const bool ours = agreed.peer == watchdog_->self() && agreed.attempt == record_.attempt;
-    if (awaited_ && agreed.published.id == operation_.id && ours) {
-        const Options options = *std::exchange(awaited_, std::nullopt);
+    if (pending_start_ && agreed.published.id == operation_.id && ours) {
+        const Options options = *std::exchange(pending_start_, std::nullopt);
         if (Status started = start(options); !started) {
             finish(OperationState::failed, started.error().message);
         }
     }
-    agreed_promise_ = agreed.promised;
+    agreed_promotion_ = agreed.promised;
     check_promotion();
     if (agreed.hold == 0 && record_.hold == 0) {
         set_holds(0); // also those that an earlier operation or leader began
@@ -736,11 +736,11 @@ void ClusterOperations::check_promotion() {
     if (promotion_ < 0 || !link_) {
         return;
     }
-    const bool may_begin = shared_.all_comply();
+    const bool may_begin = shared_.peers_comply();
     if (may_begin) {
         record_.promised = promotion_;
     }
-    if (may_begin && agreed_promise_ == promotion_ && watchdog_->leads()) {
+    if (may_begin && agreed_promotion_ == promotion_ && watchdog_->leads()) {
         if (!link_->send(ControlType::proceed)) {
             log_at(LogLevel::error, "could not send a message to the operation's process");
         }
@@ -768,8 +768,8 @@ bool ClusterOperations::resume_promotion() {
         hold(false);
         return false;
     }
-    if (monotonic_now() >= promise_due_) {
-        promise_due_ = monotonic_now() + kPromotionRetry;
+    if (monotonic_now() >= promotion_retry_at_) {
+        promotion_retry_at_ = monotonic_now() + kPromotionRetry;
         const int old_primary = node == former_primary_ ? -1 : former_primary_;
         const StartResult begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
         log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: {}", begun.message);

@@ -51,13 +51,13 @@ class Operations {
     virtual StartResult promote(int node, bool force) = 0;
     // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
     virtual StartResult recover(int node, bool force) = 0;
-    // Restarts a server if the conditions hold. The server must accept connections again within `patience` (0 =
+    // Restarts a server if the conditions hold. The server must accept connections again within `timeout` (0 =
     // startup_grace). `force` restarts it even if its transactions do not end.
     struct Restart {
         int node;
         bool force;
         RestartConditions conditions;
-        std::chrono::seconds patience;
+        std::chrono::seconds timeout;
     };
     virtual StartResult restart(const Restart &asked) = 0;
     // Returns true while a failover or switchover is running, so the primary is about to change.
@@ -116,7 +116,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void on_agreed(const AgreedOperation &agreed);
 
     std::string forecast() const override;
-    bool running() const override { return pid_ != 0 || awaited_; }
+    bool running() const override { return pid_ != 0 || pending_start_; }
     // Returns the index of the current primary, or of the last one if there is none now; -1 = none.
     int former_primary() const { return former_primary_; }
     std::string missing_settings(OperationKind kind, bool force) const override;
@@ -131,7 +131,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void on_link_lost(const Error &) override {}
 
     NextCheck check_rejoin();
-    std::vector<ReturnedNode> returned_nodes() const;
+    std::vector<RecoveryCandidate> recovery_candidates() const;
     NextCheck check_auto_recovery();
     void log_withheld_recovery();
     void begin_automatic(OperationKind kind, int node, int old_primary);
@@ -179,11 +179,12 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
 
     WatchdogClient *watchdog_ = nullptr;
     AgreedOperation record_;
-    std::optional<Options> awaited_;          // set while the operation waits to be agreed before it starts
-    int promotion_ = -1;                      // the node that the process has asked permission to promote; -1 = none
-    int agreed_promise_ = -1;                 // see AgreedOperation::promised
-    std::chrono::nanoseconds promise_due_{0}; // earliest time of the next attempt to complete an agreed promotion
-    bool abandoned_ = false;                  // the running process was abandoned, and its outcome is ignored
+    std::optional<Options> pending_start_; // set while the operation waits to be agreed before it starts
+    int promotion_ = -1;                   // the node that the process has asked permission to promote; -1 = none
+    int agreed_promotion_ = -1;            // see AgreedOperation::promised
+    std::chrono::nanoseconds promotion_retry_at_{
+        0};                   // earliest time of the next attempt to complete an agreed promotion
+    bool abandoned_ = false;  // the running process was abandoned, and its outcome is ignored
     bool unfinished_ = false; // an operation inherited from an earlier leader must still be failed or restarted
     std::chrono::nanoseconds record_updated_at_{0}; // when the progress was last copied to record_
     TimerEvent promotion_timer_;
@@ -197,7 +198,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool no_candidate_ = false;               // the primary is lost, and no standby can be promoted
     bool in_maintenance_ = false;             // maintenance mode at the last check()
     bool began_without_primary_ = false;      // there was no primary when the last operation began
-    bool withheld_ = false;                   // a failover is due, but maintenance mode is on
+    bool failover_withheld_ = false;          // a failover is due, but maintenance mode is on
     std::chrono::nanoseconds leads_since_{0}; // when this instance became the leader; 0 = it is not the leader
     std::chrono::nanoseconds held_since_{0};  // when the operation began to hold sessions; 0 = no hold
 };

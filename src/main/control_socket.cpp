@@ -38,7 +38,7 @@ Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
     if (connect_control_socket(work_dir)) {
         return make_error("work_dir \"{}\" is in use by another running pgbalancer", work_dir);
     }
-    auto fd = listen_privately(path, kMaxWaitingClients);
+    auto fd = listen_private_socket(path, kMaxWaitingClients);
     if (!fd) {
         return fd.error();
     }
@@ -46,7 +46,7 @@ Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
 }
 
 Result<UniqueFd> connect_control_socket(const std::string &work_dir) {
-    return connect_privately(ControlSocket::path_in(work_dir));
+    return connect_private_socket(ControlSocket::path_in(work_dir));
 }
 
 // ---- Clients of the control socket ----
@@ -96,12 +96,12 @@ ControlServer::ControlServer(EventLoop &loop, const ControlSocket &socket, Reque
 ControlServer::~ControlServer() = default;
 
 void ControlServer::on_connection(short) {
-    bool stranger = false;
-    UniqueFd fd = accept_privately(socket_.fd(), stranger);
-    if (!fd && !stranger) {
+    bool wrong_account = false;
+    UniqueFd fd = accept_private_socket(socket_.fd(), wrong_account);
+    if (!fd && !wrong_account) {
         return;
     }
-    if (clients_.size() >= kMaxClients || stranger) {
+    if (clients_.size() >= kMaxClients || wrong_account) {
         log_at(LogLevel::warning,
                "refused a connection to the control socket: too many clients, or the account is not allowed");
         return;

@@ -37,7 +37,7 @@ std::string cause_of(const AgreedOperation &left, int self) {
 
 // ---- Automatic recovery ----
 
-std::string_view reason_to_recover(const ReturnedNode &node) {
+std::string_view reason_to_recover(const RecoveryCandidate &node) {
     if (node.status != NodeStatus::quarantined || !node.of_this_cluster || !node.may_be_changed ||
         node.newer_timeline) {
         return {};
@@ -50,7 +50,7 @@ std::string_view reason_to_recover(const ReturnedNode &node) {
                : "";
 }
 
-AutoRecoveryDecision AutoRecoveryWatch::check(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now) {
+AutoRecoveryDecision AutoRecoveryWatch::check(std::span<const RecoveryCandidate> nodes, std::chrono::nanoseconds now) {
     nodes_.resize(nodes.size());
     AutoRecoveryDecision decision;
     for (size_t i = 0; i < nodes.size(); i++) {
@@ -88,9 +88,9 @@ RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t p
             continue;
         }
         node.idle_since = node.idle_since.value_or(now);
-        const auto patient_until = *node.idle_since + kDelay;
-        const auto due = node.repointed_to == primary ? std::max(patient_until, node.repointed_at + kRepointInterval)
-                                                      : patient_until;
+        const auto grace_until = *node.idle_since + kDelay;
+        const auto due =
+            node.repointed_to == primary ? std::max(grace_until, node.repointed_at + kRepointInterval) : grace_until;
         if (due > now) {
             decision.check_at = earliest(decision.check_at, due);
         } else if (decision.node < 0) {

@@ -26,7 +26,7 @@ inline NextCheck earliest(NextCheck one, NextCheck other) {
 //
 // AutoRecoveryWatch decides which server is recovered without a request (auto_recovery), and when.
 
-struct ReturnedNode {
+struct RecoveryCandidate {
     NodeStatus status = NodeStatus::down;
     NodeRole role = NodeRole::unknown; // as the server last reported; unknown if it has not answered
     bool of_this_cluster = false;      // proven by its system identifier
@@ -37,7 +37,7 @@ struct ReturnedNode {
 
 // Returns why the node should be recovered, for the log, or "" if it should not. A primary on a newer timeline is never
 // recovered: it was promoted outside pgbalancer, and its data may be the data to keep.
-std::string_view reason_to_recover(const ReturnedNode &node);
+std::string_view reason_to_recover(const RecoveryCandidate &node);
 
 struct AutoRecoveryDecision {
     int node = -1;      // the node to recover now; -1 = none
@@ -48,7 +48,7 @@ struct AutoRecoveryDecision {
 class AutoRecoveryWatch {
   public:
     // Call it only while no operation runs. The pause after an attempt counts from the next call.
-    AutoRecoveryDecision check(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now);
+    AutoRecoveryDecision check(std::span<const RecoveryCandidate> nodes, std::chrono::nanoseconds now);
 
   private:
     struct Node {

@@ -89,7 +89,7 @@ int ProcessTable::ready(ChildKind kind) const {
 
 bool ProcessTable::all_ready() const {
     return std::ranges::all_of(children_, [](const auto &child) {
-        return child->ready || !child->wanted || (!is_needed_by_clients(child->kind) && child->quick_deaths > 0);
+        return child->ready || !child->wanted || (!is_needed_by_clients(child->kind) && child->early_exits > 0);
     });
 }
 

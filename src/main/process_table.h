@@ -45,7 +45,7 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
     bool ready = false;
     bool wanted = true;      // false = not started, because there is no work for this child yet
     bool abandoned = false;  // the child is no longer replaced
-    int quick_deaths = 0;    // consecutive exits soon after the fork
+    int early_exits = 0;     // consecutive exits soon after the fork
     int reloads_awaited = 0; // configurations sent to the child and not answered yet
     bool outdated = false;   // the child refused the latest configuration, or it could not be sent
     std::chrono::nanoseconds forked_at{0};

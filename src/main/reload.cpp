@@ -24,7 +24,7 @@
 
 namespace pgbalancer {
 
-struct Reloaded {
+struct ReloadResult {
     Config config;                         // the configuration in effect from now on
     std::string text;                      // the text that it was loaded from
     UniqueFd sealed;                       // that text as a sealed memfd, for the children
@@ -59,8 +59,8 @@ std::string unusable_text(const CredentialProblems &files) {
 }
 
 // Builds the configuration that every process receives, from a valid `load`.
-Result<Reloaded> seal_configuration(const Config &running, const ConfigLoad &load) {
-    Config next = reloadable_part(running, *load.config);
+Result<ReloadResult> seal_configuration(const Config &running, const ConfigLoad &load) {
+    Config next = config_after_reload(running, *load.config);
     ConfigText text = ConfigText::split(load.text);
     text.members = members_text(next.members);
     text.slots = slots_of(next);
@@ -70,10 +70,10 @@ Result<Reloaded> seal_configuration(const Config &running, const ConfigLoad &loa
     if (!sealed) {
         return sealed.error();
     }
-    return Reloaded{.config = std::move(next),
-                    .text = std::move(joined),
-                    .sealed = std::move(*sealed),
-                    .pending = changes_needing_restart(running, *load.config)};
+    return ReloadResult{.config = std::move(next),
+                        .text = std::move(joined),
+                        .sealed = std::move(*sealed),
+                        .pending = changes_needing_restart(running, *load.config)};
 }
 
 // Describes a changed parameter. A secret's old and new values are both masked, so it is reported only as "changed".
@@ -87,7 +87,7 @@ std::string change_text(const ParameterChange &change) {
 // Reads the file that `running` came from, and the operators' overrides (config/config_loader.h). `changes` are new
 // overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
 // and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
-Result<Reloaded> reload_configuration(const Config &running, const std::string &changes) {
+Result<ReloadResult> reload_configuration(const Config &running, const std::string &changes) {
     const std::string path = overrides_path(running.work_dir);
     const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(path, changes);
     if (!overrides) {
@@ -146,8 +146,8 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
 
 // Like reload_configuration(), for a new list of discovered members (config/discovery.h). Reads no file: `text` is the
 // text that `running` was loaded from.
-Result<Reloaded> reload_members(const Config &running, const std::string &text,
-                                const std::vector<DiscoveredNode> &members) {
+Result<ReloadResult> reload_members(const Config &running, const std::string &text,
+                                    const std::vector<DiscoveredNode> &members) {
     ConfigText parts = ConfigText::split(text);
     parts.members = members_text(members);
     parts.slots.clear();
@@ -190,7 +190,7 @@ Status Supervisor::reload(const std::string &changes) {
 }
 
 // Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
-void Supervisor::apply_configuration(Reloaded reloaded, std::optional<EventType> event) {
+void Supervisor::apply_configuration(ReloadResult reloaded, std::optional<EventType> event) {
     config_ = std::move(reloaded.config);
     parts_.config_text = std::move(reloaded.text);
     pending_ = std::move(reloaded.pending);
@@ -214,7 +214,7 @@ void Supervisor::apply_configuration(Reloaded reloaded, std::optional<EventType>
     reloads_.push_back({.event = event, .changes = std::move(reloaded.changes)});
     report_reload();
     restart_abandoned();
-    want_authenticator();
+    start_authenticator_if_needed();
 }
 
 // Marks the slots of removed nodes as reusable, once no process refers to them.

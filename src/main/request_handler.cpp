@@ -22,8 +22,8 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kPollInterval = 10ms;
-// The longest that a detach waits before answering, unless it is `patient`. Most transactions are shorter, so the
-// answer is usually "detached".
+// The longest that a detach waits before answering, unless it is `wait_until_detached`. Most transactions are shorter,
+// so the answer is usually "detached".
 constexpr auto kDetachTimeout = 500ms;
 // Shortest time limit of a pause: workers need a moment to report that no transaction is running.
 constexpr std::chrono::nanoseconds kMinPauseTimeout = 100ms;
@@ -44,10 +44,10 @@ bool is_about_node(RequestKind kind) {
 }
 
 // Checks the body's size and its bool fields. Copying a byte other than 0 or 1 into a bool is undefined behaviour.
-template <class Body> bool has_request_at(const ControlMessage &message, size_t place) {
-    const auto is_bool = [&](size_t field) { return std::to_integer<unsigned>(message.body[place + field]) <= 1; };
+template <class Body> bool has_request_at(const ControlMessage &message, size_t offset) {
+    const auto is_bool = [&](size_t field) { return std::to_integer<unsigned>(message.body[offset + field]) <= 1; };
     return message.body.size() == sizeof(Body) && is_bool(offsetof(RequestBody, force)) &&
-           is_bool(offsetof(RequestBody, patient));
+           is_bool(offsetof(RequestBody, wait_until_detached));
 }
 
 // The server connections that were opened before an operator's reconnect request, and are still open.
@@ -127,7 +127,7 @@ std::optional<RequestBody> RequestHandler::read(const ControlMessage &message) {
 }
 
 std::optional<PeerRequestBody> RequestHandler::read_forwarded(const ControlMessage &message) {
-    const bool good = message.type == ControlType::ask_leader &&
+    const bool good = message.type == ControlType::leader_request &&
                       has_request_at<PeerRequestBody>(message, offsetof(PeerRequestBody, request));
     return good ? message.body_as<PeerRequestBody>() : std::nullopt;
 }
@@ -243,7 +243,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
                           .tag = request.tag,
                           .kind = request.kind,
                           .node = request.node,
-                          .deadline = request.patient ? 0ns : monotonic_now() + kDetachTimeout};
+                          .deadline = request.wait_until_detached ? 0ns : monotonic_now() + kDetachTimeout};
     if (request.kind == RequestKind::detach && outcome.code == AnswerCode::done && !outcome_of(drained)) {
         wait(drained);
         return std::nullopt;
@@ -274,14 +274,14 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.at_us != 0 && request.kind != RequestKind::recover) {
         return save_schedules(scheduler_.add(request));
     }
-    const Operations::StartResult begun =
-        request.kind == RequestKind::promote ? operations_.promote(request.node, request.force)
-        : request.kind == RequestKind::recover
-            ? operations_.recover(request.node, request.force)
-            : operations_.restart({.node = request.node,
-                                   .force = request.force,
-                                   .conditions = request.conditions,
-                                   .patience = std::chrono::seconds(request.seconds)});
+    const Operations::StartResult begun = request.kind == RequestKind::promote
+                                              ? operations_.promote(request.node, request.force)
+                                          : request.kind == RequestKind::recover
+                                              ? operations_.recover(request.node, request.force)
+                                              : operations_.restart({.node = request.node,
+                                                                     .force = request.force,
+                                                                     .conditions = request.conditions,
+                                                                     .timeout = std::chrono::seconds(request.seconds)});
     return {.code = begun.code, .message = begun.message, .operation = begun.id};
 }
 
@@ -392,7 +392,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody 
     return invalid(begun.error().message);
 }
 
-void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
+void RequestHandler::on_reloaded(const ReloadProblems &gaps) {
     const auto reloads = std::stable_partition(
         waiting_.begin(), waiting_.end(), [](const Waiting &waiting) { return waiting.kind != RequestKind::reload; });
     const std::vector<Waiting> done(reloads, waiting_.end());
@@ -454,7 +454,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if (!shared_.read_node(waiting.node, node)) {
         return std::nullopt;
     }
-    const bool drains_elsewhere = node.status == NodeStatus::detached && !shared_.all_comply();
+    const bool drains_elsewhere = node.status == NodeStatus::detached && !shared_.peers_comply();
     if ((node.status == NodeStatus::draining || drains_elsewhere) && !late) {
         return std::nullopt;
     }

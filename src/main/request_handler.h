@@ -98,13 +98,13 @@ class RequestHandler {
     void forget(const Requester &gone);
 
     // The parts of a reload that did not take effect. on_reloaded() gets them when every process has answered.
-    struct ReloadGaps {
+    struct ReloadProblems {
         std::string outdated; // processes that still use the old configuration
         std::string unusable; // a configured file that cannot be used, and why
         std::string missing;  // something configured that a process could not get, such as a port or a login
         std::vector<std::string> pending; // parameters that need a restart
     };
-    void on_reloaded(const ReloadGaps &gaps);
+    void on_reloaded(const ReloadProblems &gaps);
 
     // -- With other pgbalancers. `watchdog` must outlive this object. Requests that concern all pgbalancers go to the
     // leader, and are answered after agreement. stop, reload and reconnect affect only this instance.

@@ -128,13 +128,12 @@ NextCheck Scheduler::check() {
 }
 
 void Scheduler::begin(const Schedule &schedule) {
-    const Operations::StartResult begun =
-        schedule.kind == OperationKind::restart
-            ? operations_.restart({.node = schedule.node,
-                                   .force = schedule.force,
-                                   .conditions = schedule.conditions,
-                                   .patience = std::chrono::seconds(schedule.seconds)})
-            : operations_.promote(schedule.candidate, schedule.force);
+    const Operations::StartResult begun = schedule.kind == OperationKind::restart
+                                              ? operations_.restart({.node = schedule.node,
+                                                                     .force = schedule.force,
+                                                                     .conditions = schedule.conditions,
+                                                                     .timeout = std::chrono::seconds(schedule.seconds)})
+                                              : operations_.promote(schedule.candidate, schedule.force);
     if (begun.code != AnswerCode::begun) {
         drop(schedule, begun.message);
         return;

@@ -191,7 +191,7 @@ Status become_owner_of(const std::string &owned, const Config &config) {
     if (geteuid() != 0 || stat(owned.c_str(), &status) != 0 || status.st_uid == 0) {
         return Ok{};
     }
-    if (Status became = become_account(status.st_uid, status.st_gid, false); !became) {
+    if (Status became = switch_user(status.st_uid, status.st_gid, false); !became) {
         return became;
     }
     // A service manager starts pgbalancer as that account, without the right to read root's private keys.
@@ -208,15 +208,15 @@ Status become_owner_of(const std::string &owned, const Config &config) {
     return Ok{};
 }
 
-Status become_service_account(const Config &config, AccountFor purpose) {
+Status become_service_account(const Config &config, AccountPurpose purpose) {
     if (config.pgbalancer_user.empty()) {
-        return purpose == AccountFor::check ? become_owner_of(config.work_dir, config) : Ok{};
+        return purpose == AccountPurpose::check ? become_owner_of(config.work_dir, config) : Ok{};
     }
     const passwd *account = getpwnam(config.pgbalancer_user.c_str());
     if (account == nullptr) {
         return account_error(config, "there is no such account");
     }
-    const bool serves = purpose == AccountFor::service;
+    const bool serves = purpose == AccountPurpose::service;
     if (account->pw_uid == geteuid()) {
         return Ok{};
     }
@@ -235,7 +235,7 @@ Status become_service_account(const Config &config, AccountFor purpose) {
     setenv("HOME", account->pw_dir, 1);
     setenv("USER", account->pw_name, 1);
     setenv("LOGNAME", account->pw_name, 1);
-    if (const Status became = become_account(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
+    if (const Status became = switch_user(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
         return account_error(config, became.error().message);
     }
     load_private_keys(config);

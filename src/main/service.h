@@ -47,8 +47,8 @@ Status raise_descriptor_limit(const Config &config);
 // Why the process switches to pgbalancer_user. If that is not set, nothing happens, except that `check` switches to the
 // owner of work_dir. Only root can switch. A process that is neither root nor pgbalancer_user stays as it is, which is
 // an error only with `service`.
-enum class AccountFor { service, command, check };
-Status become_service_account(const Config &config, AccountFor purpose);
+enum class AccountPurpose { service, command, check };
+Status become_service_account(const Config &config, AccountPurpose purpose);
 // If run by root, becomes the account that owns the file or directory. Does nothing if that path does not exist.
 Status become_owner_of(const std::string &owned, const Config &config);
 

@@ -61,7 +61,7 @@ int Supervisor::run() {
             spawn(*child);
         }
     }
-    want_authenticator();
+    start_authenticator_if_needed();
     Event event = new_event(EventType::started);
     event.time_us = shared_.start_time_us();
     shared_.append_event(event);
@@ -161,7 +161,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         log_at(LogLevel::info, "{}: the last session has ended", child.name());
         return message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
-    case ControlType::node_suspect: return forward_suspicion(message);
+    case ControlType::node_suspect: return forward_node_suspect(message);
     case ControlType::cancel: return child.kind == ChildKind::worker && forward_cancel(child, message);
     case ControlType::cancel_done: return child.kind == ChildKind::worker && forward_cancel_done(message);
     case ControlType::node_report: {
@@ -172,7 +172,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         if (nodes_.observe(body->node)) {
             update_status();
         }
-        if (nodes_.has_rival_primary() && body->node != nodes_.primary()) {
+        if (nodes_.has_second_primary() && body->node != nodes_.primary()) {
             suspect(nodes_.primary());
         }
         check_nodes();
@@ -183,9 +183,9 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     case ControlType::request: return take_request(child, message);
     case ControlType::agreed:
     case ControlType::proposed:
-    case ControlType::ask_leader:
+    case ControlType::leader_request:
     case ControlType::leader_answer:
-    case ControlType::distant_cancel: return handle_peer_message(child, message);
+    case ControlType::remote_cancel: return handle_peer_message(child, message);
     default: return false; // no child sends this type to the supervisor
     }
 }

@@ -32,7 +32,7 @@
 
 namespace pgbalancer {
 
-struct Reloaded;
+struct ReloadResult;
 
 class Supervisor final : private RequestHandler::Service, private WatchdogClient::Host {
   public:
@@ -69,7 +69,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void make_inboxes();
     void make_wakeups();
     void make_auth_channel();
-    void want_authenticator();
+    void start_authenticator_if_needed();
     Inbox *inbox_of(const ChildRecord &child);
     void spawn(ChildRecord &child);
     // The kinds of children
@@ -94,7 +94,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     bool handle(ChildRecord &child, ControlMessage &message);
     void on_ready(ChildRecord &child);
     bool take_request(ChildRecord &child, const ControlMessage &message);
-    bool forward_suspicion(const ControlMessage &message);
+    bool forward_node_suspect(const ControlMessage &message);
     void suspect(int node);
     bool forward_cancel(const ChildRecord &from, const ControlMessage &message);
     bool forward_cancel_done(const ControlMessage &message);
@@ -107,7 +107,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
 
     // With other pgbalancers
     bool handle_peer_message(const ChildRecord &child, ControlMessage &message);
-    void cancel_for_peer(const DistantCancelBody &request);
+    void cancel_for_peer(const RemoteCancelBody &request);
     bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
     bool is_reloading() const override;
     std::string outdated() const override;
@@ -122,7 +122,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     // Operators' requests
     void stop(ShutDownMode mode) override { begin_shutdown(mode); }
     Status reload(const std::string &changes) override;
-    void apply_configuration(Reloaded reloaded, std::optional<EventType> event);
+    void apply_configuration(ReloadResult reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
 
@@ -173,7 +173,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
         std::string changes;
     };
     std::vector<Reload> reloads_; // reloads that some process has not answered yet
-    std::string missing_;         // see RequestHandler::ReloadGaps
+    std::string missing_;         // see RequestHandler::ReloadProblems
     std::string unusable_;        // for this field and the next, see Reloaded
     std::vector<std::string> pending_;
     uint64_t saved_event_ = 0;

@@ -71,7 +71,7 @@ void Supervisor::check_nodes() {
     }
 }
 
-bool Supervisor::forward_suspicion(const ControlMessage &message) {
+bool Supervisor::forward_node_suspect(const ControlMessage &message) {
     const auto body = message.body_as<NodeBody>();
     if (!body || body->node < 0 || body->node >= nodes_.size()) {
         return false;
@@ -94,15 +94,15 @@ void Supervisor::suspect(int node) {
 
 // Handles a message that concerns the other pgbalancers. Returns false if it is invalid, or this child may not send it.
 bool Supervisor::handle_peer_message(const ChildRecord &child, ControlMessage &message) {
-    if (message.type == ControlType::distant_cancel) {
-        const auto body = message.body_as<DistantCancelBody>();
+    if (message.type == ControlType::remote_cancel) {
+        const auto body = message.body_as<RemoteCancelBody>();
         if (!body || (child.kind != ChildKind::worker && child.kind != ChildKind::watchdog)) {
             return false;
         }
         if (child.kind == ChildKind::watchdog) {
             cancel_for_peer(*body);
         } else {
-            (void)send_to_watchdog(ControlType::distant_cancel, message.body,
+            (void)send_to_watchdog(ControlType::remote_cancel, message.body,
                                    -1); // no watchdog: the request is dropped
         }
         return true;
@@ -110,7 +110,7 @@ bool Supervisor::handle_peer_message(const ChildRecord &child, ControlMessage &m
     return child.kind == ChildKind::watchdog && watchdog_ && watchdog_->handle(message);
 }
 
-void Supervisor::cancel_for_peer(const DistantCancelBody &request) {
+void Supervisor::cancel_for_peer(const RemoteCancelBody &request) {
     const auto owner = shared_.find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
     ChildRecord *worker = owner ? &children_.worker(owner->worker) : nullptr;
     if (worker != nullptr && worker->running() &&

@@ -79,7 +79,7 @@ void Supervisor::make_auth_channel() {
 }
 
 // Starts the authenticator once a pool_hba rule needs it (ldap or pam).
-void Supervisor::want_authenticator() {
+void Supervisor::start_authenticator_if_needed() {
     ChildRecord &child = children_.authenticator();
     if (!child.wanted && auth_channel_.child_end && has_external_auth(config_)) {
         child.wanted = true;
@@ -163,14 +163,14 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
     shared_.append_event(new_event(EventType::worker_died, how));
 
     const auto lifetime = monotonic_now() - child.forked_at;
-    child.quick_deaths = is_quick_death(lifetime) ? child.quick_deaths + 1 : 0;
+    child.early_exits = is_early_exit(lifetime) ? child.early_exits + 1 : 0;
     const bool needed =
         child.kind == ChildKind::health || (child.kind == ChildKind::worker && !children_.other_worker_left(child));
     const SpawnDecision decision = decide_spawn({.wait_status = wait_status,
                                                  .lifetime = lifetime,
-                                                 .quick_deaths = child.quick_deaths,
+                                                 .early_exits = child.early_exits,
                                                  .service_ready = service_ready_,
-                                                 .clients_need_it = is_needed_by_clients(child.kind),
+                                                 .needed_by_clients = is_needed_by_clients(child.kind),
                                                  .needed_to_serve = needed});
     if (decision.action == SpawnAction::stop_service) {
         stop_service(decision.exit_code, how);
@@ -191,7 +191,7 @@ void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
     }
     if (decision.delay > 0ms) {
         log_at(LogLevel::warning, "{} exited {} times in a row soon after starting; the next start is in {} ms",
-               child.name(), child.quick_deaths, decision.delay.count());
+               child.name(), child.early_exits, decision.delay.count());
         child.arm_timer(loop_, decision.delay);
         return;
     }

@@ -85,7 +85,7 @@ bool WatchdogClient::handle(ControlMessage &message) {
     }
     case ControlType::proposed:
         return message.with_body<ProposedBody>([this](const ProposedBody &body) { on_proposed(body); });
-    case ControlType::ask_leader: return leader_requests_.take_request(std::move(message));
+    case ControlType::leader_request: return leader_requests_.take_request(std::move(message));
     case ControlType::leader_answer: return leader_requests_.take_answer(message);
     default: return false;
     }
@@ -338,7 +338,7 @@ void WatchdogClient::propose() {
     if (uncommitted_) {
         return;
     }
-    const NamedTexts parts = differences(local_state(), agreed_);
+    const StateParts parts = differences(local_state(), agreed_);
     const std::vector<Event> events = unproposed_events();
     if (events.empty()) {
         agreed_event_ = shared_.last_event();
@@ -470,7 +470,7 @@ void WatchdogClient::publish_hold() {
 
 // Tells the watchdog which revision this instance has applied, and which revision's hold it complies with.
 void WatchdogClient::report_progress() {
-    InForceBody now = reported_;
+    AppliedRevisionBody now = reported_;
     if (is_in_force()) {
         now.revision = agreed_.revision;
         now.complied = complies() ? agreed_.revision : now.complied;
@@ -661,7 +661,7 @@ void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Reque
             *node = *node == -1 ? -1 : nodes_.id(*node);
         }
     }
-    if (!send_(ControlType::ask_leader, bytes_of(body), text.get())) {
+    if (!send_(ControlType::leader_request, bytes_of(body), text.get())) {
         (void)from.take_answer(refusal(request.tag, "the watchdog process is restarting; try again"), -1);
         return;
     }

@@ -41,7 +41,7 @@ namespace pgbalancer {
 
 class AgreedParameters {
   public:
-    // Applies `name = value` lines (config/overrides.h) and reloads the configuration. An error changes nothing.
+    // Applies `name = value` lines (config/config_loader.h) and reloads the configuration. An error changes nothing.
     using Change = std::function<Status(const std::string &lines)>;
     explicit AgreedParameters(Change change) : change_(std::move(change)) {}
 
@@ -250,7 +250,7 @@ class WatchdogClient {
     LeaderRequests leader_requests_;
     AgreedParameters parameters_;
 
-    AgreedText agreed_;
+    AgreedSnapshot agreed_;
     bool adopted_ = false;                // an agreed state has been adopted since the start
     std::set<std::string> unknown_nodes_; // agreed nodes that this configuration lacks, already logged
     std::string misnumbered_;             // see NodeTable::Adoption
@@ -269,7 +269,7 @@ class WatchdogClient {
     TimerEvent retry_timer_;
     TimerEvent leader_timer_; // polls: no message announces that a peer has lost a node, or that the lease has ended
 
-    InForceBody reported_{};
+    AppliedRevisionBody reported_{};
     std::chrono::nanoseconds adopted_at_{0}; // when the latest agreed state was adopted
     std::string published_gap_;
     int64_t reloading_since_us_ = 0;

@@ -14,7 +14,7 @@
 namespace pgbalancer {
 
 // Variables are matched by prefix, because PQconndefaults() omits some that libpq reads, such as PGTZ and PGREQUIRESSL.
-EnvironmentVariables forget_libpq_environment() {
+EnvironmentVariables clear_libpq_environment() {
     EnvironmentVariables found;
     for (char **variable = environ; variable != nullptr && *variable != nullptr; variable++) {
         const std::string_view text = *variable;
@@ -149,7 +149,7 @@ std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::strin
             {"sslrootcert", target.tls.ca_cert},
             {"sslcrl", target.tls.crl_file},
             {"sslcert", target.tls.cert},
-            {"sslkey", private_key_name(target.tls.key)}}; // a file name under which libpq can read the key
+            {"sslkey", readable_key_path(target.tls.key)}}; // a file name under which libpq can read the key
 }
 
 // ---- Queries and results ----

@@ -23,8 +23,8 @@ constexpr size_t kDigits = 20; // IssuedPassword::number in a reply, with leadin
 // The request is sent up to this many times, because the process that runs the command may exit and be replaced.
 constexpr int kMaxPasswordAttempts = 3;
 // The first byte of a reply.
-constexpr char kIssued = 'p';
-constexpr char kRefused = 'e';
+constexpr char kPasswordIssued = 'p';
+constexpr char kPasswordError = 'e';
 
 ServerLogin with_password_source(const Config &config, ServerLogin login) {
     if (uses_password_command(config, login_name(login.user), login.password)) {
@@ -107,7 +107,7 @@ LoginTestResult classify_login_failure(std::string_view message, bool needs_pass
     const bool answers = needs_password || classify_refusal(sqlstate) == ProbeOutcome::alive;
     return {.verdict = answers && !sqlstate.starts_with("53") ? LoginVerdict::refused : LoginVerdict::unknown,
             .reason = tidy_message(message),
-            .is_silent = !answers};
+            .accepts_no_logins = !answers};
 }
 
 LoginTestResult classify_query_error(const RequiredLogin &needed, const Error &error) {
@@ -172,24 +172,24 @@ std::optional<PasswordRequest> PasswordRequest::parse(std::string_view text) {
 }
 
 SecretText IssuedPassword::text() const {
-    SecretText out(std::string_view(&kIssued, 1));
+    SecretText out(std::string_view(&kPasswordIssued, 1));
     out.append(fmt::format("{:0{}}", number, kDigits));
     out.append(password.view());
     return out;
 }
 
 SecretText password_error_packet(std::string_view why) {
-    SecretText out(std::string_view(&kRefused, 1));
+    SecretText out(std::string_view(&kPasswordError, 1));
     out.append(why);
     return out;
 }
 
 std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view text) {
-    if (text.starts_with(kRefused)) {
+    if (text.starts_with(kPasswordError)) {
         return command_error(text.substr(1));
     }
     const auto number = text.size() > 1 + kDigits ? parse_number<uint64_t>(text.substr(1, kDigits)) : std::nullopt;
-    if (!text.starts_with(kIssued) || !number) {
+    if (!text.starts_with(kPasswordIssued) || !number) {
         return std::nullopt;
     }
     return Result<IssuedPassword>(IssuedPassword{.password = SecretText(text.substr(1 + kDigits)), .number = *number});
@@ -213,7 +213,7 @@ void PendingPassword::ask(const std::string &socket, const PasswordRequest &requ
 
 void PendingPassword::send() {
     attempts_++;
-    auto connected = connect_privately(socket_);
+    auto connected = connect_private_socket(socket_);
     if (!connected) {
         problem_ = fmt::format("could not be run: {}", connected.error().message);
         fd_.reset();

@@ -93,7 +93,7 @@ class RestApi final : private ControlLoop {
     }
 
     void on_reload(ConfigLoad load) override {
-        config_ = reloadable_part(config_, *load.config);
+        config_ = config_after_reload(config_, *load.config);
         api_.set_config_file(std::move(load));
         reconfigure_log(config_);
         retry_delay_ = kFirstRetryDelay;
@@ -128,7 +128,7 @@ std::vector<std::string> check_rest_api_files(const Config &config) {
 
 int run_restapi(RestApiContext context) {
     signal(SIGPIPE, SIG_IGN);
-    (void)forget_libpq_environment();
+    (void)clear_libpq_environment();
     return RestApi(std::move(context)).run();
 }
 

@@ -54,7 +54,7 @@ bool NamedCountsShm::read(size_t entry, NamedCount &count) const {
 bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {
     constexpr int64_t kCatalogTimeShare = 50;
     constexpr int64_t kCatalogCreditMs = 200;
-    std::atomic<int64_t> &paid_ms = segment().catalog_paid_ms;
+    std::atomic<int64_t> &paid_ms = segment().catalog_budget_used_until_ms;
     int64_t before = paid_ms.load(std::memory_order_relaxed);
     do {
         if (before - now_ms > kCatalogCreditMs * kCatalogTimeShare) {
@@ -118,7 +118,7 @@ bool RoleMembers::has(std::string_view member, std::string_view role) const {
 }
 
 bool RoleMembersShm::write(const RoleMembers &members) {
-    const bool fits = members.grants_.size() <= kMost;
+    const bool fits = members.grants_.size() <= kMaxGrants;
     const uint64_t odd = version_.load(std::memory_order_relaxed) | 1;
     version_.store(odd, std::memory_order_relaxed);
     std::atomic_thread_fence(std::memory_order_release);
@@ -137,7 +137,7 @@ bool RoleMembersShm::read(RoleMembers &members, uint64_t &version) const {
     if (before == 0 || (before & 1) != 0) {
         return false;
     }
-    std::vector<RoleMembers::Grant> grants(count > kMost ? 0 : count);
+    std::vector<RoleMembers::Grant> grants(count > kMaxGrants ? 0 : count);
     for (size_t i = 0; i < grants.size(); i++) {
         grants[i] = {.member = std::atomic_ref(grants_[i].member).load(std::memory_order_relaxed),
                      .role = std::atomic_ref(grants_[i].role).load(std::memory_order_relaxed)};
@@ -147,7 +147,7 @@ bool RoleMembersShm::read(RoleMembers &members, uint64_t &version) const {
         return false;
     }
     members.grants_ = std::move(grants);
-    members.too_many_ = count > kMost;
+    members.too_many_ = count > kMaxGrants;
     version = before;
     return true;
 }

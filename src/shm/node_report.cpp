@@ -40,7 +40,7 @@ void count_connections(const SharedState &shared, std::vector<NodeReport> &nodes
             }
             ConnectionCounts &counts = nodes[static_cast<size_t>(info.node)].connections;
             counts.total++;
-            counts.active += is_lent(lease.state) ? 1 : 0;
+            counts.active += is_leased(lease.state) ? 1 : 0;
             counts.idle += lease.state == ConnectionState::idle ? 1 : 0;
         }
     }

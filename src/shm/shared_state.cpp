@@ -154,7 +154,7 @@ bool SharedState::is_connected(int node) const {
     return false;
 }
 
-void SharedState::vacate_node(int index) {
+void SharedState::free_node_index(int index) {
     NodeShm &place = node(index);
     place.detaches.store(0, std::memory_order_relaxed);
     place.attaches.store(0, std::memory_order_relaxed);

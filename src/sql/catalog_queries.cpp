@@ -36,7 +36,7 @@ constexpr std::string_view kStateKeeping = R"sql(pg_catalog.pg_proc p
     LEFT JOIN pg_catalog.pg_depend d ON d.classid OPERATOR(pg_catalog.=) 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.objid OPERATOR(pg_catalog.=) p.oid AND d.deptype OPERATOR(pg_catalog.=) 'e'
     LEFT JOIN pg_catalog.pg_extension e ON e.oid OPERATOR(pg_catalog.=) d.refobjid
    WHERE p.oid OPERATOR(pg_catalog.>=) 16384
-     AND (-- Of somebody's own library, which may keep what it likes.
+     AND (-- A function of a user's own C library may keep any state.
           e.extname IS NULL AND l.lanname OPERATOR(pg_catalog.=) 'c'
           AND (p.provolatile OPERATOR(pg_catalog.=) 'v' OR p.prokind OPERATOR(pg_catalog.=) 'p')
           OR e.extname OPERATOR(pg_catalog.=) 'dblink' AND p.proname OPERATOR(pg_catalog.~) '^dblink_connect'
@@ -181,7 +181,7 @@ found(kind, object, detail, schema, name, text) AS (
   UNION ALL
   -- RESET, SET ... TO DEFAULT and SET TIME ZONE DEFAULT where a statement begins (also one in quotes, for EXECUTE),
   -- set_config(..., NULL, ...), UPDATE pg_settings SET setting = NULL. UPDATE ... SET a = DEFAULT resets nothing.
-  -- Backslashes stand in E'' alone: the connection may have standard_conforming_strings = off.
+  -- Backslashes are only in E'' strings: the connection may have standard_conforming_strings = off.
   SELECT 'resets', 'f' || p.oid, '', 0, btrim(coalesce(m[1], m[2], m[3], m[4], 'all'), ' ''"'), ''
     FROM pg_proc p, regexp_matches(p.prosrc,
       E'(?:(?:^|[;''$]|>>|\\m(?:begin|then|else|loop|atomic)\\M)(?:\\s|--[^\\n]*\\n|/\\*(?:[^*]|\\*(?!/))*\\*/)*|")'

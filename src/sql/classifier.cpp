@@ -306,7 +306,7 @@ void StatementClassifier::create_table_as(const PgQuery__Node &node, const PgQue
 }
 
 void StatementClassifier::note_pooler_setting() {
-    what_.pooler_setting = what_.pooler_setting || concerns_pooler(what_.name);
+    what_.pooler_setting = what_.pooler_setting || is_pooler_item(what_.name);
 }
 
 namespace {
@@ -435,7 +435,7 @@ void StatementClassifier::statement(const PgQuery__Node &node) {
     query_ = false;
     dispatch(node);
     collect_changes(node, (what_.effects & kDdl) != 0, what_);
-    what_.lasting_temporary |= (what_.effects & kPinTempObject) != 0 && what_.transient.size() == transient;
+    what_.has_lasting_temporary |= (what_.effects & kPinTempObject) != 0 && what_.transient.size() == transient;
     add(earlier);
 }
 

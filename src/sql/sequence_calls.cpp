@@ -90,25 +90,25 @@ constexpr std::string_view kSequencesUsedInTransaction =
     "'RowExclusiveLock' AND c.relkind OPERATOR(pg_catalog.=) 'S')";
 
 // Returns the SQL that replaces the call, or "" to keep the call. The server supplies any value that is not known.
-std::string replacement_for(const Call &call, const SequenceNumbers &numbers, CallTime when) {
+std::string replacement_for(const Call &call, const SequenceValueSet &values, CallTime when) {
     const bool later = when == CallTime::later;
     if (call.name == "lastval") {
-        if (!numbers.last) {
+        if (!values.last) {
             return {};
         }
-        const std::string value = std::to_string(*numbers.last) + "::pg_catalog.int8";
+        const std::string value = std::to_string(*values.last) + "::pg_catalog.int8";
         return later ? std::string("(SELECT CASE WHEN EXISTS ")
                            .append(kSequencesUsedInTransaction)
                            .append(" THEN pg_catalog.lastval() ELSE " + value + " END AS lastval)")
                      : "(SELECT " + value + " AS lastval)";
     }
-    if (call.name != "currval" || numbers.current.empty()) {
+    if (call.name != "currval" || values.current.empty()) {
         return {};
     }
     const std::string argument(call.arguments, call.end);
     std::string out = "(SELECT COALESCE((SELECT k.v FROM (VALUES ";
-    for (const SequenceNumber &known : numbers.current) {
-        out.append(&known == numbers.current.data() ? "(" : ", (");
+    for (const SequenceValue &known : values.current) {
+        out.append(&known == values.current.data() ? "(" : ", (");
         out.append(std::to_string(known.sequence)).append("::pg_catalog.oid, ");
         out.append(std::to_string(known.value)).append("::pg_catalog.int8)");
     }
@@ -123,17 +123,17 @@ std::string replacement_for(const Call &call, const SequenceNumbers &numbers, Ca
 
 } // namespace
 
-void SequenceNumbers::add(SequenceNumbers newer) {
+void SequenceValueSet::add(SequenceValueSet newer) {
     if (newer.last) {
         last = newer.last;
     } else if (last) {
         // lastval() follows one sequence, which setval() may have changed since. If two sequences have that value, it
         // is unclear which one lastval() follows, so its value becomes unknown.
-        const auto is_last = [this](const SequenceNumber &known) { return known.value == *last; };
+        const auto is_last = [this](const SequenceValue &known) { return known.value == *last; };
         const auto found = std::ranges::find_if(current, is_last);
         const bool one = found != current.end() && std::find_if(found + 1, current.end(), is_last) == current.end();
-        for (const SequenceNumber &number : newer.current) {
-            const bool may_be = std::ranges::any_of(current, [&](const SequenceNumber &known) {
+        for (const SequenceValue &number : newer.current) {
+            const bool may_be = std::ranges::any_of(current, [&](const SequenceValue &known) {
                 return known.sequence == number.sequence && is_last(known);
             });
             if (may_be) {
@@ -142,24 +142,24 @@ void SequenceNumbers::add(SequenceNumbers newer) {
             }
         }
     }
-    for (SequenceNumber &number : newer.current) {
+    for (SequenceValue &number : newer.current) {
         std::erase_if(current, [&number](const auto &known) { return known.sequence == number.sequence; });
         current.push_back(number);
     }
 }
 
-void SequenceNumbers::drop(const std::vector<uint32_t> &sequences) {
+void SequenceValueSet::drop(const std::vector<uint32_t> &sequences) {
     last.reset();
-    std::erase_if(current, [&sequences](const SequenceNumber &known) {
+    std::erase_if(current, [&sequences](const SequenceValue &known) {
         return std::ranges::find(sequences, known.sequence) != sequences.end();
     });
 }
 
-std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceNumbers &numbers, CallTime when) {
+std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceValueSet &values, CallTime when) {
     std::string out;
     const char *rest = sql.data();
     for (const Call &call : calls_in(sql, rules)) {
-        const std::string known = replacement_for(call, numbers, when);
+        const std::string known = replacement_for(call, values, when);
         if (!known.empty()) {
             out.append(rest, call.begin).append(known);
             rest = call.end + 1;

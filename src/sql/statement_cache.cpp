@@ -64,14 +64,14 @@ uint32_t CachedStatement::verdict(const CatalogFacts &facts, uint32_t rules) {
     return known.rules == rules ? known.verdict : 0;
 }
 
-void CachedStatement::keep_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict) {
+void CachedStatement::cache_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict) {
     Memo &known = memo(facts);
     known.rules = rules;
     known.verdict = verdict;
 }
 
 StatementCache::StatementCache(size_t max_entries)
-    : known_texts_(std::make_unique<KnownTexts>()), capacity_(std::max<size_t>(max_entries, 8)) {}
+    : recent_texts_(std::make_unique<RecentTexts>()), capacity_(std::max<size_t>(max_entries, 8)) {}
 
 StatementCache::~StatementCache() = default;
 
@@ -93,7 +93,7 @@ void StatementCache::insert(const Fingerprint &key, const StatementRef &statemen
 
 StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
     uint32_t digest = 0;
-    if (const StatementRef *known = known_texts_->find(sql, rules, digest)) {
+    if (const StatementRef *known = recent_texts_->find(sql, rules, digest)) {
         ++counters_.hits;
         return *known;
     }
@@ -106,7 +106,7 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
         Entry &entry = known->second;
         ++counters_.hits;
         entry.used = true;
-        known_texts_->keep(sql, rules, digest, entry.statement);
+        recent_texts_->keep(sql, rules, digest, entry.statement);
         return entry.statement;
     }
     StatementRef statement(new CachedStatement(classify_text(sql, rules)));
@@ -136,7 +136,7 @@ constexpr ptrdiff_t kSafeDigits = 9; // nine digits always fit 32 bits, so the l
 } // namespace
 
 // A sink for scan_tokens() that records the positions of a text's integers.
-class KnownTexts::IntegerRecorder : public IgnoreTokens {
+class RecentTexts::IntegerRecorder : public IgnoreTokens {
   public:
     explicit IntegerRecorder(Text &text) : text_(text) {}
     void integer(const char *from, const char *to) {
@@ -153,7 +153,7 @@ class KnownTexts::IntegerRecorder : public IgnoreTokens {
 };
 
 // The digest ignores digits and the positions of characters, so integers of any length give the same digest.
-uint32_t KnownTexts::digest_of(std::string_view sql) {
+uint32_t RecentTexts::digest_of(std::string_view sql) {
     constexpr uint8_t kSomeBits = 0x15;
     uint64_t sum = 0;
     uint64_t some = 0;
@@ -195,7 +195,7 @@ uint32_t KnownTexts::digest_of(std::string_view sql) {
     return static_cast<uint32_t>((sum * 0x9e3779b97f4a7c15ULL + some * 0xc2b2ae3d27d4eb4fULL) >> 32) | 1;
 }
 
-bool KnownTexts::Text::is(std::string_view other) const {
+bool RecentTexts::Text::is(std::string_view other) const {
     const char *p = other.data();
     const char *const end = p + other.size();
     size_t at = 0;
@@ -214,14 +214,14 @@ bool KnownTexts::Text::is(std::string_view other) const {
     return static_cast<size_t>(end - p) == sql.size() - at && memcmp(p, sql.data() + at, sql.size() - at) == 0;
 }
 
-const StatementRef *KnownTexts::find(std::string_view sql, LexRules rules, uint32_t &digest) const {
+const StatementRef *RecentTexts::find(std::string_view sql, LexRules rules, uint32_t &digest) const {
     digest = sql.size() < kShortest || sql.size() > kLongest ? 0 : digest_of(sql);
     const Slot &slot = slots_[digest >> 24];
     return digest != 0 && slot.kept == digest && slot.text->rules == rules && slot.text->is(sql) ? &slot.text->statement
                                                                                                  : nullptr;
 }
 
-void KnownTexts::keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement) {
+void RecentTexts::keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement) {
     Slot &slot = slots_[digest >> 24];
     if (digest == 0 || std::exchange(slot.seen, digest) != digest) {
         return;

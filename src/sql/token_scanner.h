@@ -427,7 +427,7 @@ template <class Sink> bool scan_tokens(std::string_view sql, LexRules rules, Sin
     using namespace token_scanner_detail;
     const char *p = sql.data();
     const char *const end = p + sql.size();
-    if (!rules.ascii_is_ascii) {
+    if (!rules.ascii_safe_encoding) {
         for (const char c : sql) {
             if (static_cast<unsigned char>(c) >= 0x80) {
                 return false;

@@ -60,7 +60,7 @@ void CommitNotice::set_unable(Voters peers, int64_t promise_us, int64_t now_us) 
 
 bool CommitNotice::all_peers_informed(const Input &need, int64_t now_us) const {
     for (size_t i = 0; i < peers_.size(); i++) {
-        if (peers_[i].ours_until_us > now_us && need.answered_us[i] < since_us_) {
+        if (peers_[i].own_promise_until_us > now_us && need.answered_us[i] < since_us_) {
             return false;
         }
     }
@@ -76,28 +76,29 @@ void CommitNotice::turn(const Input &need, int64_t now_us) {
         // Until now, the leader may have told the other peers that this pgbalancer cannot write.
         for (int i = 0; i < kPeerNumbers; i++) {
             if ((need.others & voter(i)) != 0) {
-                at(i).ours_until_us = std::max(at(i).ours_until_us, now_us + need.promise_us + need.promise_us / 16);
+                at(i).own_promise_until_us =
+                    std::max(at(i).own_promise_until_us, now_us + need.promise_us + need.promise_us / 16);
             }
         }
         silent_ = false;
         since_us_ = now_us;
     }
-    speaks_until_us_ = std::max(speaks_until_us_, need.may_acknowledge_until_us);
+    acknowledge_until_us_ = std::max(acknowledge_until_us_, need.may_acknowledge_until_us);
     if (need.others == 0) { // there is no peer to inform
         silent_ = false;
         since_us_ = now_us;
-        speaks_until_us_ = std::min(now_us + kAloneUs, need.writes_until_us);
+        acknowledge_until_us_ = std::min(now_us + kAloneUs, need.writes_until_us);
         return;
     }
     const bool wanted = need.global && now_us - need.wanted_us < kPauseUs;
     if (silent_ && (wanted || !need.global)) {
         silent_ = false;
         since_us_ = now_us;
-    } else if (!silent_ && need.global && !wanted && speaks_until_us_ <= now_us) {
+    } else if (!silent_ && need.global && !wanted && acknowledge_until_us_ <= now_us) {
         silent_ = true;
     }
     if (!silent_ && wanted && need.writes_until_us > now_us && all_peers_informed(need, now_us)) {
-        speaks_until_us_ = std::min(now_us + kSpeechUs, need.writes_until_us);
+        acknowledge_until_us_ = std::min(now_us + kAcknowledgeWindowUs, need.writes_until_us);
     }
 }
 
@@ -105,7 +106,7 @@ int64_t CommitNotice::promise_to(int peer, int64_t now_us) {
     if (!silent_) {
         return 0;
     }
-    at(peer).ours_until_us = now_us + promise_us_;
+    at(peer).own_promise_until_us = now_us + promise_us_;
     return promise_us_;
 }
 

@@ -27,7 +27,7 @@ class CommitNotice {
     // This instance promises no silence for this long after a worker last had a write to acknowledge.
     static constexpr int64_t kPauseUs = 100'000;
     // How long a permission to acknowledge writes stays valid for the workers.
-    static constexpr int64_t kSpeechUs = 60'000;
+    static constexpr int64_t kAcknowledgeWindowUs = 60'000;
 
     struct Reported {
         int64_t sent_us = 0; // this field and the next are copied from the PeerHeartbeat
@@ -59,7 +59,7 @@ class CommitNotice {
 
     bool speaks() const { return !silent_; }
     // Workers may acknowledge writes until this time.
-    int64_t may_acknowledge_until_us() const { return speaks_until_us_; }
+    int64_t may_acknowledge_until_us() const { return acknowledge_until_us_; }
     // The period in which no other peer has acknowledged a write.
     struct Quiet {
         int64_t since_us = 0;
@@ -75,7 +75,7 @@ class CommitNotice {
         int64_t heard_us = 0;
         int64_t sent_us = 0; // the stamp of its latest heartbeat
         bool speaks = false;
-        int64_t ours_until_us = 0; // end of this pgbalancer's promise to the peer
+        int64_t own_promise_until_us = 0; // end of this pgbalancer's promise to the peer
 
         int64_t until_us() const { return promised_until_us > unable_until_us ? promised_until_us : unable_until_us; }
     };
@@ -87,7 +87,7 @@ class CommitNotice {
     int64_t promise_us_ = 0;
     Voters others_ = 0;
     int64_t since_us_ = 0; // time stamp of the first heartbeat without a promise of silence
-    int64_t speaks_until_us_ = 0;
+    int64_t acknowledge_until_us_ = 0;
     int64_t wrote_until_us_ = 0; // end of the right to write, as of the last turn
 };
 

@@ -60,11 +60,11 @@ std::optional<MemberRecord> MemberRecord::from_text(std::string_view text) {
     return record;
 }
 
-int choose_founder(Voters configured, const PerPeer<Founder> &peers) {
+int choose_founder(Voters configured, const PerPeer<FounderCandidate> &peers) {
     int best = -1;
     int present = 0;
     for (int i = 0; i < kPeerNumbers; i++) {
-        const Founder &peer = peers[i];
+        const FounderCandidate &peer = peers[i];
         if (peer.present && (configured & voter(i)) != 0) {
             present++;
             best = best < 0 || peer.priority > peers[best].priority ? i : best;
@@ -73,16 +73,16 @@ int choose_founder(Voters configured, const PerPeer<Founder> &peers) {
     return present >= majority_of(configured) ? best : -1;
 }
 
-bool is_chosen(int self, Voters configured, const PerPeer<Founder> &peers) {
+bool is_chosen(int self, Voters configured, const PerPeer<FounderCandidate> &peers) {
     int votes = 0;
     for (int i = 0; i < kPeerNumbers; i++) {
-        const Founder &peer = peers[i];
+        const FounderCandidate &peer = peers[i];
         votes += peer.present && (configured & voter(i)) != 0 && peer.chosen == self ? 1 : 0;
     }
     return votes >= majority_of(configured);
 }
 
-bool yields_to(const Founding &own, const Founding &other) {
+bool yields_to(const ClusterFounding &own, const ClusterFounding &other) {
     if (own.founded || std::popcount(own.voters) > 1) {
         return false;
     }
@@ -140,7 +140,7 @@ MemberChange next_change(int self, std::span<const Consensus::Member> members, c
     return {.step = MemberStep::none, .member = 0, .voters = voters};
 }
 
-void OldLogWatch::update(uint64_t useless, int64_t now_us) {
+void StaleLogDetector::update(uint64_t useless, int64_t now_us) {
     constexpr int64_t kPeriodUs = 100'000;
     if (useless == 0 || useless < useless_) {
         *this = {};
@@ -151,7 +151,7 @@ void OldLogWatch::update(uint64_t useless, int64_t now_us) {
     }
 }
 
-bool OldLogWatch::found() const {
+bool StaleLogDetector::found() const {
     constexpr int kPeriods = 20;
     return periods_ >= kPeriods;
 }
@@ -186,7 +186,7 @@ void PeerJoin::turn(int64_t now_us) {
 
 void PeerJoin::form(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
-    PerPeer<Founder> founders{};
+    PerPeer<FounderCandidate> founders{};
     int known_by = -1;
     for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers[i];
@@ -357,7 +357,7 @@ void PeerJoin::continue_alone() {
 
 // ---- Managing the members ----
 
-void PeerList::turn(Consensus &engine, const std::string &cluster, int64_t now_us) {
+void MembershipManager::turn(Consensus &engine, const std::string &cluster, int64_t now_us) {
     if (busy_ || now_us < not_before_us_) {
         return;
     }
@@ -393,7 +393,7 @@ void PeerList::turn(Consensus &engine, const std::string &cluster, int64_t now_u
     }
 }
 
-PerPeer<PeerStatus> PeerList::peer_statuses(const std::string &cluster, int64_t now_us) const {
+PerPeer<PeerStatus> MembershipManager::peer_statuses(const std::string &cluster, int64_t now_us) const {
     PerPeer<PeerStatus> peer_statuses{};
     for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
@@ -407,7 +407,8 @@ PerPeer<PeerStatus> PeerList::peer_statuses(const std::string &cluster, int64_t 
 }
 
 // Returns true if a majority of the current voters knows the planned set of voters.
-bool PeerList::is_announced(std::span<const Consensus::Member> members, const PerPeer<PeerStatus> &peers) const {
+bool MembershipManager::is_announced(std::span<const Consensus::Member> members,
+                                     const PerPeer<PeerStatus> &peers) const {
     const uint64_t revision = proposal_queue_.revision_of("voters");
     int informed = 0;
     for (const Consensus::Member &member : members) {
@@ -420,12 +421,12 @@ bool PeerList::is_announced(std::span<const Consensus::Member> members, const Pe
     return informed >= majority_of(voters_among(members));
 }
 
-void PeerList::propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us) {
+void MembershipManager::propose(Consensus &engine, const std::string &name, uint64_t value, int64_t now_us) {
     busy_ = true;
     engine.propose(fmt::format(R"({{"set":{{"{}":{}}}}})", name, value), done(now_us));
 }
 
-Consensus::Done PeerList::done(int64_t now_us) {
+Consensus::Done MembershipManager::done(int64_t now_us) {
     return [this, now_us](Consensus::Outcome outcome) {
         busy_ = false;
         not_before_us_ = outcome == Consensus::Outcome::committed ? 0 : now_us + kChangeRetryUs;

@@ -1,5 +1,5 @@
 // membership.h: which pgbalancers belong to the watchdog cluster. PeerJoin makes this pgbalancer a member, and on the
-// leader PeerList adds and removes the others. Runs in the watchdog process.
+// leader MembershipManager adds and removes the others. Runs in the watchdog process.
 #pragma once
 
 #include "common/log.h"
@@ -77,24 +77,24 @@ class Environment {
 // ---- Founding a cluster ----
 
 // A peer that is reachable and belongs to no cluster yet.
-struct Founder {
+struct FounderCandidate {
     bool present = false;
     int priority = 1;
     int chosen = -1; // the peer that this peer wants as founder
 };
 // Returns the preferred founder: highest priority, then lowest number. Returns -1 while the reachable peers are no
 // majority of the configured peers. The peer that such a majority chooses founds the cluster.
-int choose_founder(Voters configured, const PerPeer<Founder> &peers);
-bool is_chosen(int self, Voters configured, const PerPeer<Founder> &peers);
+int choose_founder(Voters configured, const PerPeer<FounderCandidate> &peers);
+bool is_chosen(int self, Voters configured, const PerPeer<FounderCandidate> &peers);
 
 // Two peers that could not reach each other may each have founded a cluster. yields_to() decides if `own` is given up.
-struct Founding {
+struct ClusterFounding {
     bool founded = false; // the cluster is already operating
     Voters voters = 0;
     int priority = 1;
     int number = -1;
 };
-bool yields_to(const Founding &own, const Founding &other);
+bool yields_to(const ClusterFounding &own, const ClusterFounding &other);
 
 // ---- Changes of members ----
 
@@ -123,7 +123,7 @@ Voters voters_among(std::span<const Consensus::Member> members);
 
 // Detects that this member's log is an old copy. A leader relies on the entries that a member has acknowledged, so a
 // member that lost them never catches up. It may have lost votes too, so it must not vote, and joins as a new member.
-class OldLogWatch {
+class StaleLogDetector {
   public:
     // Call at every turn with Consensus::useless_appends().
     void update(uint64_t useless, int64_t now_us);
@@ -206,14 +206,14 @@ class PeerJoin {
 
 // ---- Managing the members ----
 //
-// On the leader, PeerList admits new peers, retires leaving peers, and marks the cluster as founded.
+// On the leader, MembershipManager admits new peers, retires leaving peers, and marks the cluster as founded.
 //
 // Before the voters change, the new set is published (`voters` in the agreed state), and a majority of the current
 // voters must have received it. leader_lease.h explains why.
 
-class PeerList {
+class MembershipManager {
   public:
-    PeerList(const PeerTable &peers, const ProposalQueue &proposal_queue)
+    MembershipManager(const PeerTable &peers, const ProposalQueue &proposal_queue)
         : peers_(peers), proposal_queue_(proposal_queue) {}
 
     // Call at every turn while this pgbalancer leads and has applied all earlier commands.

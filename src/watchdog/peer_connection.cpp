@@ -42,8 +42,8 @@ constexpr size_t kMaxAddresses = 8;
 
 // The minimum retransmission timeout. It allows several retries within a lease of half a second. By default the kernel
 // would wait 200 ms, then 400 ms, and so on.
-constexpr int kRepeatUs = 20'000;
-constexpr int kRtoMinUs = 45; // TCP_RTO_MIN_US, since Linux 6.15
+constexpr int kMinRetransmitUs = 20'000;
+constexpr int kTcpRtoMinOption = 45; // TCP_RTO_MIN_US, since Linux 6.15
 // With other algorithms, such as bbr, the kernel never treats the stream as thin, and doubles each retransmit delay.
 constexpr std::string_view kCongestionControl = "reno";
 
@@ -214,7 +214,7 @@ void set_peer_socket_options(int fd, const PeerTimeouts &timeouts) {
     // Errors are ignored: if the kernel lacks an option, losses are only detected later.
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     setsockopt(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, &on, sizeof on);
-    setsockopt(fd, IPPROTO_TCP, kRtoMinUs, &kRepeatUs, sizeof kRepeatUs);
+    setsockopt(fd, IPPROTO_TCP, kTcpRtoMinOption, &kMinRetransmitUs, sizeof kMinRetransmitUs);
     setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, kCongestionControl.data(), kCongestionControl.size());
     setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &silence, sizeof silence);
     setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);

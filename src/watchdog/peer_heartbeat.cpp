@@ -203,9 +203,9 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
 }
 
 int NodeVotes::primary() const {
-    const int place = shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
+    const int slot = shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
     NodeSnapshot node;
-    return place >= 0 && place < shared_.node_count() && shared_.read_node(place, node) ? node.id : -1;
+    return slot >= 0 && slot < shared_.node_count() && shared_.read_node(slot, node) ? node.id : -1;
 }
 
 } // namespace pgbalancer

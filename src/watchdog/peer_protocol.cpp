@@ -44,7 +44,7 @@ void FrameReader::add(std::string_view bytes) {
     bytes_ += bytes;
 }
 
-FrameReader::Found FrameReader::next(size_t most, std::string_view &frame) {
+FrameReader::Found FrameReader::next(size_t max_bytes, std::string_view &frame) {
     const std::string_view rest = std::string_view(bytes_).substr(done_);
     if (rest.size() < kLengthBytes) {
         return Found::nothing;
@@ -53,7 +53,7 @@ FrameReader::Found FrameReader::next(size_t most, std::string_view &frame) {
     for (size_t i = 0; i < kLengthBytes; i++) {
         size = size << 8 | static_cast<unsigned char>(rest[i]);
     }
-    if (size > most) {
+    if (size > max_bytes) {
         return Found::too_long;
     }
     if (rest.size() - kLengthBytes < size) {

@@ -40,8 +40,8 @@ class FrameReader {
     enum class Found : uint8_t { nothing, frame, too_long };
 
     void add(std::string_view bytes);
-    // Finds the next complete frame of at most `most` bytes. `frame` is valid until the next call.
-    Found next(size_t most, std::string_view &frame);
+    // Finds the next complete frame of at most `max_bytes` bytes. `frame` is valid until the next call.
+    Found next(size_t max_bytes, std::string_view &frame);
     // Returns the bytes after the last frame. Use it when no more frames are expected.
     std::string take_rest();
 

@@ -78,7 +78,7 @@ template <class Each> void for_each_request_field(Each each, auto &request) {
     each("if_role", request.conditions.role);
     each("if_older_than", request.conditions.older_than);
     each("schedule", request.schedule);
-    each("patient", request.patient);
+    each("patient", request.wait_until_detached);
 }
 
 // An enum value that this release does not know is read as the last known value.
@@ -188,7 +188,7 @@ void PeerRequests::answer(const PeerAnswerBody &answer, std::string_view text) {
     send_(answer.peer, with_text(writer, text)); // a disconnected peer asks again, or has noticed the loss
 }
 
-void PeerRequests::cancel(const DistantCancelBody &request) {
+void PeerRequests::cancel(const RemoteCancelBody &request) {
     const std::string message =
         PeerMessageWriter(kCancel).put("pid", request.key_pid).put("secret", request.key_secret).take();
     for (int peer = 0; peer < kPeerNumbers; peer++) {
@@ -201,7 +201,7 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
     if (message.kind() == kAsk) {
         const std::optional<RequestBody> request = request_of(message);
         const bool passed =
-            request && environment_.send_body(ControlType::ask_leader,
+            request && environment_.send_body(ControlType::leader_request,
                                               PeerRequestBody{.ticket = ticket, .peer = peer, .request = *request},
                                               optional_text(message.enclosed()));
         if (!passed) {
@@ -226,9 +226,9 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
     }
     if (message.kind() == kCancel) {
         // If the supervisor cannot take the request now, it is dropped: cancel requests are best effort.
-        (void)environment_.send_body(ControlType::distant_cancel,
-                                     DistantCancelBody{.key_pid = message.number<uint32_t>("pid"),
-                                                       .key_secret = message.number<uint32_t>("secret")});
+        (void)environment_.send_body(ControlType::remote_cancel,
+                                     RemoteCancelBody{.key_pid = message.number<uint32_t>("pid"),
+                                                      .key_secret = message.number<uint32_t>("secret")});
         return true;
     }
     return false;
@@ -269,7 +269,7 @@ void PeerRequests::deliver() {
 void PeerRequests::forward(Waiting &waiting, int leader, int self) {
     if (leader == self) {
         const PeerRequestBody request{.ticket = waiting.ticket, .peer = -1, .request = waiting.request};
-        if (environment_.send_body(ControlType::ask_leader, request, optional_text(waiting.text))) {
+        if (environment_.send_body(ControlType::leader_request, request, optional_text(waiting.text))) {
             waiting.asked = self;
         }
         return;

@@ -29,7 +29,7 @@ class PeerRequests {
     // Messages from the local supervisor.
     void ask(const PeerRequestBody &request, std::string_view text);
     void answer(const PeerAnswerBody &answer, std::string_view text);
-    void cancel(const DistantCancelBody &request);
+    void cancel(const RemoteCancelBody &request);
 
     // Returns false if the message is not a request, an answer or a cancel request.
     bool on_message(int peer, const PeerMessageReader &message);

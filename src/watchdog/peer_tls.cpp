@@ -20,7 +20,7 @@ namespace {
 
 constexpr std::string_view kKeyScheme = "pgbalancer/1"; // HKDF's info begins with it, too
 constexpr std::string_view kSalt = "pgbalancer/1 wd_authkey";
-constexpr int kStretching = 10000;
+constexpr int kPbkdf2Iterations = 10000;
 constexpr size_t kKeyNameDigits = 8;
 
 // HKDF-Expand for a single block.
@@ -34,7 +34,7 @@ constexpr unsigned char kCipherCode[] = {0x13, 0x01};
 constexpr unsigned char kSessionContext[] = "pgbalancer";
 constexpr long kMaxCertificateBytes = 16384;
 
-Error credentials_error(const std::string &what) { return make_error("{} ({})", what, tls_problem()); }
+Error credentials_error(const std::string &what) { return make_error("{} ({})", what, last_tls_error()); }
 
 // OpenSSL takes an external pre-shared key in the form of an artificial session.
 std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
@@ -142,7 +142,7 @@ std::optional<PeerKeyName> PeerKeyName::from_text(std::string_view text) {
 PeerKeys::PeerKeys(std::initializer_list<std::string_view> texts) {
     for (const std::string_view text : texts) {
         if (!text.empty()) {
-            const Key root = pbkdf2_sha256(text, kSalt, kStretching);
+            const Key root = pbkdf2_sha256(text, kSalt, kPbkdf2Iterations);
             const Key name = expand_peer_key(root, "name");
             keys_.push_back(
                 {root, fmt::format("{:02x}", fmt::join(std::span(name.bytes).first(kKeyNameDigits / 2), ""))});
@@ -191,7 +191,7 @@ Result<size_t> TlsSession::read(std::span<char> room) {
     case SSL_ERROR_WANT_READ:
     case SSL_ERROR_WANT_WRITE: return size_t{0};
     case SSL_ERROR_ZERO_RETURN: return Error{};
-    default: return Error{tls_problem()};
+    default: return Error{last_tls_error()};
     }
 }
 
@@ -204,7 +204,7 @@ Status TlsSession::write(std::string_view text) {
     if (text.empty() || (SSL_write_ex(ssl_.get(), text.data(), text.size(), &written) == 1 && written == text.size())) {
         return Ok{};
     }
-    return Error{tls_problem()};
+    return Error{last_tls_error()};
 }
 
 std::string TlsSession::take_outgoing() {

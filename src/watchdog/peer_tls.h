@@ -44,7 +44,7 @@ class PeerKeys {
     PeerKeys(std::initializer_list<std::string_view> texts);
 
     size_t count() const { return keys_.size(); }
-    PeerKeyName name(size_t place, int from, int to) const { return {keys_[place].name, from, to}; }
+    PeerKeyName name(size_t key_index, int from, int to) const { return {keys_[key_index].name, from, to}; }
     // Returns nullopt if no such key is configured.
     std::optional<Key> secret(const PeerKeyName &name) const;
     bool has(std::string_view key) const { return find(key) != nullptr; }

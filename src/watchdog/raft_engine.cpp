@@ -610,10 +610,10 @@ void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
     RaftIoGuard &guard = of(io);
     const struct raft *engine = engine_of(io);
     if (message->type == RAFT_TIMEOUT_NOW) {
-        guard.asked_for_ = message->timeout_now.term + 1;
+        guard.transfer_term_ = message->timeout_now.term + 1;
         guard.receive_(io, message);
         const bool stands = engine->state == RAFT_CANDIDATE && engine->candidate_state.disrupt_leader;
-        guard.asked_for_ = stands ? engine->current_term : 0;
+        guard.transfer_term_ = stands ? engine->current_term : 0;
         return;
     }
     if (message->type == RAFT_APPEND_ENTRIES && message->append_entries.term >= engine->current_term) {
@@ -623,7 +623,7 @@ void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
         return;
     }
     const bool asks = message->type == RAFT_REQUEST_VOTE && !message->request_vote.disrupt_leader;
-    const bool helps = message->type == RAFT_REQUEST_VOTE_RESULT && !guard.was_asked(engine->current_term);
+    const bool helps = message->type == RAFT_REQUEST_VOTE_RESULT && !guard.is_transfer_term(engine->current_term);
     if ((!asks && !helps) || !guard.abstains(io)) {
         const MayVote vote(*static_cast<struct raft *>(io->data), message->type == RAFT_REQUEST_VOTE);
         guard.receive_(io, message);
@@ -633,9 +633,9 @@ void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
 // Counts appends without progress. A leader that is wrong about this member's log sends entries that are refused, or
 // the same entries again and again.
 void RaftIoGuard::note_append(raft_index committed_here, raft_index committed_at_leader) {
-    const bool useless = committed_here <= most_committed_ && most_committed_ < committed_at_leader;
+    const bool useless = committed_here <= max_commit_index_ && max_commit_index_ < committed_at_leader;
     useless_appends_ = useless ? useless_appends_ + 1 : 0;
-    most_committed_ = std::max(most_committed_, committed_here);
+    max_commit_index_ = std::max(max_commit_index_, committed_here);
 }
 
 // ---- Outgoing messages and disk writes ----
@@ -650,7 +650,7 @@ int RaftIoGuard::send(raft_io *io, raft_io_send *request, const raft_message *me
         // The follower notices that the omitted entries are missing, and the leader sends them then.
         right.append_entries.n_entries = count_before_change(message->append_entries);
     } else if (message->type == RAFT_REQUEST_VOTE) {
-        right.request_vote.disrupt_leader &= guard.was_asked(message->request_vote.term);
+        right.request_vote.disrupt_leader &= guard.is_transfer_term(message->request_vote.term);
     } else if (message->type == RAFT_REQUEST_VOTE_RESULT && !message->request_vote_result.vote_granted) {
         right.request_vote_result.term = std::max(message->request_vote_result.term, engine_of(io)->current_term);
     }

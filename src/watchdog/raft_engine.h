@@ -99,17 +99,17 @@ class RaftIoGuard {
 
     void note_append(raft_index committed_here, raft_index committed_at_leader);
     bool abstains(const raft_io *io) const;
-    bool was_asked(raft_term term) const { return term == asked_for_; }
+    bool is_transfer_term(raft_term term) const { return term == transfer_term_; }
     int check(const raft_io *io, int status);
 
     raft_io plain_{};
     raft_index last_command_ = 0;
     uint64_t useless_appends_ = 0; // in a row
-    raft_index most_committed_ = 0;
+    raft_index max_commit_index_ = 0;
     raft_io_tick_cb tick_ = nullptr;
     raft_io_recv_cb receive_ = nullptr;
     raft_time abstains_until_ = 0;
-    raft_term asked_for_ = 0; // the term in which the leader has asked this member to succeed it
+    raft_term transfer_term_ = 0; // the term in which the leader has asked this member to succeed it
     bool continues_alone_ = false;
     unsigned writes_ = 0;       // in progress
     unsigned ticks_waited_ = 0; // since a write last finished, or since the disk was idle

@@ -114,16 +114,17 @@ class WatchdogProcess final : private ControlLoop, private Environment {
         switch (message.type) {
         case ControlType::leave: core.on_leave(); return message.body.empty();
         case ControlType::in_force:
-            return message.with_body<InForceBody>([&](const InForceBody &body) { core.on_in_force(body); });
+            return message.with_body<AppliedRevisionBody>(
+                [&](const AppliedRevisionBody &body) { core.on_applied_revision(body); });
         case ControlType::propose:
             return message.with_body<TagBody>([&](const TagBody &body) { core.on_proposal(body.tag, text); });
-        case ControlType::ask_leader:
+        case ControlType::leader_request:
             return message.with_body<PeerRequestBody>(
                 [&](const PeerRequestBody &body) { core.on_request(body, text); });
         case ControlType::leader_answer:
             return message.with_body<PeerAnswerBody>([&](const PeerAnswerBody &body) { core.on_answer(body, text); });
-        case ControlType::distant_cancel:
-            return message.with_body<DistantCancelBody>([&](const DistantCancelBody &body) { core.on_cancel(body); });
+        case ControlType::remote_cancel:
+            return message.with_body<RemoteCancelBody>([&](const RemoteCancelBody &body) { core.on_cancel(body); });
         default: return false;
         }
     }
@@ -137,7 +138,7 @@ class WatchdogProcess final : private ControlLoop, private Environment {
     }
 
     void on_reload(ConfigLoad load) override {
-        const Config config = reloadable_part(config_, *load.config);
+        const Config config = config_after_reload(config_, *load.config);
         if (Status taken = network_->configure(config); !taken) {
             log_at(LogLevel::error, "reload: {}", taken.error().message);
             (void)control_.send(ControlType::reload_refused);

@@ -159,7 +159,7 @@ void WatchdogCore::on_failure(const Error &why) {
 
 // ---- The supervisor ----
 
-void WatchdogCore::on_in_force(const InForceBody &body) {
+void WatchdogCore::on_applied_revision(const AppliedRevisionBody &body) {
     own_ = {.in_force = body.revision, .complied = body.complied};
     has_events_ = true;
 }
@@ -186,7 +186,7 @@ void WatchdogCore::on_answer(const PeerAnswerBody &answer, std::string_view text
     has_events_ = true;
 }
 
-void WatchdogCore::on_cancel(const DistantCancelBody &request) { requests_.cancel(request); }
+void WatchdogCore::on_cancel(const RemoteCancelBody &request) { requests_.cancel(request); }
 
 void WatchdogCore::on_leave() {
     leaving_ = true;
@@ -251,7 +251,7 @@ AnswerBody WatchdogCore::execute(const RequestBody &request) {
 
 namespace {
 
-constexpr int64_t kStoreAgainUs = 1'000'000;
+constexpr int64_t kSaveRetryUs = 1'000'000;
 
 } // namespace
 
@@ -343,7 +343,7 @@ void WatchdogCore::renew_leader_lease() {
     }
     lease_.grant_if_current(peers_.self(), own_, now_us_, proposal_queue_.revision(), final_hold(), now_us_);
     const uint64_t hold = shm_.hold_revision;
-    if (hold != 0 && is_known_to_most(hold) && lease_.is_settled(hold, true, peers_, own_, now_us_)) {
+    if (hold != 0 && is_known_to_majority(hold) && lease_.is_settled(hold, true, peers_, own_, now_us_)) {
         shm_.complied_revision = hold;
     }
 }
@@ -365,7 +365,7 @@ int64_t WatchdogCore::address_free_now() const {
 
 uint64_t WatchdogCore::final_hold() const { return shm_.hold_is_final ? shm_.hold_revision.load() : 0; }
 
-bool WatchdogCore::is_known_to_most(uint64_t revision) const {
+bool WatchdogCore::is_known_to_majority(uint64_t revision) const {
     const Voters all = voters();
     int informed = 0;
     for (int i = 0; i < kPeerNumbers; i++) {
@@ -519,7 +519,7 @@ void WatchdogCore::save_agreed() {
                                                   std::max(peers_[leader_now].reported.revision, uint64_t{1});
     }
     if (!caught_up_ || saved_.command == proposal_queue_.last_command()) {
-        if (store_again_us_ != 0 && now_us_ >= store_again_us_) {
+        if (save_retry_us_ != 0 && now_us_ >= save_retry_us_) {
             write_agreed();
         }
         return;
@@ -534,7 +534,7 @@ void WatchdogCore::save_agreed() {
 
 void WatchdogCore::write_agreed() {
     const Status kept = environment_.save_agreed(saved_.text());
-    store_again_us_ = kept ? 0 : now_us_ + kStoreAgainUs;
+    save_retry_us_ = kept ? 0 : now_us_ + kSaveRetryUs;
     if (!kept && disk_.allow()) {
         log_at(LogLevel::error, "could not save the watchdog state: {}", kept.error().message);
     }
@@ -580,7 +580,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.witness = peers_.own_config().witness;
     heartbeat.address = shm_.may_have_address();
     heartbeat.unfit = shm_.is_unfit(now_us_);
-    heartbeat.no_disk = store_again_us_ != 0 || join_.has_failed() || !shared_.storage_error().empty();
+    heartbeat.no_disk = save_retry_us_ != 0 || join_.has_failed() || !shared_.storage_error().empty();
     heartbeat.leaving = leaving_;
     heartbeat.founder = join_.founder();
     heartbeat.lost = found_.lost;

@@ -81,11 +81,11 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     void on_refusal(const std::string &text) override { refusals_.note(text, environment_.now_us()); }
 
     // The supervisor
-    void on_in_force(const InForceBody &body);
+    void on_applied_revision(const AppliedRevisionBody &body);
     void on_proposal(uint64_t tag, std::string_view command);
     void on_request(const PeerRequestBody &request, std::string_view text);
     void on_answer(const PeerAnswerBody &answer, std::string_view text);
-    void on_cancel(const DistantCancelBody &request);
+    void on_cancel(const RemoteCancelBody &request);
     void on_leave();
     // Called when a worker wants to acknowledge a write to its client.
     void on_wakeup() { has_events_ = true; }
@@ -108,7 +108,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     void renew_leader_lease();
     int64_t address_free_now() const;
     uint64_t final_hold() const;
-    bool is_known_to_most(uint64_t revision) const;
+    bool is_known_to_majority(uint64_t revision) const;
     bool may_lack_state() const;
     void update_commit_notice();
     int64_t leaderless_at() const;
@@ -147,7 +147,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     PeerTable peers_;
     ProposalQueue proposal_queue_;
     PeerJoin join_;
-    PeerList peer_list_;
+    MembershipManager peer_list_;
     LeaderLease lease_;
     CommitNotice commit_notice_;
     bool confirming_ = false;
@@ -168,16 +168,16 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     PerPeer<bool> promised_{}; // whether the peer's last heartbeat made this pgbalancer give it a promise
     PreviousLeader former_;    // the most recent leader that sent a heartbeat
     int former_leader_ = -1;
-    OldLogWatch old_log_;
+    StaleLogDetector old_log_;
     bool rejoins_ = false; // no more promises are made; the directory is emptied when the last promise has ended
 
     AppliedRevisions own_;
     NodeVotes::Found found_;
     bool leaving_ = false;
-    SavedAgreedState saved_;     // the latest agreed state that this pgbalancer uses
-    bool caught_up_ = false;     // `saved_` follows the engine; until then it holds the state saved before the start
-    AgreedBody sent_{};          // what was last sent to the supervisor
-    int64_t store_again_us_ = 0; // when `saved_` is written next; 0 = it is on the disk
+    SavedAgreedState saved_;    // the latest agreed state that this pgbalancer uses
+    bool caught_up_ = false;    // `saved_` follows the engine; until then it holds the state saved before the start
+    AgreedBody sent_{};         // what was last sent to the supervisor
+    int64_t save_retry_us_ = 0; // when `saved_` is written next; 0 = it is on the disk
     LogThrottle disk_{60'000};
 
     PeerHeartbeat last_heartbeat_; // the last heartbeat that was sent to all peers

@@ -15,11 +15,11 @@ namespace pgbalancer {
 namespace {
 
 // A majority counts as lost after this time. An isolated machine must notice that before its right to write ends.
-constexpr int64_t kMissedUs = 500'000;
+constexpr int64_t kMajorityTimeoutUs = 500'000;
 constexpr int64_t kSuspendedUs = 300'000;
 constexpr int64_t kIntervalUs = 10'000'000;
-constexpr int64_t kAdvance = 4;
-constexpr int64_t kClockUs = 3'000'000;
+constexpr int64_t kLogBurst = 4;
+constexpr int64_t kMaxClockSkewUs = 3'000'000;
 // A missing leader is logged only after this time, so that a normal election causes no warning.
 constexpr int64_t kElectionUs = 3'000'000;
 
@@ -76,7 +76,7 @@ void WatchdogCore::publish_status() {
         majority_seen_us_ = now_us_;
     }
     published_us_ = now_us_;
-    shm_.majority.store(now_us_ - majority_seen_us_ < kMissedUs, std::memory_order_relaxed);
+    shm_.majority.store(now_us_ - majority_seen_us_ < kMajorityTimeoutUs, std::memory_order_relaxed);
     view.term = view.leader == view.self ? lease_.term() : view.leader >= 0 ? peers_[view.leader].reported.term : 0;
     view.revision = saved_.revision;
     view.state = view.leader == view.self                                       ? WatchdogState::leader
@@ -146,7 +146,7 @@ bool WatchdogCore::is_member(int number) const {
 // ---- The log ----
 
 bool ClusterLog::RateLimit::is_due(int64_t now_us) {
-    if (spent_until_us > now_us + (kAdvance - 1) * kIntervalUs) {
+    if (spent_until_us > now_us + (kLogBurst - 1) * kIntervalUs) {
         return false;
     }
     spent_until_us = std::max(spent_until_us, now_us) + kIntervalUs;
@@ -186,7 +186,7 @@ void ClusterLog::update(const WatchdogView &view, std::string_view obstacle, int
 void ClusterLog::log_clock(const PeerView &peer, size_t number) {
     const int64_t off = std::abs(peer.clock_ahead_us);
     bool &logged = clock_logged_[number];
-    if (peer.state != PeerState::alive || (logged ? off >= kClockUs / 3 : off < kClockUs)) {
+    if (peer.state != PeerState::alive || (logged ? off >= kMaxClockSkewUs / 3 : off < kMaxClockSkewUs)) {
         return;
     }
     logged = !logged;

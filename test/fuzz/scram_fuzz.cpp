@@ -49,9 +49,9 @@ std::string with_nonce(std::string text, std::string_view message) {
     return text;
 }
 
-// `end_point`: of a server whose clients are encrypted.
-void attack_server(Fixture &fixture, const std::vector<std::string> &messages, std::string_view end_point) {
-    ScramServer server("alice", &fixture.secret, fixture.cache, end_point);
+// `channel_binding_data`: of a server whose clients are encrypted.
+void attack_server(Fixture &fixture, const std::vector<std::string> &messages, std::string_view channel_binding_data) {
+    ScramServer server("alice", &fixture.secret, fixture.cache, channel_binding_data);
     std::string challenge;
     for (size_t i = 0; i < messages.size(); i++) {
         const std::string message = with_nonce(messages[i], challenge);

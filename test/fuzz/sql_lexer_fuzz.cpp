@@ -47,7 +47,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (size == 0) {
         return 0;
     }
-    const LexRules rules{.standard_conforming_strings = (data[0] & 1) == 0, .ascii_is_ascii = (data[0] & 2) == 0};
+    const LexRules rules{.standard_conforming_strings = (data[0] & 1) == 0, .ascii_safe_encoding = (data[0] & 2) == 0};
     const std::vector<char> exact(data + 1, data + size); // a heap block with nothing readable around it
     const std::string_view sql(exact.data(), exact.size());
 

@@ -60,7 +60,7 @@ int main(int argc, char **argv) {
     using namespace pgbalancer::test;
     // Every process of pgbalancer runs with these two settings.
     signal(SIGPIPE, SIG_IGN);
-    pgbalancer::forget_libpq_environment();
+    pgbalancer::clear_libpq_environment();
 
     std::vector<std::string> names(argv + 1, argv + argc);
     const bool lists = names == std::vector<std::string>{"--list"};

@@ -88,8 +88,8 @@ void AuthQuery::apply_configuration() {
     schedule();
 }
 
-const FetchedSecret *AuthQuery::ask(const std::string &database, const std::string &user, uint32_t session,
-                                    uint64_t identity) {
+const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::string &user, uint32_t session,
+                                      uint64_t identity) {
     const int64_t now_ms = worker_.now_ms();
     if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, now_ms)) {
         return known;
@@ -126,7 +126,7 @@ void AuthQuery::resume() {
             nodes.push_back({.index = i,
                              .primary = node.role == NodeRole::primary,
                              .tried = std::ranges::find(tried_, i) != tried_.end(),
-                             .doubtful = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
+                             .unreliable = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
         }
     }
     const int chosen = choose_lookup_node(nodes);
@@ -267,11 +267,11 @@ void AuthQuery::answer_matching(const std::function<bool(const Request &)> &matc
     notify(answered, answer);
 }
 
-// Gives the answer to the waiting sessions. A session may call ask() again from its callback.
+// Gives the answer to the waiting sessions. A session may call fetch() again from its callback.
 void AuthQuery::notify(const Requests &answered, const FetchedSecret &answer) {
     for (const Request &request : answered) {
         for (const auto &[session, identity] : request.sessions) {
-            worker_.on_fetched(session, identity, answer);
+            worker_.on_secret_fetched(session, identity, answer);
         }
     }
 }
@@ -319,7 +319,7 @@ template <class Matches> void ClientLookups::notify(Matches matches, const std::
                                            std::make_move_iterator(waiting_.end()));
     waiting_.erase(first_matching, waiting_.end());
     for (const WaitingLogin &login : logins) {
-        worker_.on_looked_up(login.session, login.identity, host_name);
+        worker_.on_lookup_done(login.session, login.identity, host_name);
     }
 }
 
@@ -370,7 +370,7 @@ void ExternalChecks::Check::on_timeout() {
                                         : fmt::format("too many logins were waiting for an answer from {}", kind_)});
 }
 
-bool ExternalChecks::ask(PasswordCheckRequest request, uint32_t session, uint64_t identity) {
+bool ExternalChecks::enqueue(PasswordCheckRequest request, uint32_t session, uint64_t identity) {
     request.timeout = check_timeout(worker_.config());
     Check &check = checks_.emplace_back(*this, std::move(request), session, identity);
     const auto count = std::ranges::count(checks_, check.kind(), &Check::kind);
@@ -396,7 +396,7 @@ void ExternalChecks::end(const Check &check, const PasswordCheckResult &answer) 
     found->limit_.disarm();
     found->socket_.reset();
     begin_next();
-    worker_.on_checked(check.session_, check.identity_, answer);
+    worker_.on_password_checked(check.session_, check.identity_, answer);
 }
 
 void ExternalChecks::begin_next() {

@@ -36,8 +36,10 @@ class AuthQuery {
     explicit AuthQuery(Worker &worker);
 
     bool is_on() const { return !parameters_.user.empty(); }
-    // Returns the answer, valid until the next call, or null. After null, a later callback calls Worker::on_fetched().
-    const FetchedSecret *ask(const std::string &database, const std::string &user, uint32_t session, uint64_t identity);
+    // Returns the answer, valid until the next call, or null. After null, a later callback calls
+    // Worker::on_secret_fetched().
+    const FetchedSecret *fetch(const std::string &database, const std::string &user, uint32_t session,
+                               uint64_t identity);
     // Called after a reload, which may have changed the auth_* parameters.
     void apply_configuration();
 
@@ -116,9 +118,10 @@ class ClientLookups final : HostNames::Listener {
   public:
     explicit ClientLookups(Worker &worker);
 
-    // Returns the name, valid until the next call, or null. After null, a later callback calls Worker::on_looked_up().
+    // Returns the name, valid until the next call, or null. After null, a later callback calls
+    // Worker::on_lookup_done().
     const std::string *host_name(const PeerAddress &address, uint32_t session, uint64_t identity);
-    // Calls Worker::on_looked_up() later, when the role members are known or the wait has timed out.
+    // Calls Worker::on_lookup_done() later, when the role members are known or the wait has timed out.
     void await_members(uint32_t session, uint64_t identity);
 
   private:
@@ -149,9 +152,9 @@ class ExternalChecks {
 
     ExternalChecks(Worker &worker, int authenticator) : worker_(worker), authenticator_(authenticator) {}
 
-    // Queues a check. A later callback calls Worker::on_checked() for the session, before authentication_timeout.
-    // Returns false if too many checks already wait for the same servers.
-    [[nodiscard]] bool ask(PasswordCheckRequest request, uint32_t session, uint64_t identity);
+    // Queues a check. A later callback calls Worker::on_password_checked() for the session, before
+    // authentication_timeout. Returns false if too many checks already wait for the same servers.
+    [[nodiscard]] bool enqueue(PasswordCheckRequest request, uint32_t session, uint64_t identity);
     // Cancels the session's check. A process that is running the check stops.
     void forget(uint32_t session, uint64_t identity);
 

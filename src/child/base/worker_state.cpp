@@ -89,7 +89,7 @@ const RoleMembers *Worker::members() {
 }
 
 void Worker::apply_configuration(const Config &config) {
-    context_.config = reloadable_part(context_.config, config);
+    context_.config = config_after_reload(context_.config, config);
     routing_ = RoutingRules(context_.config, ++rules_made_);
     preferences_ = RedirectPreferences(context_.config);
     auth_query_.apply_configuration();

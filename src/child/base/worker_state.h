@@ -36,10 +36,10 @@ class CertificateWatch {
     // Whether a warning is due now. All times are seconds since the Unix epoch. Call this periodically.
     bool must_warn(int64_t begins_s, int64_t expires_s, int64_t now_s) {
         const int64_t ahead_s = std::min(kAheadS, (expires_s - begins_s) / 5);
-        if (now_s < expires_s - ahead_s || (expires_s == about_s_ && now_s - warned_s_ < kDayS)) {
+        if (now_s < expires_s - ahead_s || (expires_s == warned_expiry_s_ && now_s - warned_s_ < kDayS)) {
             return false;
         }
-        about_s_ = expires_s;
+        warned_expiry_s_ = expires_s;
         warned_s_ = now_s;
         return true;
     }
@@ -47,7 +47,7 @@ class CertificateWatch {
   private:
     static constexpr int64_t kDayS = 86400;
     static constexpr int64_t kAheadS = 14 * kDayS;
-    int64_t about_s_ = 0;
+    int64_t warned_expiry_s_ = 0;
     int64_t warned_s_ = 0;
 };
 
@@ -75,8 +75,8 @@ class Worker {
 
     Outgoing &to_clients() { return to_clients_; }
     Outgoing &to_servers() { return to_servers_; }
-    BatchedSends &turn_sends() { return turn_sends_; }
-    BatchedReceives &turn_receives() { return turn_receives_; }
+    BatchedSends &batched_sends() { return batched_sends_; }
+    BatchedReceives &batched_receives() { return batched_receives_; }
     // Scratch buffers for recv(). Their contents are valid only within one callback.
     static constexpr size_t kScratchBytes = 65536;
     char *client_scratch() { return client_scratch_.get(); }
@@ -100,13 +100,13 @@ class Worker {
     const TlsConnectors &connectors() const { return connectors_; }
     AuthQuery &auth_query() { return auth_query_; }
     // Delivers the answer of auth_query to a session that is logging in, if the session still exists.
-    virtual void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) = 0;
+    virtual void on_secret_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) = 0;
     ClientLookups &lookups() { return lookups_; }
     // Tells a session that the lookup for its login has finished or failed; see Login::resume().
-    virtual void on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) = 0;
+    virtual void on_lookup_done(uint32_t session, uint64_t identity, const std::string *host_name) = 0;
     ExternalChecks &checks() { return checks_; }
     // Tells a session the result of the LDAP or PAM check of its password.
-    virtual void on_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) = 0;
+    virtual void on_password_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) = 0;
     // A cancel request has had its effect, or will have none. The sender may be a session of any worker.
     virtual void on_cancel_done(const CancelSender &sender) = 0;
     // Returns the members of roles, or null if they are not known. The pointer is valid within one callback.
@@ -114,11 +114,11 @@ class Worker {
     // Returns the secret with which pgbalancer logs in to servers as this user, or null if none is known.
     const Secret *secret_of(std::string_view database, std::string_view user) const {
         const Secret *listed = passwords_.find(user);
-        const Secret *proven = listed != nullptr ? listed : proven_.find(database, user);
+        const Secret *proven = listed != nullptr ? listed : verified_passwords_.find(database, user);
         return proven != nullptr ? proven : auth_query_.find(database, user);
     }
     // Clear-text passwords that LDAP, PAM or another worker has verified. They are kept for logins to servers.
-    FetchedSecrets &proven() { return proven_; }
+    FetchedSecrets &proven() { return verified_passwords_; }
     const TlsAcceptorRef &tls() const { return tls_; } // null if TLS for clients is off
     ProxiedClients &proxied() { return proxied_; }
 
@@ -126,27 +126,28 @@ class Worker {
     virtual void on_write_lease() = 0; // called when the right to write ends or returns
     Announcement &announcement() { return announcement_; }
     // Whether other pgbalancers must know of a change before it is acknowledged; see Announcement.
-    bool announces() const { return write_lease_.watched() && routing_.how().global; }
+    bool announces() const { return write_lease_.watched() && routing_.balancing().global; }
     // With read_your_writes = global, the time of the newest acknowledged change, which a read must see. Otherwise 0.
     int64_t global_mark_us() const {
-        return !routing_.how().global   ? 0
-               : write_lease_.watched() ? announcement_.newest_change_us()
-                                        : context_.shared->last_write_us();
+        return !routing_.balancing().global ? 0
+               : write_lease_.watched()     ? announcement_.newest_change_us()
+                                            : context_.shared->last_write_us();
     }
     // When data may last have changed. Other pgbalancers' changes are known only with read_your_writes = global.
     int64_t last_change_us() const {
         return !write_lease_.watched() ? context_.shared->last_change_us()
-               : routing_.how().global ? std::max(context_.shared->last_change_us(), announcement_.newest_change_us())
-                                       : kForEver;
+               : routing_.balancing().global
+                   ? std::max(context_.shared->last_change_us(), announcement_.newest_change_us())
+                   : kForEver;
     }
 
     // -- Routing. topology() shows the nodes as of the last ServingWorker::catch_up().
     Topology &topology() { return topology_; }
     const RoutingRules &routing() const { return routing_; }
     // Whether sessions record when they change data. They do if there is more than one node, or on request (below).
-    bool notes_changes() const { return topology_.size() > max_untracked_nodes_; }
-    // Turns notes_changes() on even for a single node, because a client wants the tickets of its commits.
-    void note_changes_from_now() { max_untracked_nodes_ = 0; }
+    bool tracks_changes() const { return topology_.size() > max_untracked_nodes_; }
+    // Turns tracks_changes() on even for a single node, because a client wants the tickets of its commits.
+    void enable_change_tracking() { max_untracked_nodes_ = 0; }
     RouteRandom &rng() { return rng_; }
     // Returns the WAL position that a standby must have replayed to satisfy the ticket; see RouteSession.
     uint64_t required_lsn(const WalTicket &ticket) const;
@@ -155,9 +156,9 @@ class Worker {
                         const ParameterSet &settings) const {
         RoutingNeed need = routing_.need_of(statement, facts, text, &settings);
         if (need.ticket) {
-            need.shown_lsn = hinted_lsn(text);
+            need.visible_lsn = hinted_lsn(text);
         }
-        if (routing_.how().by_table && (need.standby || need.hint != RoutingHint::none)) {
+        if (routing_.balancing().by_table && (need.standby || need.hint != RoutingHint::none)) {
             add_table_marks(need, statement.tables(facts).read, facts, table_marks_);
         }
         return need;
@@ -192,8 +193,8 @@ class Worker {
     int64_t now_us_ = 0;
     std::unique_ptr<char[]> client_scratch_;
     std::unique_ptr<char[]> server_scratch_;
-    BatchedSends turn_sends_;
-    BatchedReceives turn_receives_;
+    BatchedSends batched_sends_;
+    BatchedReceives batched_receives_;
     Outgoing to_clients_;
     Outgoing to_servers_;
     StatementCache statements_;
@@ -209,7 +210,7 @@ class Worker {
     CertificateWatch certificate_watch_;
     ClientLookups lookups_;
     ExternalChecks checks_;
-    FetchedSecrets proven_;
+    FetchedSecrets verified_passwords_;
     RoleMembers members_;
     uint64_t members_version_ = 0; // 0 if the members are not known
     WriteLease write_lease_;

@@ -32,7 +32,7 @@ void WriteLease::refresh() {
     const int64_t now_us = monotonic_now_us();
     const WriteRight right = decide_write_right(facts, now_us);
     if (right != WriteRight::lost && facts.until_us != kForEver) {
-        const int64_t until_us = right == WriteRight::held ? facts.until_us : awaits_write_right_until(facts);
+        const int64_t until_us = right == WriteRight::held ? facts.until_us : write_right_grace_end_us(facts);
         if (until_us < end_us_ || !end_.pending()) {
             // Check again at the deadline. Usually the lease has been extended by then.
             end_us_ = until_us;

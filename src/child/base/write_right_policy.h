@@ -24,18 +24,18 @@ struct WriteRightFacts {
     bool majority = false;       // a majority of the pgbalancers is reachable
 };
 
-inline constexpr int64_t kWriteRightPatienceUs = 2'000'000;
+inline constexpr int64_t kWriteRightGraceUs = 2'000'000;
 
 // Returns the time until which an expired right counts as `awaited` instead of `lost`.
-constexpr int64_t awaits_write_right_until(const WriteRightFacts &facts) {
+constexpr int64_t write_right_grace_end_us(const WriteRightFacts &facts) {
     const bool just_started = facts.until_us == 0;
     const int64_t from_us = just_started ? facts.began_us : facts.until_us;
-    return just_started || facts.majority ? from_us + kWriteRightPatienceUs : from_us;
+    return just_started || facts.majority ? from_us + kWriteRightGraceUs : from_us;
 }
 
 constexpr WriteRight decide_write_right(const WriteRightFacts &facts, int64_t now_us) {
     return now_us < facts.until_us                    ? WriteRight::held
-           : now_us < awaits_write_right_until(facts) ? WriteRight::awaited
+           : now_us < write_right_grace_end_us(facts) ? WriteRight::awaited
                                                       : WriteRight::lost;
 }
 

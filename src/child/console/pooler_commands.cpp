@@ -175,12 +175,12 @@ PoolerRows process_rows(const CommandContext &context, std::string_view) {
             if (!shared.connection(w, static_cast<int>(slot)).read(info, lease)) {
                 continue;
             }
-            const auto if_lent = [&](const auto &text) { return is_lent(lease.state) ? text.view() : ""; };
-            rows.push_back(
-                joined(worker, {info.database.view(), info.user.view(), time_text(info.create_time_us), lease.uses,
-                                name_of(lease.state), node_id(shared, info.node), info.server_pid,
-                                info.pinned_reason.view(), if_lent(info.client_address), if_lent(info.application_name),
-                                if_lent(info.client_encryption), if_lent(info.client_user)}));
+            const auto if_leased = [&](const auto &text) { return is_leased(lease.state) ? text.view() : ""; };
+            rows.push_back(joined(worker, {info.database.view(), info.user.view(), time_text(info.create_time_us),
+                                           lease.uses, name_of(lease.state), node_id(shared, info.node),
+                                           info.server_pid, info.pinned_reason.view(), if_leased(info.client_address),
+                                           if_leased(info.application_name), if_leased(info.client_encryption),
+                                           if_leased(info.client_user)}));
         }
         if (rows.size() == before) {
             rows.push_back(joined(worker, {"", "", "", "0", "idle", "", "", "", "", "", "", ""}));
@@ -212,8 +212,8 @@ PoolerRows pool_rows(const CommandContext &context, std::string_view) {
                 // pgpool's client disconnection time and idle duration are not known for a lease.
                 rows.push_back(joined(worker, {slot, node_id(shared, info.node), info.database.view(), info.user.view(),
                                                time_text(info.create_time_us), time_text(lease.lease_time_us), "", "0",
-                                               "3", "0", lease.uses, info.server_pid, is_lent(lease.state) ? "1" : "0",
-                                               name_of(lease.state)}));
+                                               "3", "0", lease.uses, info.server_pid,
+                                               is_leased(lease.state) ? "1" : "0", name_of(lease.state)}));
             } else if (show_unused) {
                 rows.push_back(joined(worker, {slot, "", "", "", "", "", "", "0", "0", "0", "0", "0", "0",
                                                name_of(ConnectionState::unused)}));
@@ -304,7 +304,7 @@ PoolerCell explained_probe(const CommandContext &context, CachedStatement &state
 // Shows where the statement would go now. The choice is not kept, so a random choice may differ next time.
 PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     Worker &worker = context.worker;
-    const LoadBalancing &how = worker.routing().how();
+    const LoadBalancing &how = worker.routing().balancing();
     const StatementRef statement = worker.statements().classify(text, context.lex_rules);
     const RoutingNeed need = worker.need_of(*statement, context.facts, text, context.settings);
     RouteSession state = context.route;

@@ -106,14 +106,14 @@ Result<HbaVerdict> find_hba_line(const Config &config, const HbaTestClient &clie
         } else if (match == HbaMatch::needs_members) {
             auto answer = fetch_role_members(config);
             if (!answer) {
-                return make_error("{}: could not read role memberships: {}", rule->place(), answer.error().message);
+                return make_error("{}: could not read role memberships: {}", rule->location(), answer.error().message);
             }
             members = std::move(*answer);
             request.members = &members;
         } else if (rule == nullptr) {
             return HbaVerdict{};
         } else {
-            return HbaVerdict{.place = rule->place(),
+            return HbaVerdict{.place = rule->location(),
                               .text = rule->text,
                               .method = std::string(to_string(rule->method)),
                               .refused = rule->method == HbaMethod::reject};

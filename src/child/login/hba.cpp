@@ -144,10 +144,10 @@ std::optional<HbaRules> HbaRules::load_rules(const Config &config, FileProblems 
     for (const HbaRule &rule : rules->rules_) {
         const bool needs_certificate = rule.method == HbaMethod::cert || rule.client_cert != HbaRule::ClientCert::off;
         if (config.ssl == ClientEncryption::off && rule.connection == HbaRule::Connection::hostssl) {
-            problems.warnings.push_back(rule.place() + ": this hostssl rule cannot match because ssl is off");
+            problems.warnings.push_back(rule.location() + ": this hostssl rule cannot match because ssl is off");
         } else if (config.ssl != ClientEncryption::off && config.ssl_ca_cert.empty() && needs_certificate) {
             problems.warnings.push_back(
-                rule.place() +
+                rule.location() +
                 ": this rule rejects every client; set ssl_ca_cert so that client certificates can be verified");
         }
     }
@@ -163,7 +163,7 @@ std::optional<HbaRules> HbaRules::parse(std::string_view text, const std::string
         if (auto rule = parse_hba_rule(record, interfaces)) {
             out.rules_.push_back(std::move(*rule));
         } else {
-            problems.errors.push_back(fmt::format("{}: {}", record.place(), rule.error().message));
+            problems.errors.push_back(fmt::format("{}: {}", record.location(), rule.error().message));
         }
     }
     if (problems.errors.size() == errors && out.rules_.empty()) {
@@ -195,7 +195,7 @@ AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule) {
     return {.sqlstate = "28000",
             .message = fmt::format("{} host \"{}\", user \"{}\", {}{}", what, request.address.text(), request.user,
                                    database, request.tls ? "SSL encryption" : "no encryption"),
-            .log_detail = rule != nullptr ? rule->place() : std::string()};
+            .log_detail = rule != nullptr ? rule->location() : std::string()};
 }
 
 // ---- The methods peer and cert ----
@@ -233,7 +233,7 @@ IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, 
         return {.match = HbaMatch::no,
                 .refusal = {.sqlstate = "28000",
                             .message = "connection requires a valid client certificate",
-                            .log_detail = rule.place()}};
+                            .log_detail = rule.location()}};
     }
     if (rule.client_cert == HbaRule::ClientCert::verify_ca) {
         return {};

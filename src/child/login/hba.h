@@ -66,7 +66,7 @@ struct HbaRule {
     std::string text = {}; // the rule as written, with secrets masked
 
     HbaMatch match(const HbaRequest &request) const;
-    std::string place() const { return fmt::format("{}:{}", file, line); }
+    std::string location() const { return fmt::format("{}:{}", file, line); }
 };
 
 struct HbaDecision {

@@ -57,7 +57,7 @@ struct AuthRecord {
     bool unterminated = false; // see HbaFields
     std::string error = {};    // why the line is unusable, usually a failed include; empty if it is usable
 
-    std::string place() const { return fmt::format("{}:{}", file, line); }
+    std::string location() const { return fmt::format("{}:{}", file, line); }
 };
 
 // Access to included files.

@@ -248,7 +248,7 @@ IdentMaps IdentMaps::parse(const std::vector<AuthRecord> &records, FileProblems 
         if (auto line = parse_line(record)) {
             maps.lines_.push_back(std::move(*line));
         } else {
-            problems.errors.push_back(fmt::format("{}: {}", record.place(), line.error().message));
+            problems.errors.push_back(fmt::format("{}: {}", record.location(), line.error().message));
         }
     }
     return maps;

@@ -44,20 +44,20 @@ uint64_t clients_logging_in(const SharedState &shared, const PeerAddress &addres
     return fewest;
 }
 
-int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms) {
-    // Cap the count where the delay reaches `most_ms`, so that a long series of failures is also forgotten soon.
-    const int64_t most = kFreeFailures + (most_ms + kStepMs - 1) / kStepMs;
-    int64_t fewest = most;
+int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t max_delay_ms) {
+    // Cap the count where the delay reaches `max_delay_ms`, so that a long series of failures is also forgotten soon.
+    const int64_t max_failures = kFreeFailures + (max_delay_ms + kStepMs - 1) / kStepMs;
+    int64_t fewest = max_failures;
     for (const uint32_t cell : shared.cells_of(address)) {
         std::atomic<int64_t> &forgotten = shared.failed_logins()[cell];
         int64_t before = forgotten.load(std::memory_order_relaxed);
         int64_t after = 0;
         do {
-            after = std::min(std::max(before, now_ms) + kForgetIntervalMs, now_ms + most * kForgetIntervalMs);
+            after = std::min(std::max(before, now_ms) + kForgetIntervalMs, now_ms + max_failures * kForgetIntervalMs);
         } while (!forgotten.compare_exchange_weak(before, after, std::memory_order_relaxed));
         fewest = std::min(fewest, (after - now_ms + kForgetIntervalMs - 1) / kForgetIntervalMs);
     }
-    return std::clamp((fewest - kFreeFailures) * kStepMs, int64_t{0}, most_ms);
+    return std::clamp((fewest - kFreeFailures) * kStepMs, int64_t{0}, max_delay_ms);
 }
 
 // ---- The state machine ----
@@ -66,7 +66,7 @@ namespace {
 
 constexpr int kMaxEncryptionRequests = 2; // one for TLS and one for GSSAPI, as in PostgreSQL
 // The codes of the Authentication messages.
-enum ClientAuthCode : uint32_t { kAskCleartext = 3, kAskMd5 = 5, kAskSasl = 10, kSaslContinue, kSaslFinal };
+enum ClientAuthCode : uint32_t { kRequestCleartext = 3, kRequestMd5 = 5, kRequestSasl = 10, kSaslContinue, kSaslFinal };
 constexpr uint32_t kMaxPasswordLength = kMaxPasswordMessageBytes + 4;
 
 void append_authentication(std::string &out, uint32_t code, std::string_view data = {}) {
@@ -217,7 +217,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
             {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
     }
     if (external_) {
-        append_authentication(out, kAskCleartext);
+        append_authentication(out, kRequestCleartext);
         return Outcome::more;
     }
     if (rules.uses_auth_query && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
@@ -290,20 +290,21 @@ Login::Outcome Login::request_password(const Rules &rules, std::string &out) {
     }
     switch (decision_.exchange) {
     case AuthExchange::none: return Outcome::authenticated;
-    case AuthExchange::cleartext_password: append_authentication(out, kAskCleartext); break;
+    case AuthExchange::cleartext_password: append_authentication(out, kRequestCleartext); break;
     case AuthExchange::md5_password:
         random_bytes(salt_);
-        append_authentication(out, kAskMd5, {reinterpret_cast<const char *>(salt_.data()), salt_.size()});
+        append_authentication(out, kRequestMd5, {reinterpret_cast<const char *>(salt_.data()), salt_.size()});
         break;
     case AuthExchange::sasl_scram: {
-        const std::string_view end_point = encrypted_ ? std::string_view(encrypted_->end_point) : std::string_view();
-        scram_ = std::make_unique<ScramServer>(startup_.user, secret(rules), rules.keys, end_point);
+        const std::string_view channel_binding_data =
+            encrypted_ ? std::string_view(encrypted_->channel_binding_data) : std::string_view();
+        scram_ = std::make_unique<ScramServer>(startup_.user, secret(rules), rules.keys, channel_binding_data);
         std::string mechanisms;
-        if (!end_point.empty()) {
+        if (!channel_binding_data.empty()) {
             mechanisms.append(kScramPlusMechanism).push_back('\0');
         }
         mechanisms.append(kScramMechanism).append(2, '\0');
-        append_authentication(out, kAskSasl, mechanisms);
+        append_authentication(out, kRequestSasl, mechanisms);
         break;
     }
     }

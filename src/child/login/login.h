@@ -53,8 +53,8 @@ class LoginSlot {
 // Returns the number of clients from this address that are logging in. The result may be too high, but never too low.
 uint64_t clients_logging_in(const SharedState &shared, const PeerAddress &address);
 
-// Records a wrong password from this address. Returns the delay for the error in milliseconds, at most `most_ms`.
-int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms);
+// Records a wrong password from this address. Returns the delay for the error in milliseconds, at most `max_delay_ms`.
+int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t max_delay_ms);
 
 // ---- The state machine ----
 
@@ -89,7 +89,7 @@ class Login {
 
     explicit Login(const PeerAddress &address) : address_(address) {}
     // Creates the login of a client whose SSLRequest another worker has already read.
-    static std::unique_ptr<Login> after_request(const PeerAddress &address) {
+    static std::unique_ptr<Login> after_ssl_request(const PeerAddress &address) {
         auto login = std::make_unique<Login>(address);
         login->encryption_requests_ = 1;
         return login;

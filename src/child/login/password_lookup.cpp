@@ -100,7 +100,7 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
 }
 
 int choose_lookup_node(std::span<const LookupNode> nodes) {
-    const auto rank = [](const LookupNode &node) { return std::tuple(node.tried, node.doubtful, !node.primary); };
+    const auto rank = [](const LookupNode &node) { return std::tuple(node.tried, node.unreliable, !node.primary); };
     const auto best = std::ranges::min_element(nodes, {}, rank);
     return best == nodes.end() || best->tried ? -1 : best->index;
 }
@@ -111,8 +111,8 @@ bool is_transient_error(std::string_view sqlstate) {
 }
 
 int64_t lookup_timeout_ms(const Config &config, bool any_node) {
-    constexpr int64_t kMost = 60'000;
-    const auto limit = [](std::chrono::milliseconds time) { return time.count() == 0 ? kMost : time.count(); };
+    constexpr int64_t kMaxTimeoutMs = 60'000;
+    const auto limit = [](std::chrono::milliseconds time) { return time.count() == 0 ? kMaxTimeoutMs : time.count(); };
     return std::min(limit(any_node ? config.connect_timeout : config.failover_hold_timeout),
                     limit(config.authentication_timeout) * 9 / 10);
 }

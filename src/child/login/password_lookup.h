@@ -74,12 +74,12 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
 struct LookupNode {
     int index = 0;
     bool primary = false;
-    bool tried = false;    // the current query has already failed on this node
-    bool doubtful = false; // the node has recently failed to answer, or refuses logins
+    bool tried = false;      // the current query has already failed on this node
+    bool unreliable = false; // the node has recently failed to answer, or refuses logins
 };
 
 // Returns a node's index, or -1 if all were tried. Prefers the primary, which sees changes first, unless it is
-// doubtful.
+// unreliable.
 int choose_lookup_node(std::span<const LookupNode> nodes);
 
 // True if the failure may be temporary, which includes having no answer (an empty SQLSTATE). Other failures are errors

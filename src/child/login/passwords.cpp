@@ -227,7 +227,7 @@ bool KeyCache::matches(const ScramVerifier &verifier, std::string_view password)
     const ScramKeys *known = find(digest);
     const bool is_new = known == nullptr;
     const ScramKeys derived = is_new ? derive_scram_keys(password, verifier.salt, verifier.iterations) : *known;
-    if (!same_bytes(derived.stored_key, verifier.stored_key)) {
+    if (!constant_time_equal(derived.stored_key, verifier.stored_key)) {
         return false;
     }
     if (is_new) {
@@ -238,7 +238,7 @@ bool KeyCache::matches(const ScramVerifier &verifier, std::string_view password)
 }
 
 void KeyCache::remember_client_key(const ScramVerifier &verifier, const Key &client_key) {
-    if (!same_bytes(sha256(client_key.view()), verifier.stored_key)) {
+    if (!constant_time_equal(sha256(client_key.view()), verifier.stored_key)) {
         return;
     }
     const Key digest = digest_of(kRecovered, verifier.stored_key.view(), verifier.salt, verifier.iterations);
@@ -294,7 +294,7 @@ Result<SecretText> md5_response(const Secret &secret, std::string_view user, con
 
 bool md5_response_matches(const Secret &secret, std::string_view user, const Md5Salt &salt, std::string_view response) {
     const Result<SecretText> expected = md5_response(secret, user, salt);
-    return expected && same_bytes(expected->view(), response);
+    return expected && constant_time_equal(expected->view(), response);
 }
 
 Result<std::string_view, AuthError> read_password_message(std::string_view body) {
@@ -316,11 +316,11 @@ bool password_matches(const Secret &secret, std::string_view user, std::string_v
     if (const auto *plain = std::get_if<PlainSecret>(&secret)) {
         // Apply SASLprep first, so that this method and SCRAM accept the same passwords. Compare digests, so that the
         // time taken does not reveal the length.
-        return same_bytes(sha256(saslprep(plain->password.view()).view()), sha256(saslprep(password).view()));
+        return constant_time_equal(sha256(saslprep(plain->password.view()).view()), sha256(saslprep(password).view()));
     }
     if (const auto *md5 = std::get_if<Md5Secret>(&secret)) {
         const auto hash = md5_hex(password, user);
-        return hash && same_bytes(hash->view(), md5->hex.view());
+        return hash && constant_time_equal(hash->view(), md5->hex.view());
     }
     return cache.matches(std::get<ScramVerifier>(secret), password);
 }

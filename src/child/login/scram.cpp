@@ -150,9 +150,11 @@ std::optional<AuthError> take_gs2_header(std::string_view &rest, ScramBinding bi
 }
 
 // Checks the c= attribute: base64 of the first message's gs2-header, followed by the channel binding data, if any.
-std::optional<AuthError> check_binding(std::string_view binding, char cbind_flag, std::string_view end_point) {
+std::optional<AuthError> check_binding(std::string_view binding, char cbind_flag,
+                                       std::string_view channel_binding_data) {
     if (cbind_flag == 'p') {
-        const std::string expected = base64_encode("p=" + std::string(kBindingType) + ",," + std::string(end_point));
+        const std::string expected =
+            base64_encode("p=" + std::string(kBindingType) + ",," + std::string(channel_binding_data));
         return binding == expected ? std::nullopt
                                    : std::optional(AuthError{"28000", "SCRAM channel binding check failed"});
     }
@@ -213,13 +215,13 @@ Result<ClientFirst, AuthError> parse_client_first(std::string_view message, Scra
 }
 
 Result<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,
-                                                  std::string_view end_point) {
+                                                  std::string_view channel_binding_data) {
     std::optional<AuthError> error = check_shape(message);
     ClientFinal final;
     std::string_view rest = message;
     const std::string_view binding = take_attribute(rest, 'c', error);
     if (!error) {
-        error = check_binding(binding, cbind_flag, end_point);
+        error = check_binding(binding, cbind_flag, channel_binding_data);
     }
     final.nonce = take_attribute(rest, 'r', error);
     std::string_view proof;
@@ -326,9 +328,10 @@ Key signature(const Key &key, std::string_view client_first_bare, std::string_vi
 
 } // namespace
 
-ScramServer::ScramServer(std::string_view user, const Secret *secret, KeyCache &cache, std::string_view end_point)
-    : user_(user), cache_(cache), end_point_(end_point),
-      binding_(end_point.empty() ? ScramBinding::none : ScramBinding::offered) {
+ScramServer::ScramServer(std::string_view user, const Secret *secret, KeyCache &cache,
+                         std::string_view channel_binding_data)
+    : user_(user), cache_(cache), channel_binding_data_(channel_binding_data),
+      binding_(channel_binding_data.empty() ? ScramBinding::none : ScramBinding::offered) {
     if (secret != nullptr && std::holds_alternative<PlainSecret>(*secret)) {
         verifier_ = cache.verifier_for(user, std::get<PlainSecret>(*secret));
     } else if (secret != nullptr && std::holds_alternative<ScramVerifier>(*secret)) {
@@ -406,7 +409,7 @@ ScramServer::Reply ScramServer::on_client_first(std::string_view message) {
 }
 
 ScramServer::Reply ScramServer::on_client_final(std::string_view message) {
-    auto parsed = parse_client_final(message, cbind_flag_, end_point_);
+    auto parsed = parse_client_final(message, cbind_flag_, channel_binding_data_);
     if (!parsed) {
         return refuse(parsed.error());
     }
@@ -417,7 +420,7 @@ ScramServer::Reply ScramServer::on_client_final(std::string_view message) {
     const Key client_signature =
         signature(verifier_.stored_key, client_first_bare_, server_first_, final.without_proof);
     const Key client_key = final.proof ^ client_signature;
-    const bool proven = same_bytes(sha256(client_key.view()), verifier_.stored_key);
+    const bool proven = constant_time_equal(sha256(client_key.view()), verifier_.stored_key);
     if (!proven || !doomed_.empty()) {
         return refuse(password_authentication_failed(
             user_, doomed_.empty() ? fmt::format("Password does not match for user \"{}\".", user_) : doomed_));
@@ -513,7 +516,7 @@ Status ScramClient::on_final(std::string_view data) {
     if (!received) {
         return fail(received.error());
     }
-    if (!same_bytes(*received, expected_signature_)) {
+    if (!constant_time_equal(*received, expected_signature_)) {
         return fail({"incorrect server signature", "28000"});
     }
     state_ = State::verified;

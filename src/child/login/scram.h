@@ -33,14 +33,15 @@ struct ClientFirst {
 };
 Result<ClientFirst, AuthError> parse_client_first(std::string_view message, ScramBinding binding = ScramBinding::none);
 
-// client-final-message. `cbind_flag` comes from the first message; if it is 'p', the message must contain `end_point`.
+// client-final-message. `cbind_flag` comes from the first message; if it is 'p', the message must contain
+// `channel_binding_data`.
 struct ClientFinal {
     std::string_view nonce;
     std::string_view without_proof;
     Key proof;
 };
 Result<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,
-                                                  std::string_view end_point = {});
+                                                  std::string_view channel_binding_data = {});
 
 struct ServerFirst {
     std::string_view nonce; // begins with the client's and is longer
@@ -71,9 +72,11 @@ class ScramServer {
     };
 
     // If `secret` is null (unknown user) or an md5 hash, the exchange runs to its end with a plausible salt and then
-    // fails. The secret is copied, because a reload may replace it. `cache` must outlive the object. `end_point` is the
-    // channel binding data for SCRAM-SHA-256-PLUS, or empty if that mechanism was not offered.
-    ScramServer(std::string_view user, const Secret *secret, KeyCache &cache, std::string_view end_point = {});
+    // fails. The secret is copied, because a reload may replace it. `cache` must outlive the object.
+    // `channel_binding_data` is the channel binding data for SCRAM-SHA-256-PLUS, or empty if that mechanism was not
+    // offered.
+    ScramServer(std::string_view user, const Secret *secret, KeyCache &cache,
+                std::string_view channel_binding_data = {});
 
     // Handles the body of SASLInitialResponse: mechanism, length, client-first-message.
     Reply on_initial_response(std::string_view body);
@@ -93,7 +96,7 @@ class ScramServer {
     bool is_verifier_ = false;
     KeyCache &cache_;
     State state_ = State::initial;
-    std::string end_point_;
+    std::string channel_binding_data_;
     ScramBinding binding_;
     char cbind_flag_ = 0;
     std::string client_first_bare_;

@@ -15,7 +15,7 @@ namespace pgbalancer {
 namespace {
 
 // The longest time that sequence values (its own or another session's) may delay a session that does not ask for them.
-constexpr int64_t kOwnAwaitedMs = 200;
+constexpr int64_t kMaxSequenceWaitMs = 200;
 // After a failed attempt to connect, the pool expects no success until this long after Subpool::retry_ms.
 constexpr int64_t kFailureLastsMs = 1000;
 
@@ -95,7 +95,7 @@ Pool &Pools::find_or_make(const std::string &database, const std::string &user) 
 
 ServerConnection *Pools::lease(Session &waiter, int node) {
     Subpool &subpool = waiter.pool()->subpool(node);
-    subpool.pool->known().used = true;
+    subpool.pool->database_state().used = true;
     bool saving = false;
     // A session may pass the waiters only if the pool's connections are not interchangeable (not plain()). An idle
     // connection then does not fit the waiters, or is kept for another session.
@@ -105,7 +105,7 @@ ServerConnection *Pools::lease(Session &waiter, int node) {
             ServerConnection *server = subpool.idle[chosen];
             subpool.idle.erase(subpool.idle.begin() + static_cast<std::ptrdiff_t>(chosen));
             if (!save_sequences(*server, &waiter) &&
-                (subpool.pool->known().facts.loaded() || !inspect_after_ddl(*server))) {
+                (subpool.pool->database_state().facts.loaded() || !inspect_after_ddl(*server))) {
                 return server;
             }
             saving = true;
@@ -120,7 +120,7 @@ ServerConnection *Pools::lease(Session &waiter, int node) {
     }
     if (!saving) { // otherwise the chosen connection is free in a moment
         open_for(subpool);
-        unpinning_due_ = unpinning_due_ || subpool.pool->known().sequence_readers.any();
+        unpinning_due_ = unpinning_due_ || subpool.pool->database_state().sequence_readers.any();
     }
     publish_counts();
     return nullptr;
@@ -146,7 +146,7 @@ void Pools::withdraw(Session &waiter) {
     }
 }
 
-bool Pools::is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const {
+bool Pools::is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const {
     const Subpool &subpool = pool.subpool(primary_);
     if (!subpool.idle.empty() || free_slot() >= 0 || subpool.opening > 0 || idle_elsewhere(subpool) != nullptr) {
         return false;
@@ -202,10 +202,10 @@ void Pools::give_back(ServerConnection &server) {
         return;
     }
     if ((worker_.now_ms() >= server.inspection().next_ms && inspect(server)) ||
-        (worker_.notes_changes() && ask_for_defaults(server))) {
+        (worker_.tracks_changes() && query_default_isolation(server))) {
         return;
     }
-    if (const Database &known = subpool.pool->known(); known.facts_wanted || !known.facts.loaded()) {
+    if (const Database &known = subpool.pool->database_state(); known.facts_wanted || !known.facts.loaded()) {
         use_idle_for_facts(server);
         if (!server.is_idle()) {
             return;
@@ -464,7 +464,7 @@ void Pools::forget_unused() {
     std::erase_if(pools_, [](const auto &item) { return item.second->unused(); });
     std::erase_if(databases_, [this](const auto &item) {
         return std::none_of(pools_.begin(), pools_.end(),
-                            [&](const auto &pool) { return &pool.second->known() == item.second.get(); });
+                            [&](const auto &pool) { return &pool.second->database_state() == item.second.get(); });
     });
 }
 
@@ -491,9 +491,10 @@ void Pools::publish_counts() {
 // currval() and lastval() are per connection, so a session that used a sequence should get the same connection again.
 
 // Whether the session should wait for the connection with its sequence values, which is finishing an internal query.
-bool Pools::own_is_busy(const Subpool &subpool, const Session &waiter) const {
+bool Pools::sequence_connection_is_busy(const Subpool &subpool, const Session &waiter) const {
     return waiter.sequences.any_on_servers() &&
-           (waiter.sequences.will_be_read(waiter) || worker_.now_ms() - waiter.waiting_since_ms() < kOwnAwaitedMs) &&
+           (waiter.sequences.will_be_read(waiter) ||
+            worker_.now_ms() - waiter.waiting_since_ms() < kMaxSequenceWaitMs) &&
            std::ranges::any_of(slots_, [&](const auto &server) {
                return server != nullptr && server->has_sequences_of(waiter) && &subpool_of(*server) == &subpool &&
                       server->is_internal() && server->session() == nullptr;
@@ -519,7 +520,7 @@ size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
         }
         return (end > 0 ? end : idle.size()) - 1;
     }
-    if (awaits_own(subpool, waiter)) {
+    if (awaits_sequence_connection(subpool, waiter)) {
         return idle.size();
     }
     size_t owned = idle.size();
@@ -540,11 +541,11 @@ size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
             break;
         }
     }
-    if (free < idle.size() || worker_.now_ms() - waiter.waiting_since_ms() >= kOwnAwaitedMs) {
+    if (free < idle.size() || worker_.now_ms() - waiter.waiting_since_ms() >= kMaxSequenceWaitMs) {
         return free < idle.size() ? free : owned;
     }
     // A connection that is reading catalog facts will be free in a moment.
-    const bool another_will_do = could_open(subpool) || subpool.pool->known().facts_loading ||
+    const bool another_will_do = could_open(subpool) || subpool.pool->database_state().facts_loading ||
                                  (free_slot() < 0 && idle_elsewhere(subpool) != nullptr);
     return another_will_do ? free : owned;
 }
@@ -562,7 +563,7 @@ size_t Pools::choose_waiter(const Subpool &subpool, const ServerConnection &serv
     }
     const Session *unserved = first_unserved(subpool);
     for (size_t i = 0; i < waiters.size(); i++) {
-        if (server.fits(*waiters[i]) && !awaits_own(subpool, *waiters[i])) {
+        if (server.fits(*waiters[i]) && !awaits_sequence_connection(subpool, *waiters[i])) {
             return i;
         }
         if (waiters[i] == unserved) {

@@ -96,9 +96,9 @@ constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
 }
 
 // How long an accepted login admits new clients. SECURITY.md promises ten seconds.
-inline constexpr int64_t kLoginHoldsMs = 8000;
+inline constexpr int64_t kLoginValidMs = 8000;
 // If the last result is older than this, a new client starts the next check. The client waits for that check only if
-// the result is also older than kLoginHoldsMs.
+// the result is also older than kLoginValidMs.
 inline constexpr int64_t kLoginRecheckMs = 5000;
 
 // Whether one node still accepts the logins of one pool.
@@ -163,7 +163,7 @@ struct Subpool {
     int inspecting = 0;           // connections that are free again soon; see pool_queries.cpp
     int64_t retry_ms = 0;         // no connection is opened before this time
     int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
-    int64_t room_wanted_ms = 0;   // when want_room() last asked for room under a role's or database's limit
+    int64_t room_wanted_ms = 0;   // when request_room() last asked for room under a role's or database's limit
     bool yields = false;          // until retry_ms, close the next released connection to make room
     std::string last_error;
     LoginCheck check;
@@ -181,8 +181,8 @@ class Pool {
 
     const std::string &database() const { return database_; }
     const std::string &user() const { return user_; }
-    Database &known() { return known_; }
-    const Database &known() const { return known_; }
+    Database &database_state() { return known_; }
+    const Database &database_state() const { return known_; }
 
     // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
     ParameterSetRef reported_for(const ParameterSetRef &startup) const;
@@ -192,7 +192,7 @@ class Pool {
     // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
     // startup settings, and no session needs a connection with startup settings.
     bool plain() const { return plain_; }
-    void not_plain() { plain_ = false; }
+    void mark_not_plain() { plain_ = false; }
 
     // The default_transaction_isolation that the pool's sessions start with, as read from the primary. The value is
     // `unspecified` until the primary has answered.
@@ -200,7 +200,7 @@ class Pool {
     bool wants_default_isolation() const {
         return default_isolation_ == TransactionIsolation::unspecified && isolation_reader_ == nullptr;
     }
-    void ask_default_isolation(const ServerConnection &of) { isolation_reader_ = &of; }
+    void set_isolation_reader(const ServerConnection &of) { isolation_reader_ = &of; }
     void take_default_isolation(const ServerConnection &from, std::string_view value);
 
     // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
@@ -281,7 +281,7 @@ class Pools {
     bool has_pool_of(const std::string &user) const;
 
     // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
-    // session then gets on_lease(), on_lease_failed(), or look_again() if nodes change or a standby is unreachable.
+    // session then gets on_lease(), on_lease_failed(), or retry_wait() if nodes change or a standby is unreachable.
     ServerConnection *lease(Session &waiter, int node);
     // Starts opening a replication connection for this session, which gets the outcome later. Returns null if no
     // slot is free and no idle connection can be closed, or if no primary is known.
@@ -292,7 +292,7 @@ class Pools {
     enum class Entry : uint8_t {
         admitted,
         by_lease, // the client is admitted once it has leased a server connection
-        waits,    // the client waits for a check, and gets look_again() afterwards
+        waits,    // the client waits for a check, and gets retry_wait() afterwards
         refused,  // see refusal_of()
     };
     // Decides on a client whose login began at waiting_since_ms(). `leases` means that it needs a connection anyway.
@@ -301,7 +301,7 @@ class Pools {
     // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
     // Reads avoid a standby that has no recent result until its check ends.
     void check_standbys(Pool &pool);
-    // Receives the answer to a Purpose::rights query: whether the pool's role may still log in.
+    // Receives the answer to a Purpose::login_right query: whether the pool's role may still log in.
     void on_login_rights(ServerConnection &server, bool may_log_in);
 
     // -- Sequences (pool_queries.cpp).
@@ -315,7 +315,7 @@ class Pools {
     bool is_unreachable(Pool &pool, int node) const;
     // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
     // pool's connections to the primary has the statement prepared.
-    bool is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const;
+    bool is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const;
 
     // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
     bool is_held(int node) const {
@@ -341,7 +341,7 @@ class Pools {
     // Resumes the frozen connections when this instance may use the primary again.
     void thaw();
     // Whether facts common to all nodes may be read from this node: from the primary, or from any node while isolated.
-    bool may_ask(int node) const { return node == primary_ || isolated(); }
+    bool may_query_catalog_on(int node) const { return node == primary_ || isolated(); }
     // Called when the hold or the primary has changed.
     void refresh_hold();
     // Called between two turns of the loop. Refuses newly waiting sessions that exceed the hold's limits, and reports
@@ -361,7 +361,7 @@ class Pools {
     void on_process_exited(int slot); // a slot of closing() has become free
     // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
     // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
-    void doubt();
+    void suspect_primary_connections();
     // Receives the sequence values read from the connection before they are discarded, or the result of restoring such
     // values. `values` is null if the query failed. Returns false if another query for the values was sent.
     bool on_sequence_values(ServerConnection &server, const std::string *values);
@@ -371,7 +371,7 @@ class Pools {
     void on_inspected(ServerConnection &server, const Error *error);
 
     // Takes the answer to the function check that was sent on this connection (pool_queries.cpp).
-    void take_function_answer(ServerConnection &server, FunctionAnswer answer);
+    void take_function_check_result(ServerConnection &server, FunctionCheckResult answer);
 
     // Marks the catalog facts of all databases as outdated, so that they are read again (pool_queries.cpp).
     void outdate_facts();
@@ -386,7 +386,7 @@ class Pools {
     // refresh.
     void replace_postponed();
     // Whether the connection predates a server's last configuration reload, so that its reported settings may be old.
-    bool may_be_behind(const ServerConnection &server) const;
+    bool predates_config_reload(const ServerConnection &server) const;
 
     // Closes the connection that has been idle longest, to make room at a full server.
     void close_oldest_idle();
@@ -394,7 +394,7 @@ class Pools {
     void yield_busy_connections();
     void close_all();
 
-    bool anyone_waits_for(const ServerConnection &server) const {
+    bool has_waiters_for(const ServerConnection &server) const {
         return waiting_ > 0 && !subpool_of(server).waiters.empty();
     }
     // Whether a session waits for this connection, or for its slot.
@@ -459,10 +459,10 @@ class Pools {
     void serve_from_idle(Subpool &subpool);
     size_t choose_idle(const Subpool &subpool, const Session &waiter) const;
     size_t choose_waiter(const Subpool &subpool, const ServerConnection &server) const;
-    bool awaits_own(const Subpool &subpool, const Session &waiter) const {
-        return saving_ > 0 && own_is_busy(subpool, waiter);
+    bool awaits_sequence_connection(const Subpool &subpool, const Session &waiter) const {
+        return saving_ > 0 && sequence_connection_is_busy(subpool, waiter);
     }
-    bool own_is_busy(const Subpool &subpool, const Session &waiter) const;
+    bool sequence_connection_is_busy(const Subpool &subpool, const Session &waiter) const;
     bool could_open(const Subpool &subpool) const;
     void forget_unused();
     void publish_counts();
@@ -482,7 +482,7 @@ class Pools {
     ServerConnection *idle_elsewhere(const Subpool &needy) const;
     void close_unsuitable(const Subpool &subpool);
     bool has_limit_of_zero(const Pool &pool, const ServerReport &server_error) const;
-    void want_room(Subpool &subpool, const ServerReport &server_error) const;
+    void request_room(Subpool &subpool, const ServerReport &server_error) const;
     bool make_room(const Subpool &needy, bool force);
     void make_room_at_server(uint64_t whose);
     void expire(ServerConnection &server);
@@ -522,7 +522,7 @@ class Pools {
     void watch_checks(int64_t now_ms);
 
     // pool_queries.cpp
-    bool ask_for_defaults(ServerConnection &server);
+    bool query_default_isolation(ServerConnection &server);
     void use_idle_for_facts(ServerConnection &server);
     static void outdate_facts(Database &known);
     void want_outdated_facts();

@@ -113,14 +113,14 @@ bool Pools::has_recent_result(Subpool &subpool, int64_t connected_ms) {
     if (!subpool.check.is_newer_than(connected_ms - kLoginRecheckMs)) {
         begin_check(subpool);
     }
-    return subpool.check.is_newer_than(connected_ms - kLoginHoldsMs);
+    return subpool.check.is_newer_than(connected_ms - kLoginValidMs);
 }
 
 void Pools::wake_awaiting_check() {
     for (const auto &[index, identity] : std::exchange(awaiting_check_, {})) {
         Session *waiter = session_at(index);
         if (waiter != nullptr && waiter->identity() == identity) {
-            waiter->look_again();
+            waiter->retry_wait();
         }
     }
     flush_output();
@@ -193,7 +193,7 @@ void Pools::read_login_rights(ServerConnection &server) {
         return; // save sequence values first, as their owner may need them; give_back() then calls this again
     }
     subpool_of(server).check.stage = LoginCheck::Stage::reads_catalog;
-    run_query(server, kMayLogIn, Purpose::rights);
+    run_query(server, kMayLogIn, Purpose::login_right);
 }
 
 void Pools::on_login_rights(ServerConnection &server, bool may_log_in) {
@@ -230,7 +230,8 @@ void Pools::watch_checks(int64_t now_ms) {
     for (Subpool *subpool : std::vector(checking_)) {
         LoginCheck &check = subpool->check;
         const auto reads_catalog = [subpool](const auto &server) {
-            return server != nullptr && &subpool_of(*server) == subpool && server->expected().owes(Purpose::rights);
+            return server != nullptr && &subpool_of(*server) == subpool &&
+                   server->expected().owes(Purpose::login_right);
         };
         check.blocks_reads = check.blocks_reads && may_check(primary_);
         if (!may_check(subpool->node)) {

@@ -60,7 +60,7 @@ const Session *Pools::first_unserved(const Subpool &subpool) const {
         });
         if (for_waiter != opening.end()) {
             opening.erase(for_waiter);
-        } else if (!awaits_own(subpool, *waiter)) {
+        } else if (!awaits_sequence_connection(subpool, *waiter)) {
             return waiter;
         }
     }
@@ -142,7 +142,7 @@ bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &server_error
 }
 
 // Asks all workers to close idle connections, because the server has no room for this subpool's first connection.
-void Pools::want_room(Subpool &subpool, const ServerReport &server_error) const {
+void Pools::request_room(Subpool &subpool, const ServerReport &server_error) const {
     const SharedState &shared = worker_.shared();
     // If the limit of a role or database was hit, only closing its own connections helps. The request is repeated,
     // because a connection that is in use now may be idle next time.
@@ -204,7 +204,7 @@ bool Pools::make_room(const Subpool &needy, bool force) {
     if (!force && is_retiring()) {
         return false;
     }
-    const bool own_too = !needy.pool->plain() && !needy.pool->known().facts_loading;
+    const bool own_too = !needy.pool->plain() && !needy.pool->database_state().facts_loading;
     ServerConnection *oldest = idle_elsewhere(needy);
     if (oldest == nullptr && (own_too || force)) {
         oldest = oldest_idle([&](const ServerConnection &server) { return force || &subpool_of(server) == &needy; });
@@ -262,7 +262,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
         return;
     }
     if (full && own == nullptr && subpool.open == subpool.opening) {
-        want_room(subpool, server_error);
+        request_room(subpool, server_error);
     }
     if (temporary && subpool.node == primary_) {
         refused_ms_ = worker_.now_ms();
@@ -361,7 +361,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
                     "role"); // the server must confirm again that a new client may take that role
             }
             if (defaults && renewal.whose == SharedState::name_key(pool->database())) {
-                outdate_facts(pool->known()); // another database may have the name now
+                outdate_facts(pool->database_state()); // another database may have the name now
             }
         }
         if (renewal.why == Renewal::configuration) {
@@ -416,7 +416,7 @@ void Pools::replace_postponed() {
     }
 }
 
-bool Pools::may_be_behind(const ServerConnection &server) const {
+bool Pools::predates_config_reload(const ServerConnection &server) const {
     return configured_ms_ != 0 && server.opened_ms() <= configured_ms_;
 }
 

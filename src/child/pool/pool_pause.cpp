@@ -291,7 +291,7 @@ void Pools::lose(int node) {
     flush_output();
 }
 
-void Pools::doubt() {
+void Pools::suspect_primary_connections() {
     for_each_connection_to(primary_, [](ServerConnection &server) {
         server.mark_stale(); // a connection in use may die a moment later, when the next session has it
         if (server.is_free()) {
@@ -326,7 +326,7 @@ void Pools::reroute(std::vector<Session *> &waiters) {
     std::ranges::stable_sort(waiters, {}, &Session::waiting_since_ms);
     publish_counts();
     for (Session *waiter : waiters) {
-        waiter->look_again();
+        waiter->retry_wait();
     }
     flush_output();
 }

@@ -22,7 +22,7 @@ constexpr int64_t kFactsIntervalMs = 500;
 constexpr int64_t kBudgetRetryMs = 100;
 
 // A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
-constexpr int64_t kLoginSettingsHoldMs = 8000;
+constexpr int64_t kLoginSettingsValidMs = 8000;
 constexpr int64_t kCheckLateMs = 1000;
 
 // Returns the key under which workers share this result of a function check; see FunctionChecksShm.
@@ -30,7 +30,7 @@ uint64_t check_result_key(const ServerConnection &server, const std::string &dig
     return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().database(), '\0', server.node(), digest));
 }
 
-std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
+std::array<PreparedStatementRef, 2> quick_sequence_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
     return {worker.own_statement(quick_sequence_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
 }
 
@@ -44,23 +44,23 @@ void Pools::run_query(ServerConnection &server, std::string_view sql, Purpose pu
 // -- The catalog facts (CatalogFacts) and a pool's default transaction isolation, which are read from the primary.
 
 // Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
-bool Pools::ask_for_defaults(ServerConnection &server) {
-    if (!server.pool().wants_default_isolation() || !may_ask(server.node()) ||
+bool Pools::query_default_isolation(ServerConnection &server) {
+    if (!server.pool().wants_default_isolation() || !may_query_catalog_on(server.node()) ||
         server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
-    server.pool().ask_default_isolation(server);
+    server.pool().set_isolation_reader(server);
     run_query(server, "SHOW default_transaction_isolation", Purpose::defaults);
     return true;
 }
 
 void Pools::use_idle_for_facts(ServerConnection &server) {
-    Database &known = server.pool().known();
+    Database &known = server.pool().database_state();
     if (!known.facts.loaded() && inspect_after_ddl(server)) {
         return;
     }
     // Only the primary is normally asked, because a standby's catalog may lag.
-    if (known.facts_loading || !known.facts_wanted || !may_ask(server.node())) {
+    if (known.facts_loading || !known.facts_wanted || !may_query_catalog_on(server.node())) {
         return;
     }
     const uint64_t generation = known.version.facts.load(std::memory_order_acquire);
@@ -113,7 +113,7 @@ void Pools::want_outdated_facts() {
         return;
     }
     for (const auto &[key, pool] : pools_) {
-        Database &known = pool->known();
+        Database &known = pool->database_state();
         Subpool &subpool = pool->subpool(primary_);
         const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
         if (known.facts.loaded() ? !expired : !known.facts_wanted) {
@@ -136,7 +136,7 @@ void Pools::want_outdated_facts() {
 
 // Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
-    Database &known = server.pool().known();
+    Database &known = server.pool().database_state();
     Inspection &inspection = server.inspection();
     if (inspection.discard_due) {
         if (!save_sequences(server, nullptr)) { // otherwise inspect() runs again after the values are saved
@@ -149,7 +149,7 @@ bool Pools::inspect(ServerConnection &server) {
     const uint64_t result_key = check_result_key(server, known.functions.digest(server.node()));
     known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(result_key), generation);
     inspection.question =
-        known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
+        known.functions.check_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
     if (inspection.question) {
         begin_inspection(server, inspection.question.sql());
         return true;
@@ -174,9 +174,9 @@ bool Pools::inspect_after_ddl(ServerConnection &server) {
     if (server.node() != primary_ || inspection.just_checked) {
         return false;
     }
-    Database &known = server.pool().known();
+    Database &known = server.pool().database_state();
     const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-    inspection.question = known.functions.question_after_ddl(primary_, worker_.now_ms(), generation);
+    inspection.question = known.functions.check_after_ddl(primary_, worker_.now_ms(), generation);
     if (inspection.question) {
         begin_inspection(server, inspection.question.sql());
     }
@@ -201,7 +201,7 @@ void Pools::end_inspection(ServerConnection &server) {
 void Pools::inspect_idle(int64_t now_ms) {
     for_each_subpool([&](Subpool &subpool) {
         if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool.node) ||
-            now_ms < subpool.pool->known().functions.due_ms(subpool.node)) {
+            now_ms < subpool.pool->database_state().functions.due_ms(subpool.node)) {
             return;
         }
         ServerConnection &server = *subpool.idle.back();
@@ -215,7 +215,7 @@ void Pools::inspect_idle(int64_t now_ms) {
 void Pools::on_inspected(ServerConnection &server, const Error *error) {
     Inspection &inspection = server.inspection();
     ProbeResult found = server.take_probe();
-    const bool complete = inspection.question.asks == FunctionQuestion::Asks::details ||
+    const bool complete = inspection.question.asks == FunctionCheckQuery::Asks::details ||
                           found.functions.digest == inspection.question.known_digest;
     if (error != nullptr) {
         log_at(LogLevel::warning, "node {}, database {}: could not check {}: {}", server.node_number(),
@@ -225,15 +225,15 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     }
     if (!inspection.question) {
         inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
-                                      server.pool().known().functions.details().login_trigger_keeps_state;
+                                      server.pool().database_state().functions.details().login_trigger_keeps_state;
         if (!found.settings.empty()) {
-            inspection.replace_ms = server.opened_ms() + kLoginSettingsHoldMs;
+            inspection.replace_ms = server.opened_ms() + kLoginSettingsValidMs;
         }
         server.connection_settings().note_login_settings(std::move(found.settings));
     } else if (error != nullptr) {
-        server.pool().known().functions.take_failure(server.node(), inspection.question);
+        server.pool().database_state().functions.take_failure(server.node(), inspection.question);
     } else {
-        take_function_answer(server, std::move(found.functions));
+        take_function_check_result(server, std::move(found.functions));
     }
     Subpool &subpool = subpool_of(server);
     end_inspection(server);
@@ -246,8 +246,8 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     open_for(subpool);
 }
 
-void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer) {
-    Database &known = server.pool().known();
+void Pools::take_function_check_result(ServerConnection &server, FunctionCheckResult answer) {
+    Database &known = server.pool().database_state();
     const bool primary = server.node() == primary_;
     const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
     worker_.shared().function_checks().note(check_result_key(server, answer.digest),
@@ -280,11 +280,11 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
 // connection gets DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed
 // sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
 void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
-    const Database &known = checked.pool().known();
+    const Database &known = checked.pool().database_state();
     log_at(LogLevel::debug, "node {}, database {}: functions have changed; renewing server connections",
            checked.node_number(), checked.pool().database());
     for (const auto &server : slots_) {
-        if (server == nullptr || &server->pool().known() != &known || server->node() != checked.node() ||
+        if (server == nullptr || &server->pool().database_state() != &known || server->node() != checked.node() ||
             server->is_opening()) {
             continue;
         }
@@ -330,11 +330,11 @@ bool Pools::save_sequences_for_owner(ServerConnection &server, const Session *ne
 // for one sequence: an error loses no other value. Not used if `next` asks for values itself.
 bool Pools::save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner) {
     const SessionSequenceValues &drawn = *owner.sequences.values();
-    const auto *known = drawn.hidden ? nullptr : server.pool().known().sequence_sources.find(drawn.from);
+    const auto *known = drawn.hidden ? nullptr : server.pool().database_state().sequence_sources.find(drawn.from);
     if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 ||
         next.sequences.will_be_read(next) || next.blocked() ||
         !server.send_sequence_query_ahead(
-            sure_statements(worker_, known->sequences),
+            quick_sequence_statements(worker_, known->sequences),
             {.sources = drawn.from, .sequences = known->sequences, .owner = owner.sequences.user(owner)})) {
         return false;
     }
@@ -353,21 +353,21 @@ Session *Pools::owner_of(const SequenceQuery &question) const {
 void Pools::on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered) {
     const auto saved = answered.failed ? std::nullopt : parse_quick_values(answered.answer, answered.sequences);
     if (!saved) {
-        server.pool().known().sequence_sources.doubt(answered.sources);
+        server.pool().database_state().sequence_sources.mark_unreliable(answered.sources);
     }
-    if (!saved && !answered.nothing_drawn) {
+    if (!saved && !answered.no_value_yet) {
         server.sequence_state().disown(); // DISCARD SEQUENCES was skipped
     }
     Session *owner = owner_of(answered);
-    if (owner != nullptr && (saved || answered.nothing_drawn)) {
-        owner->sequences.on_saved(*owner, saved ? saved->values : SequenceNumbers());
+    if (owner != nullptr && (saved || answered.no_value_yet)) {
+        owner->sequences.on_saved(*owner, saved ? saved->values : SequenceValueSet());
     } else if (owner != nullptr) {
         owner->sequences.on_lost(*owner);
     }
 }
 
 void Pools::read_sequence_values(ServerConnection &server, const Session &owner, std::string sources) {
-    const auto *known = server.pool().known().sequence_sources.find(sources);
+    const auto *known = server.pool().database_state().sequence_sources.find(sources);
     const bool hidden = owner.sequences.values()->hidden || sources.empty();
     const bool search = !hidden && (known == nullptr || known->missing);
     SequenceQuery query{.sources = std::move(sources), .searched = search};
@@ -383,9 +383,9 @@ void Pools::read_sequence_values(ServerConnection &server, const Session &owner,
     }
     saving_++;
     if (query.sure) {
-        server.send_internal_batch(sure_statements(worker_, query.sequences), Purpose::numbers);
+        server.send_internal_batch(quick_sequence_statements(worker_, query.sequences), Purpose::sequence_values);
     } else {
-        server.send_internal_query(sql, Purpose::numbers);
+        server.send_internal_query(sql, Purpose::sequence_values);
     }
     server.sequence_state().set_pending_query(std::move(query));
     worker_.to_servers().flush();
@@ -397,7 +397,7 @@ void Pools::restore_sequence_values(ServerConnection &server, const Session &own
     saving_++;
     server.sequence_state().set_pending_query({.in_open_transaction = in_transaction, .restored = reads});
     run_query(server, restore_sequences_query(owner.sequences.values()->saved, reads, in_transaction),
-              Purpose::numbers);
+              Purpose::sequence_values);
 }
 
 void Pools::on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text) {
@@ -480,14 +480,14 @@ bool Pools::on_sequence_values(ServerConnection &server, const std::string *text
         on_restored(server, query, text);
         return true;
     }
-    SequenceSources &sources = server.pool().known().sequence_sources;
+    SequenceSources &sources = server.pool().database_state().sequence_sources;
     std::optional<SavedSequenceValues> saved;
     if (text != nullptr) {
         saved = query.sure ? parse_quick_values(*text, query.sequences) : parse_saved_values(*text);
     }
     Session *owner = server.session() != nullptr ? server.session() : owner_of(server);
     if (!saved && query.sure) {
-        sources.doubt(query.sources);
+        sources.mark_unreliable(query.sources);
         if (owner != nullptr) {
             read_sequence_values(server, *owner, query.sources);
             return false;

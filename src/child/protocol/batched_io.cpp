@@ -24,7 +24,7 @@ bool can_send_and_receive(io_uring &ring) {
 
 Result<std::shared_ptr<SocketRing>> SocketRing::make() {
     auto ring = std::make_unique<io_uring>();
-    const int failed = io_uring_queue_init(kMost, ring.get(), 0);
+    const int failed = io_uring_queue_init(kMaxTransfers, ring.get(), 0);
     if (failed != 0) {
         return Error{strerror(-failed)};
     }
@@ -90,7 +90,7 @@ bool SocketRing::receive(std::span<Transfer> transfers) {
 }
 
 bool BatchedReceives::add(Endpoint &from) {
-    if (ring_ == nullptr || delivers_ || count_ == kMost || from.last_read_was_large_) {
+    if (ring_ == nullptr || delivers_ || count_ == kMaxTransfers || from.last_read_was_large_) {
         return false;
     }
     from.in_read_batch_ = true;
@@ -135,14 +135,14 @@ void BatchedReceives::receive_all() {
             continue;
         }
         readable[i] = nullptr;
-        from->deliver_received(receives_[i], {room_.get() + kMost * kBytesPerSocket, kDecryptedBytes});
+        from->deliver_received(receives_[i], {room_.get() + kMaxTransfers * kBytesPerSocket, kDecryptedBytes});
     }
     delivers_ = false;
 }
 
 void BatchedSends::add(Endpoint &to, std::span<const iovec> parts, size_t size, CounterShm *written) {
     const bool follows = to.waits_ && entries_[count_ - 1].to == &to;
-    if ((to.waits_ && !follows) || (!follows && count_ == SocketRing::kMost) || used_ + size > kArenaBytes) {
+    if ((to.waits_ && !follows) || (!follows && count_ == SocketRing::kMaxTransfers) || used_ + size > kArenaBytes) {
         send_all();
     }
     if (to.broken()) {

@@ -36,13 +36,13 @@ class SocketRing {
     SocketRing(const SocketRing &) = delete;
     SocketRing &operator=(const SocketRing &) = delete;
 
-    static constexpr size_t kMost = 256;
-    // An array of kMost transfers. It is not initialized, so its pages take no memory until they are used.
+    static constexpr size_t kMaxTransfers = 256;
+    // An array of kMaxTransfers transfers. It is not initialized, so its pages take no memory until they are used.
     using Transfers = std::unique_ptr<Transfer[]>;
-    static Transfers make_transfers() { return std::make_unique_for_overwrite<Transfer[]>(kMost); }
+    static Transfers make_transfers() { return std::make_unique_for_overwrite<Transfer[]>(kMaxTransfers); }
 
-    // Run at most kMost transfers in order, like send() with MSG_NOSIGNAL and recv(), both with MSG_DONTWAIT. Both
-    // return false if the ring has become unusable; transfers that were not done then have the result -EINTR.
+    // Run at most kMaxTransfers transfers in order, like send() with MSG_NOSIGNAL and recv(), both with MSG_DONTWAIT.
+    // Both return false if the ring has become unusable; transfers that were not done then have the result -EINTR.
     [[nodiscard]] bool send(std::span<Transfer> transfers);
     [[nodiscard]] bool receive(std::span<Transfer> transfers);
 
@@ -60,7 +60,7 @@ class SocketRing {
 // reads by itself the next time. One per worker, for clients and servers.
 class BatchedReceives {
   public:
-    BatchedReceives() : room_(new char[kBytesPerSocket * kMost + kDecryptedBytes]) {}
+    BatchedReceives() : room_(new char[kBytesPerSocket * kMaxTransfers + kDecryptedBytes]) {}
     BatchedReceives(const BatchedReceives &) = delete;
     BatchedReceives &operator=(const BatchedReceives &) = delete;
 
@@ -83,7 +83,7 @@ class BatchedReceives {
     static constexpr ssize_t kBytesPerSocket = 8192 + 128;
 
   private:
-    static constexpr size_t kMost = SocketRing::kMost;
+    static constexpr size_t kMaxTransfers = SocketRing::kMaxTransfers;
     static constexpr size_t kDecryptedBytes =
         kBytesPerSocket + 16384; // decrypted input: one buffer plus one TLS record
     void receive_one();
@@ -93,7 +93,7 @@ class BatchedReceives {
     std::unique_ptr<char[]> room_; // not initialized, so unused pages take no memory
     size_t count_ = 0;
     bool delivers_ = false;
-    std::array<Endpoint *, kMost> readable_{}; // an entry is null after forget() or delivery
+    std::array<Endpoint *, kMaxTransfers> readable_{}; // an entry is null after forget() or delivery
     SocketRing::Transfers receives_ = SocketRing::make_transfers();
 };
 
@@ -113,7 +113,7 @@ class BatchedSends {
     void send_at_once(bool yes) { at_once_ = yes; }
     bool sends_at_once() const { return at_once_; }
 
-    static constexpr size_t kMostBytes = 2048; // longer output is not batched
+    static constexpr size_t kMaxBatchedBytes = 2048; // longer output is not batched
     // Copies the parts into the batch. `written` counts the bytes sent, as in Outgoing.
     void add(Endpoint &to, std::span<const iovec> parts, size_t size, CounterShm *written);
     bool empty() const { return count_ == 0; }
@@ -138,7 +138,7 @@ class BatchedSends {
     size_t used_ = 0;
     size_t count_ = 0;
     bool at_once_ = false;
-    std::unique_ptr<Entry[]> entries_ = std::make_unique_for_overwrite<Entry[]>(SocketRing::kMost);
+    std::unique_ptr<Entry[]> entries_ = std::make_unique_for_overwrite<Entry[]>(SocketRing::kMaxTransfers);
     SocketRing::Transfers sends_ = SocketRing::make_transfers();
 };
 

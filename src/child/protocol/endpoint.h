@@ -126,18 +126,19 @@ class Endpoint {
     // gather() enables batching: short sends wait for the end of the turn, and the socket may be read with others.
     // send_at_once() disables batching again and sends what is waiting.
     void gather(BatchedSends &sends) {
-        turn_sends_ = &sends;
+        batched_sends_ = &sends;
         sealed_ = sealed_ || (tls_ != nullptr && !blocked() && tls_->begin_sealing());
     }
     void send_at_once() {
-        if (BatchedSends *sends = std::exchange(turn_sends_, nullptr); sends != nullptr && waits_) {
+        if (BatchedSends *sends = std::exchange(batched_sends_, nullptr); sends != nullptr && waits_) {
             sends->deliver();
         }
     }
     bool waits_to_send() const { return waits_; }
     // Adds this readable socket to the turn's batched read. Returns true if on_received() will follow in this turn.
     bool join_read_batch(BatchedReceives &receives) {
-        return turn_sends_ != nullptr && (tls_ == nullptr || (sealed_ && !tls_->has_unread())) && receives.add(*this);
+        return batched_sends_ != nullptr && (tls_ == nullptr || (sealed_ && !tls_->has_unread())) &&
+               receives.add(*this);
     }
     // Delivers a batched read; `result` is as in SocketRing::Transfer. The bytes have left the socket, even if the
     // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If last_read_was_large(), more
@@ -175,14 +176,14 @@ class Endpoint {
     // Passes a batched read to on_received(). TLS records are first decrypted into `room`.
     void deliver_received(const SocketRing::Transfer &received, std::span<char> room);
     void send_tls_replies();
-    BatchedSends *turn_sends_ = nullptr; // null if sends are not batched
+    BatchedSends *batched_sends_ = nullptr; // null if sends are not batched
     UniqueFd fd_;
     std::unique_ptr<EncryptedStream> tls_; // null if the connection is not encrypted
     IoEvent io_;                           // declared after fd_, so that it is destroyed first
     Buffer pending_;
     bool broken_ = false;
     bool frozen_ = false;
-    bool waits_ = false; // turn_sends_ holds bytes for this endpoint
+    bool waits_ = false; // batched_sends_ holds bytes for this endpoint
     bool in_read_batch_ = false;
     bool last_read_was_large_ = false; // the last read was too large for a batched read
     bool sealed_ = false;              // output is turned into TLS records before it is batched, pending or sent

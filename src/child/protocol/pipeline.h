@@ -41,23 +41,23 @@ inline bool ends_with_ready(Reply reply) {
 // inside the client's batch, such as that of a deferred BEGIN.
 enum class Purpose : uint8_t {
     client,
-    reading,    // applying settings that affect how other settings are parsed; also pgbalancer's extra Sync
-    settings,   // applying the session's other settings
-    begin,      // the deferred BEGIN
-    fail,       // starting a transaction and making it fail on purpose
-    prepare,    // preparing a client's statement on first use
-    compare,    // like `prepare`, and comparing the result type with the one the client knows
-    evict,      // closing a statement to make room
-    probe,      // looking for session state after an opaque statement
-    cleanup,    // ROLLBACK after the session has ended
-    discard,    // DISCARD ALL after the session has ended
-    facts,      // reading catalog facts
-    defaults,   // reading the defaults that the pool's sessions start with
-    rights,     // reading whether the pool's role may still log in
-    numbers,    // reading or restoring what currval() and lastval() would answer
-    ticket,     // reading the primary's WAL position
-    inspection, // the pool's function check, or its probe of a new connection
-    check,      // asking whether the session may do something to other clients
+    reading,         // applying settings that affect how other settings are parsed; also pgbalancer's extra Sync
+    settings,        // applying the session's other settings
+    begin,           // the deferred BEGIN
+    fail,            // starting a transaction and making it fail on purpose
+    prepare,         // preparing a client's statement on first use
+    compare,         // like `prepare`, and comparing the result type with the one the client knows
+    evict,           // closing a statement to make room
+    probe,           // looking for session state after an opaque statement
+    cleanup,         // ROLLBACK after the session has ended
+    discard,         // DISCARD ALL after the session has ended
+    facts,           // reading catalog facts
+    defaults,        // reading the defaults that the pool's sessions start with
+    login_right,     // reading whether the pool's role may still log in
+    sequence_values, // reading or restoring what currval() and lastval() would answer
+    ticket,          // reading the primary's WAL position
+    inspection,      // the pool's function check, or its probe of a new connection
+    check,           // asking whether the session may do something to other clients
 };
 
 struct Expectation {

@@ -13,8 +13,9 @@ namespace pgbalancer {
 namespace {
 
 Error refused(std::string_view text, std::string why) {
-    constexpr size_t kMostShown = 64;
-    return {fmt::format("invalid ticket \"{}\": {}", shortened(visible(text), kMostShown), std::move(why)), "22023"};
+    constexpr size_t kMaxTicketChars = 64;
+    return {fmt::format("invalid ticket \"{}\": {}", shortened(visible(text), kMaxTicketChars), std::move(why)),
+            "22023"};
 }
 
 template <class Number> Number take_field(std::string_view &text) {

@@ -21,7 +21,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr unsigned char kAlpnProtocols[] = "\x0apostgresql";
-constexpr size_t kMostDhFileBytes = 65536;
+constexpr size_t kMaxDhFileBytes = 65536;
 constexpr int kSlowRsaBits = 3072;
 
 using SetList = int (*)(SSL_CTX *, const char *);
@@ -35,7 +35,7 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
     const auto trial = make_tls_context();
     const bool usable = list.empty() || (trial && set(trial->get(), list.c_str()) == 1);
     if (!usable) {
-        errors.push_back(fmt::format("{}: \"{}\" is not a valid value ({})", name, list, tls_problem()));
+        errors.push_back(fmt::format("{}: \"{}\" is not a valid value ({})", name, list, last_tls_error()));
     }
     const std::string &chosen = usable ? list : former;
     if (!chosen.empty()) {
@@ -45,7 +45,7 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
 }
 
 Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &path) {
-    const auto file = read_edited_file(path, kMostDhFileBytes);
+    const auto file = read_edited_file(path, kMaxDhFileBytes);
     if (!file) {
         return make_error("{}: {}", path, file.error().message);
     }
@@ -54,7 +54,7 @@ Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &p
     const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
     CHandle<EVP_PKEY, EVP_PKEY_free> parameters(PEM_read_bio_Parameters(reader.get(), nullptr));
     if (!parameters) {
-        return make_error("{}: could not load DH parameters ({})", path, tls_problem());
+        return make_error("{}: could not load DH parameters ({})", path, last_tls_error());
     }
     return parameters;
 }
@@ -86,7 +86,7 @@ int verify_without_failing(X509_STORE_CTX *chain, void *) noexcept {
     return 1;
 }
 
-std::string end_point_of(X509 *certificate) {
+std::string channel_binding_data_of(X509 *certificate) {
     int digest_id = NID_undef;
     if (X509_get_signature_info(certificate, &digest_id, nullptr, nullptr, nullptr) != 1 || digest_id == NID_undef) {
         return {}; // the signature has no separate digest, as with Ed25519
@@ -122,9 +122,11 @@ TlsContext context_with_certificate(const Config &config, const TlsAcceptor &for
         errors.push_back(context.error().message);
         return nullptr;
     }
-    const TlsIdentity identity{
-        .certificate = config.ssl_cert, .key = config.ssl_key, .passphrase = config.ssl_passphrase, .secret_key = true};
-    if (!use_identity_or_former(**context, identity, former.context(), errors)) {
+    const TlsIdentity identity{.certificate = config.ssl_cert,
+                               .key = config.ssl_key,
+                               .passphrase = config.ssl_passphrase,
+                               .check_permissions = true};
+    if (!use_identity_or_previous(**context, identity, former.context(), errors)) {
         return nullptr;
     }
     const int64_t now_s = time(nullptr);
@@ -217,7 +219,7 @@ void TlsAcceptor::set_dh_parameters(const std::string &path, const TlsAcceptor &
         dh_parameters_ = std::move(*read);
         return;
     }
-    errors.push_back(read ? fmt::format("{}: could not load DH parameters ({})", path, tls_problem())
+    errors.push_back(read ? fmt::format("{}: could not load DH parameters ({})", path, last_tls_error())
                           : read.error().message);
     if (former.dh_parameters_ && use_dh_parameters(context_.get(), former.dh_parameters_.get())) {
         dh_parameters_.reset(EVP_PKEY_dup(former.dh_parameters_.get()));
@@ -226,7 +228,7 @@ void TlsAcceptor::set_dh_parameters(const std::string &path, const TlsAcceptor &
 
 void TlsAcceptor::check_own_certificate(const std::string &path, std::vector<std::string> &warnings) {
     X509 *certificate = SSL_CTX_get0_certificate(context_.get());
-    end_point_ = end_point_of(certificate);
+    channel_binding_data_ = channel_binding_data_of(certificate);
     begins_s_ = seconds_of(X509_get0_notBefore(certificate));
     expires_s_ = seconds_of(X509_get0_notAfter(certificate));
     const int64_t now_s = time(nullptr);
@@ -344,7 +346,8 @@ TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &ho
         SSL_CTX_set_cert_verify_callback(&ctx, verify_chain_and_name, &made->host_);
     }
     if (!how.cert.empty()) {
-        use_identity_or_former(ctx, {.certificate = how.cert, .key = how.key, .secret_key = true}, before, errors);
+        use_identity_or_previous(ctx, {.certificate = how.cert, .key = how.key, .check_permissions = true}, before,
+                                 errors);
     }
     return former || errors.size() == known_errors ? made : nullptr;
 }

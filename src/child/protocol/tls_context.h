@@ -33,7 +33,7 @@ class TlsAcceptor {
     SSL_CTX *context() const { return context_.get(); }
     // The certificate's hash for SCRAM-SHA-256-PLUS (RFC 5929, tls-server-end-point). Empty if no hash is defined for
     // the certificate's signature algorithm.
-    const std::string &end_point() const { return end_point_; }
+    const std::string &channel_binding_data() const { return channel_binding_data_; }
     // The certificate's validity period, in seconds since the Unix epoch.
     int64_t begins_s() const { return begins_s_; }
     int64_t expires_s() const { return expires_s_; }
@@ -53,7 +53,7 @@ class TlsAcceptor {
     std::string groups_;
     CHandle<EVP_PKEY, EVP_PKEY_free> dh_parameters_;
 
-    std::string end_point_;
+    std::string channel_binding_data_;
     int64_t begins_s_ = 0;
     int64_t expires_s_ = 0;
 };

@@ -166,7 +166,7 @@ TlsStream::Progress TlsStream::do_handshake() {
     case SSL_ERROR_SSL: break;
     default: return Progress::failed; // a network failure
     }
-    problem_ = tls_problem();
+    problem_ = last_tls_error();
     if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
         problem_ += fmt::format(": {}", X509_verify_cert_error_string(verdict));
     }
@@ -320,7 +320,7 @@ std::string TlsStream::description() const {
 
 std::unique_ptr<EncryptedClient> TlsStream::client() {
     auto client = std::make_unique<EncryptedClient>();
-    client->end_point = acceptor_->end_point();
+    client->channel_binding_data = acceptor_->channel_binding_data();
     const X509 *certificate = SSL_get0_peer_certificate(ssl_.get());
     if (certificate == nullptr || SSL_get_verify_result(ssl_.get()) != X509_V_OK) {
         return client;
@@ -402,7 +402,7 @@ namespace {
 // OpenSSL 3.5.7. Older versions could send wrong data after a partial write (see OpenSSL's change log).
 constexpr unsigned long kOpenSslNeeded = 0x30500070;
 
-constexpr size_t kMostParts = 64; // maximum number of parts in one record
+constexpr size_t kMaxRecordParts = 64; // maximum number of parts in one record
 
 // RFC 8446, B.1 to B.3
 constexpr uint8_t kAlert = 21;
@@ -484,9 +484,9 @@ ssize_t KernelTls::read(std::span<char> room) {
 
 // The kernel ends a record with each call, so this function sends at most kTlsRecordBytes at a time.
 ssize_t KernelTls::write(std::span<const iovec> parts) {
-    iovec record[kMostParts];
+    iovec record[kMaxRecordParts];
     size_t count = 0;
-    for (size_t room = kTlsRecordBytes; room > 0 && count < std::min(parts.size(), kMostParts); count++) {
+    for (size_t room = kTlsRecordBytes; room > 0 && count < std::min(parts.size(), kMaxRecordParts); count++) {
         record[count] = {parts[count].iov_base, std::min(parts[count].iov_len, room)};
         room -= record[count].iov_len;
     }

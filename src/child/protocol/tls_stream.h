@@ -48,7 +48,7 @@ class TlsRecords {
 
 // The results of a client's TLS handshake that the login needs.
 struct EncryptedClient {
-    std::string end_point;             // see TlsAcceptor; empty if SCRAM-SHA-256-PLUS is not available
+    std::string channel_binding_data;  // see TlsAcceptor; empty if SCRAM-SHA-256-PLUS is not available
     bool certificate_verified = false; // a trusted authority signed the client's certificate; its names follow
     std::string certificate_cn;
     std::string certificate_dn; // in RFC 2253 format

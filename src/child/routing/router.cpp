@@ -9,8 +9,8 @@ namespace {
 
 using Kind = RedirectTarget::Kind;
 
-constexpr double kRandoms = 4294967296.0; // 2^32, the number of 32-bit random values
-constexpr size_t kMaxKeptBytes = 4096;    // a larger read on the primary is not worth copying for a retry
+constexpr double kRandomRange = 4294967296.0; // 2^32, the number of 32-bit random values
+constexpr size_t kMaxKeptBytes = 4096;        // a larger read on the primary is not worth copying for a retry
 
 // Chooses the node for one Query or batch that a standby may run.
 class Choice {
@@ -21,7 +21,7 @@ class Choice {
           // Without positions no standby is ever known to be fresh, so only the session's own writes count.
           mark_us_(std::max(how.by_table && nodes.positions_expected() ? need.table_mark_us : session.mark_us,
                             global_mark_us)),
-          shown_lsn_(std::max(session.shown_lsn, need.shown_lsn)), random_(random) {}
+          shown_lsn_(std::max(session.visible_lsn, need.visible_lsn)), random_(random) {}
 
     Route make();
     // Chooses a fresh standby for a hint, ignoring redirect preferences and lag limits. Falls back to the primary.
@@ -30,7 +30,7 @@ class Choice {
     // Whether the standby is known to have replayed everything that the session must see.
     bool is_fresh_enough(int index) const {
         const RoutingNode &node = nodes_[index];
-        if (node.shown_lsn < shown_lsn_ || node.settings_unknown) {
+        if (node.visible_lsn < shown_lsn_ || node.settings_unknown) {
             return false;
         }
         if (node.fresh_until_us < session_.defaults_us && node.fresh_until_us != 0) {
@@ -79,7 +79,7 @@ class Choice {
         bool lacks_table = false;
         for (int i = 0; i < nodes_.size(); i++) {
             const RoutingNode &node = nodes_[i];
-            any = any || (node.standby && node.shown_lsn >= shown_lsn_);
+            any = any || (node.standby && node.visible_lsn >= shown_lsn_);
             lacks_table |= node.standby && node.fresh_until_us != 0 && node.fresh_until_us <= need_.table_mark_us;
         }
         Route route = to_primary(any ? RouteReason::stale : RouteReason::ticket);
@@ -127,7 +127,7 @@ int Choice::pick(const Candidates &candidates, uint32_t random) const {
             last = i;
         }
     }
-    double point = total * (static_cast<double>(random) / kRandoms);
+    double point = total * (static_cast<double>(random) / kRandomRange);
     for (int i = 0; i < last; i++) {
         if (may(i)) {
             if (point < weight(i, candidates)) {
@@ -156,7 +156,7 @@ int Choice::choose(RouteReason &reason) const {
     if (redirect.kind == Kind::none || (redirect.kind == Kind::node && nodes_.find_id(redirect.node_id) < 0)) {
         return pick(all, low_bits());
     }
-    const auto threshold = static_cast<double>(redirect.ratio) * kRandoms;
+    const auto threshold = static_cast<double>(redirect.ratio) * kRandomRange;
     if (static_cast<double>(random_ >> 32) < threshold) {
         Candidates target = preferred();
         int node = pick(target, low_bits());
@@ -262,10 +262,10 @@ void RoutingNeed::merge(const RoutingNeed &other) {
     standby &= other.standby;
     hintable &= other.hintable;
     changes |= other.changes;
-    shows_now |= other.shows_now;
+    uses_now |= other.uses_now;
     several |= other.several;
     queries |= other.queries;
-    shown_lsn = std::max(shown_lsn, other.shown_lsn);
+    visible_lsn = std::max(visible_lsn, other.visible_lsn);
     if (other.table_mark_us > table_mark_us) {
         table_mark_us = other.table_mark_us;
         table = other.table;
@@ -318,11 +318,11 @@ Route decide_route(const RoutingNeed &need, const RouteSession &session, const T
         (need.several && session.isolation != DefaultIsolation::read_committed)) {
         return to_primary(RouteReason::isolation);
     }
-    if (need.shows_now && (need.several || session.announced != DeferredKind::no_transaction)) {
+    if (need.uses_now && (need.several || session.announced != DeferredKind::no_transaction)) {
         return to_primary(RouteReason::now_in_transaction);
     }
     if (to_standby && hinted >= 0) {
-        const bool shows = nodes[hinted].shown_lsn >= std::max(session.shown_lsn, need.shown_lsn);
+        const bool shows = nodes[hinted].visible_lsn >= std::max(session.visible_lsn, need.visible_lsn);
         return shows ? Route{.node = hinted, .reason = RouteReason::hint} : to_primary(RouteReason::ticket);
     }
     Choice choice(need, session, nodes, how, global_mark_us, random);
@@ -357,7 +357,7 @@ void note_transaction_end(RouteSession &session, const LoadBalancing &how) {
 
 void NodeChoice::choose(const Route &route, int primary, size_t bytes, bool repeatable) {
     reconsider();
-    go(route);
+    set_route(route);
     if (route.node != primary) {
         left_ = static_cast<uint32_t>(bytes);
         state_ = State::chosen;

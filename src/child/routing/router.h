@@ -30,14 +30,14 @@ struct RoutingNeed {
     bool standby = true;                     // the statement itself allows a standby to run it
     RouteReason why = RouteReason::balanced; // the reason if `standby` is false
     bool changes = false;                    // not proven to be a read, so its completion advances the session's mark
-    bool shows_now = false;                  // uses now() or the like, which must be the same throughout a transaction
+    bool uses_now = false;                   // uses now() or the like, which must be the same throughout a transaction
     bool several = false;                    // more than one statement
     bool queries = false;                    // takes a snapshot: neither SHOW nor an empty query
     bool hintable = true;                    // a hint may send the statement to a standby even if !standby
     RoutingHint hint = RoutingHint::none;
     uint16_t hint_node = 0;
-    bool ticket = false;    // a hint names a ticket; the caller reads it from the text and sets shown_lsn
-    uint64_t shown_lsn = 0; // a standby must have replayed the WAL up to here; see RouteSession
+    bool ticket = false;      // a hint names a ticket; the caller reads it from the text and sets visible_lsn
+    uint64_t visible_lsn = 0; // a standby must have replayed the WAL up to here; see RouteSession
     // With read_your_writes = table: the newest mark (time of a write) among the tables read, and its table.
     int64_t table_mark_us = 0;
     TableKey table = kNoTable;
@@ -83,7 +83,7 @@ struct RouteSession {
     // data up to this time. So another standby must be fresh until then, or until `changed_us` if that is earlier.
     int64_t read_us = 0;
     // A standby must have replayed the WAL up to here (pgbalancer.ticket). 0 allows any standby, and the maximum none.
-    uint64_t shown_lsn = 0;
+    uint64_t visible_lsn = 0;
     // When data may last have been changed through this pgbalancer. The maximum means just now, or not looked up.
     int64_t changed_us = std::numeric_limits<int64_t>::max();
     // When the session's role or database defaults last changed. A standby that is less fresh has the old settings.
@@ -98,7 +98,7 @@ struct RouteSession {
     bool wrote = false;                // the session may have written since its login
     bool wrote_in_transaction = false; // the session may have written in an explicit transaction
     bool chosen_by_preference = false; // a redirect preference list determined `chosen`
-    bool unnoted = false;              // since the last ticket, a statement was sent without a check for writes
+    bool untracked_statement = false;  // since the last ticket, a statement was sent without a check for writes
 };
 
 // Random numbers for decide_route(): fast, but not cryptographically secure.
@@ -178,7 +178,7 @@ class NodeChoice {
 
     // -- The choice.
     // Sets a route that does not depend on the request: the same node as before, or the primary.
-    void go(const Route &route) {
+    void set_route(const Route &route) {
         route_ = route;
         sent_ = false;
     }
@@ -198,7 +198,7 @@ class NodeChoice {
     // The request, or a part of it, has been sent to a standby.
     bool is_read() const { return state_ == State::sent || state_ == State::refused; }
     // The whole request has been sent to the standby.
-    bool is_under_way() const { return is_read() && left_ == 0; }
+    bool is_fully_sent() const { return is_read() && left_ == 0; }
     bool is_refused() const { return state_ == State::refused; }
     // The request is being retried, so it must go to the primary.
     bool is_retried() const { return state_ == State::retried; }
@@ -219,8 +219,8 @@ class NodeChoice {
         state_ = State::none;
     }
     // Returns how many bytes of a read on the primary to keep for a retry. Later calls return 0.
-    size_t take_kept() { return std::exchange(kept_, uint16_t{0}); }
-    bool has_kept() const { return kept_ != 0; }
+    size_t take_retry_bytes() { return std::exchange(kept_, uint16_t{0}); }
+    bool has_retry_bytes() const { return kept_ != 0; }
 
   private:
     enum class State : uint8_t { none, chosen, sent, refused, retried };

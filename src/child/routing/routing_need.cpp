@@ -92,7 +92,7 @@ bool may_change(const Classification &what, uint32_t effects) {
 
 // Packs a need into 32 bits for the statement cache. The result is never 0, which means "not cached".
 uint32_t packed(const RoutingNeed &need) {
-    return 1U << 31 | uint32_t{need.standby} << 30 | uint32_t{need.changes} << 29 | uint32_t{need.shows_now} << 28 |
+    return 1U << 31 | uint32_t{need.standby} << 30 | uint32_t{need.changes} << 29 | uint32_t{need.uses_now} << 28 |
            uint32_t{need.hintable} << 27 | uint32_t{need.several} << 26 | uint32_t{need.queries} << 25 |
            static_cast<uint32_t>(need.hint) << 23 | uint32_t{need.ticket} << 22 |
            static_cast<uint32_t>(need.why) << 16 | need.hint_node;
@@ -101,7 +101,7 @@ RoutingNeed unpacked(uint32_t bits) {
     return {.standby = (bits >> 30 & 1) != 0,
             .why = static_cast<RouteReason>(bits >> 16 & 0x3f),
             .changes = (bits >> 29 & 1) != 0,
-            .shows_now = (bits >> 28 & 1) != 0,
+            .uses_now = (bits >> 28 & 1) != 0,
             .several = (bits >> 26 & 1) != 0,
             .queries = (bits >> 25 & 1) != 0,
             .hintable = (bits >> 27 & 1) != 0,
@@ -126,7 +126,7 @@ std::string_view bare(std::string_view text) {
 
 RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded) {
     RoutingNeed need{.hint = what.hint, .hint_node = what.hint_node, .ticket = what.hint_ticket};
-    need.shows_now = (effects & kNow) != 0;
+    need.uses_now = (effects & kNow) != 0;
     need.several = what.kind == StatementKind::multiple;
     need.queries = what.kind != StatementKind::show && what.kind != StatementKind::empty;
     if (what.kind == StatementKind::show) {
@@ -215,7 +215,7 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
         need = (!read_only_functions_.empty() || !write_functions_.empty()) && statement.what().only_queries
                    ? need_by_function_lists(statement.what(), effects, facts)
                    : routing_need(statement.what(), effects, facts.loaded());
-        statement.keep_verdict(facts, number_, packed(need));
+        statement.cache_verdict(facts, number_, packed(need));
     }
     if (need.why == RouteReason::not_shown && shows_the_same_everywhere(statement.what(), text, settings)) {
         need.standby = true;
@@ -232,13 +232,13 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
     return need;
 }
 
-void RoutingRules::refuse_standbys(CachedStatement &statement, const CatalogFacts &facts) const {
+void RoutingRules::mark_primary_only(CachedStatement &statement, const CatalogFacts &facts) const {
     RoutingNeed need = need_of(statement, facts, {}, nullptr);
     need.standby = false;
     need.why = RouteReason::refused;
     need.hintable = false;
     need.changes = true;
-    statement.keep_verdict(facts, number_, packed(need));
+    statement.cache_verdict(facts, number_, packed(need));
 }
 
 RedirectPreferences::RedirectPreferences(const Config &config)

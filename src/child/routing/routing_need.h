@@ -50,9 +50,9 @@ class RoutingRules {
     [[nodiscard]] RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
                                       const ParameterSet *settings) const;
     // Records that a standby refused the statement. It goes to the primary until the catalog facts are read again.
-    void refuse_standbys(CachedStatement &statement, const CatalogFacts &facts) const;
+    void mark_primary_only(CachedStatement &statement, const CatalogFacts &facts) const;
 
-    const LoadBalancing &how() const { return how_; }
+    const LoadBalancing &balancing() const { return how_; }
 
   private:
     RoutingNeed need_by_function_lists(const Classification &what, uint32_t effects, const CatalogFacts &facts) const;

@@ -85,7 +85,7 @@ void Topology::read_positions(const SharedState &shared) {
         NodePosition position;
         const bool known = shared.read_position(i, position) && position.epoch == primary_epoch_;
         node.fresh_until_us = known ? position.fresh_until_us : 0;
-        node.shown_lsn = known && position.timeline != 0 ? position.lsn : 0;
+        node.visible_lsn = known && position.timeline != 0 ? position.lsn : 0;
         node.delay_us = known ? position.delay_us : -1;
         node.lag_known = known && primary_known && position.lsn != 0;
         node.lag_bytes = node.lag_known ? position.lag_bytes : 0;
@@ -101,7 +101,7 @@ void Topology::compare_settings(RoutingNode &node, const NodePosition &own, cons
         version_++;
     }
     const bool outdated =
-        reload_us != 0 && std::min(own.settings_asked_us, primary.settings_asked_us) < reload_us + kReloadTakesUs;
+        reload_us != 0 && std::min(own.settings_queried_us, primary.settings_queried_us) < reload_us + kReloadTakesUs;
     // Without a primary the comparison may never come, and standbys are all that can answer.
     node.settings_unknown = positions_expected_ && has_primary_ && (!known || outdated);
 }

@@ -27,7 +27,7 @@ struct RoutingNode {
     // A standby has replayed everything written before this time. 0 if unknown, or measured against another primary.
     int64_t fresh_until_us = 0;
     // A standby has replayed the primary's WAL up to this position. 0 if unknown, or from another primary.
-    uint64_t shown_lsn = 0;
+    uint64_t visible_lsn = 0;
     bool lag_known = false;
     uint64_t lag_bytes = 0;
     int64_t delay_us = -1; // replay delay; -1 if unknown

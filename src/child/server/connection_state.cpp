@@ -88,9 +88,9 @@ void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &k
     }
     FieldReader fields(body);
     uint16_t columns = fields.u16();
-    if (purpose == Purpose::numbers || purpose == Purpose::ticket || purpose == Purpose::check) {
+    if (purpose == Purpose::sequence_values || purpose == Purpose::ticket || purpose == Purpose::check) {
         append_columns(body, value_);
-    } else if (purpose == Purpose::defaults || purpose == Purpose::rights) {
+    } else if (purpose == Purpose::defaults || purpose == Purpose::login_right) {
         value_ = fields.bytes(fields.u32());
     } else if (purpose == Purpose::facts) {
         CatalogRow row;

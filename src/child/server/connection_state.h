@@ -120,7 +120,7 @@ struct SequenceQuery {
     SequenceUser owner = {};
     std::string answer = {}; // each column ends with kNextColumn
     bool failed = false;
-    bool nothing_drawn = false; // the query failed because no value had been drawn
+    bool no_value_yet = false; // the query failed because no value had been drawn
 };
 
 // SequenceState records which session owns the sequence values of a server connection.
@@ -129,7 +129,7 @@ struct SequenceQuery {
 // drew them is recorded as the owner. If several sessions drew values, none may see the others' values.
 class SequenceState {
   public:
-    void note_draw(const SequenceUser &by) {
+    void note_sequence_use(const SequenceUser &by) {
         if (owner_ != by.identity) {
             forget_restored();
         }
@@ -160,17 +160,17 @@ class SequenceState {
 
     // Records that the values which the owner drew elsewhere were restored here, as far as the calls in `asked` need.
     void note_restored(const SequenceUser &by, SequenceReads asked, bool all) {
-        note_draw(by);
+        note_sequence_use(by);
         restored_ = asked;
-        knows_all_ = all && asked == SequenceReads::any;
+        has_all_values_ = all && asked == SequenceReads::any;
     }
     void forget_restored() {
         restored_ = SequenceReads::nothing;
-        knows_all_ = false;
+        has_all_values_ = false;
     }
     bool has_restored(SequenceReads asked) const { return restored_ >= asked; }
     // True if the server itself can answer every currval() and lastval() call of the owner.
-    bool knows_all() const { return knows_all_; }
+    bool has_all_values() const { return has_all_values_; }
     // Records whether the temporary sequence used to restore values exists and would survive a rollback.
     void note_temporary(bool stays) { has_temporary_ = stays; }
     bool has_temporary() const { return has_temporary_; }
@@ -194,7 +194,7 @@ class SequenceState {
     uint32_t index_ = 0;
     uint32_t draws_ = 0;
     SequenceReads restored_ = SequenceReads::nothing;
-    bool knows_all_ = false;
+    bool has_all_values_ = false;
     bool has_temporary_ = false;
     uint64_t attempted_for_ = 0;
     uint64_t writer_ = 0;

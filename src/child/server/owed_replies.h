@@ -76,7 +76,7 @@ class OwedReplies {
     // The server's unnamed statement, which may belong to another session.
     const Unnamed &unnamed() const { return unnamed_; }
     // True if an earlier batch changes the unnamed statement and has not been answered yet.
-    bool unnamed_undecided() const { return unnamed_changes_.in_doubt(batch_); }
+    bool unnamed_undecided() const { return unnamed_changes_.is_undecided_in(batch_); }
     // Sets the unnamed statement without a way to undo it. Only for messages that the server cannot skip.
     void set_unnamed(Unnamed now) { unnamed_ = std::move(now); }
     // Records that the next message changes the unnamed statement, and returns the note to pass to expect() for it.

@@ -47,7 +47,7 @@ ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
 void ServerConnection::on_io(short what) {
     if (state_ == State::closed ||
-        (what == EV_READ && state_ == State::leased && join_read_batch(worker_.turn_receives()))) {
+        (what == EV_READ && state_ == State::leased && join_read_batch(worker_.batched_receives()))) {
         return;
     }
     if (state_ == State::connecting) {
@@ -209,7 +209,7 @@ void ServerConnection::freeze() {
         return;
     }
     frozen_ = true;
-    worker_.turn_sends().take_back(*this);
+    worker_.batched_sends().take_back(*this);
     worker_.to_servers().flush(); // moves the gathered output to the pending buffer
     wait_for(0);
     session_->pause_input(Wait::server);
@@ -232,8 +232,8 @@ void ServerConnection::thaw() {
 
 int ServerConnection::node_number() const {
     const std::vector<BackendConfig> &nodes = worker_.config().backends;
-    const auto place = static_cast<size_t>(node_);
-    return place < nodes.size() ? nodes[place].id : node_;
+    const auto index = static_cast<size_t>(node_);
+    return index < nodes.size() ? nodes[index].id : node_;
 }
 
 bool ServerConnection::has_undelivered() const {
@@ -283,10 +283,10 @@ void ServerConnection::on_broken() {
                server_pid_);
         worker_.report_suspect(node_);
         if (node_ == pools_.primary()) { // reads on a lost standby are simply retried
-            pools_.doubt();
+            pools_.suspect_primary_connections();
         }
     }
-    if (end_ == End::told) {
+    if (end_ == End::fatal_reported) {
         close(); // the server's fatal error has already been handled
         return;
     }
@@ -325,11 +325,11 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     }
     worker_.to_clients().flush();
     worker_.to_servers().flush();
-    worker_.turn_receives().forget(*this);
+    worker_.batched_receives().forget(*this);
     send_at_once();
     const bool sends_terminate = state_ == State::idle && !broken();
     const bool is_working = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
-    const bool finishes = is_working && last != nullptr && last->is_worth_finishing(*this);
+    const bool finishes = is_working && last != nullptr && last->should_finish_after_disconnect(*this);
     if (state_ >= State::idle && !is_login_check()) {
         bump(worker_.shared().node_counters(worker_.index(), node_).closings);
     }
@@ -354,9 +354,9 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     pools_.cancels().forget(*this);
     pools_.shutdown_check().forget(*this);
     if (expected().owes(Purpose::facts)) {
-        pool_.known().abandon_facts();
+        pool_.database_state().abandon_facts();
     }
-    if (expected().owes(Purpose::numbers)) {
+    if (expected().owes(Purpose::sequence_values)) {
         pools_.on_sequence_query_lost();
     }
     pending_.clear();
@@ -533,7 +533,7 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
 void ServerConnection::begin_own_query(Purpose purpose) {
     own_result_.begin(purpose);
     if (purpose == Purpose::facts) {
-        pool_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
+        pool_.database_state().facts.begin(name_filter(worker_.config().stateless_function_list));
     }
     if (state_ == State::idle) { // no session holds the connection, so the query is the pool's
         state_ = State::internal;
@@ -554,7 +554,7 @@ bool ServerConnection::has_sequences_of(const Session &session) const {
 
 void ServerConnection::note_temp_schema() {
     settings_.note_temp_schema();
-    pool_.not_plain();
+    pool_.mark_not_plain();
 }
 
 void ServerConnection::publish_session() {
@@ -565,13 +565,13 @@ void ServerConnection::publish_session() {
 
 void ServerConnection::set_settings(ParameterSetRef settings) {
     if (settings_.set(std::move(settings))) {
-        pool_.not_plain();
+        pool_.mark_not_plain();
     }
 }
 
 void ServerConnection::note_custom_setting(const std::string &name) {
     if (settings_.note_custom(name)) {
-        pool_.not_plain();
+        pool_.mark_not_plain();
     }
 }
 

@@ -37,9 +37,9 @@ class Worker;
 
 // The function checks and the login probe of one connection (pool_queries.cpp).
 struct Inspection {
-    int64_t next_ms = 0;       // until this time the connection is lent without checking whether an inspection is due
-    FunctionQuestion question; // the running function check, alone or with a probe
-    bool under_way = false;    // the pool waits for an answer
+    int64_t next_ms = 0;         // until this time the connection is lent without checking whether an inspection is due
+    FunctionCheckQuery question; // the running function check, alone or with a probe
+    bool under_way = false;      // the pool waits for an answer
     bool sequences_wanted = false;  // a session asked for the connection's sequence values during the inspection
     int64_t replace_ms = INT64_MAX; // at this time the connection is closed, as if by connection_max_age
     bool discard_due = false;       // a changed function may have left state on the connection
@@ -146,7 +146,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     }
     // True if the connection runs a query of the pool that may be abandoned; such a query may be waiting for a lock. A
     // query for a session's sequence values is never dispensable.
-    bool runs_dispensable_query() const { return state_ == State::internal && !expected().owes(Purpose::numbers); }
+    bool runs_dispensable_query() const {
+        return state_ == State::internal && !expected().owes(Purpose::sequence_values);
+    }
     // True if the client has received only part of a message, so it would misread any other message sent now.
     bool mid_reply() const { return pass_through_ || (rest_bytes_ > 0 && forward_rest_); }
 
@@ -245,8 +247,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // How the connection ends.
     enum class End : uint8_t {
         none,
-        told,    // the server has sent a fatal error, which was forwarded, or withheld so that a read can be retried
-        awaited, // the process has exited; the session is notified after the shutdown check
+        fatal_reported, // the server has sent a fatal error, which was forwarded, or withheld so that a read can be
+                        // retried
+        awaited,        // the process has exited; the session is notified after the shutdown check
         lost,
         given_up,
     };
@@ -279,7 +282,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void begin_opening(const NodeSnapshot &node, std::string startup_packet, std::string_view pinned_reason);
     std::unique_ptr<Opening> make_opening(std::string startup_packet) const;
     std::unique_ptr<Opening> make_opening_again(std::string_view refusal);
-    void ask_for_password();
+    void request_password();
     void on_password(short what);
     bool try_another_password(std::string_view sqlstate, std::string_view refusal);
     void resolve_host();

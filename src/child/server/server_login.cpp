@@ -235,7 +235,7 @@ void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &sta
     if (!startup->empty()) {
         settings_.set_startup_settings(startup);
         set_settings(startup);
-        pool_.not_plain();
+        pool_.mark_not_plain();
     }
     begin_opening(node, make_startup_packet(pool_, *startup), {});
 }
@@ -256,7 +256,7 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
     publish_info(pinned_reason);
     publish_lease();
     if (uses_password_command(worker_.config(), pool_.user())) {
-        ask_for_password();
+        request_password();
     } else {
         resolve_host();
     }
@@ -286,7 +286,7 @@ std::unique_ptr<Opening> ServerConnection::make_opening_again(std::string_view r
     return again;
 }
 
-void ServerConnection::ask_for_password() {
+void ServerConnection::request_password() {
     opening_->password.ask(password_socket(worker_.config().work_dir), {.user = pool_.user(),
                                                                         .host = opening_->host,
                                                                         .port = node_port_,
@@ -326,7 +326,7 @@ bool ServerConnection::try_another_password(std::string_view sqlstate, std::stri
     opening_ = make_opening_again(refusal);
     opening_->renewed = true;
     state_ = State::resolving;
-    ask_for_password();
+    request_password();
     return true;
 }
 
@@ -509,7 +509,7 @@ void ServerConnection::logged_in() {
     settings_.log_in(worker_.parameters().intern(std::move(reported)));
     opening_.reset();
     state_ = State::idle;
-    gather(worker_.turn_sends());
+    gather(worker_.batched_sends());
     idle_since_ms_ = worker_.now_ms();
     publish_info(pass_through_ ? pin_reason_text(kPinnedByReplication) : std::string_view());
     publish_lease();

@@ -195,7 +195,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case '1': return accept(complete(Reply::parse, clients())) && for_client;
     case '2': return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
-    case 'D': own_result_.add_row(next_purpose(), body, pool_.known()); return false;
+    case 'D': own_result_.add_row(next_purpose(), body, pool_.database_state()); return false;
     case 't':
     case 'T':
     case 'n': return on_description(type, body) && for_client;
@@ -247,9 +247,9 @@ bool ServerConnection::on_parameter_status(std::string_view body) {
         protocol_violation("malformed ParameterStatus");
         return false;
     }
-    const std::string_view told = client_visible_value(name, value);
-    settings_.report(worker_.parameters().with(*reported(), name, told));
-    return session_ != nullptr && told == value && note_parameter_status(*session_, name, value);
+    const std::string_view visible_value = client_visible_value(name, value);
+    settings_.report(worker_.parameters().with(*reported(), name, visible_value));
+    return session_ != nullptr && visible_value == value && note_parameter_status(*session_, name, value);
 }
 
 // Clients recognize their own notifications by the process id that they got at login. A listening session also gets
@@ -322,7 +322,8 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
         return for_client;
     }
     const Expectation failed = fail_first();
-    if (!ends_with_ready(failed.reply) && (failed.purpose == Purpose::probe || failed.purpose == Purpose::numbers)) {
+    if (!ends_with_ready(failed.reply) &&
+        (failed.purpose == Purpose::probe || failed.purpose == Purpose::sequence_values)) {
         own_result_.note_error(report, body);
         if (report.sqlstate == "26000") {
             mark_stale(); // a function has deallocated statements
@@ -368,7 +369,7 @@ bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_vi
     }
     const bool refused = refuse_read(report);
     if (refused || !outlived) { // otherwise the session handles the end as a lost connection
-        end_ = End::told;
+        end_ = End::fatal_reported;
     }
     if (refused || outlived) {
         return false;
@@ -500,7 +501,7 @@ void ServerConnection::take_sequence_reply_ahead(char type, std::string_view bod
     } else if (type == 'E') {
         const ServerReport report = read_report(body);
         question.failed = true;
-        question.nothing_drawn = report.sqlstate == "55000" && report.routine == "currval_oid";
+        question.no_value_yet = report.sqlstate == "55000" && report.routine == "currval_oid";
         if (report.sqlstate == "26000") {
             mark_stale(); // a function has deallocated statements
         }
@@ -532,13 +533,13 @@ void ServerConnection::on_own_query_end(Purpose purpose) {
         pool_.take_default_isolation(*this, failed ? std::string() : own_result_.take_value());
         return_to_pool();
         return;
-    case Purpose::rights: // a role that cannot read the catalog still counts as allowed to log in
+    case Purpose::login_right: // a role that cannot read the catalog still counts as allowed to log in
         pools_.on_login_rights(*this, own_result_.take_value() != "f");
         return_to_pool();
         return;
     case Purpose::facts: on_facts(failed); return;
     case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_result_.error() : nullptr); return;
-    case Purpose::numbers: on_sequence_values(failed); return;
+    case Purpose::sequence_values: on_sequence_values(failed); return;
     case Purpose::ticket:
     case Purpose::check: {
         const std::string answer = own_result_.take_value();
@@ -578,7 +579,7 @@ void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
 }
 
 void ServerConnection::on_facts(bool failed) {
-    Database &known = pool_.known();
+    Database &known = pool_.database_state();
     if (failed) {
         known.abandon_facts();
         known.retry_ms = worker_.now_ms() + 1000;
@@ -598,12 +599,12 @@ void ServerConnection::on_facts(bool failed) {
 }
 
 void ServerConnection::on_sequence_values(bool failed) {
-    const std::string numbers = own_result_.take_value();
-    if (!pools_.on_sequence_values(*this, failed ? nullptr : &numbers)) {
+    const std::string values = own_result_.take_value();
+    if (!pools_.on_sequence_values(*this, failed ? nullptr : &values)) {
         return;
     }
     if (session_ != nullptr) {
-        on_own_query_done(*session_, Purpose::numbers, nullptr, {});
+        on_own_query_done(*session_, Purpose::sequence_values, nullptr, {});
     } else {
         return_to_pool();
     }

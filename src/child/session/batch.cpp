@@ -96,7 +96,7 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
     if (session.server() != nullptr || session.transaction.failed() || name.empty() ||
         name.starts_with(kServerStatementPrefix) || !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) ||
         session.statements.find_named(name) != nullptr ||
-        !session.worker.pools().is_prepared_where_all_are_taken(*session.pool(), *statement)) {
+        !session.worker.pools().is_prepared_in_busy_pool(*session.pool(), *statement)) {
         return false;
     }
     session.statements.define({name, statement});
@@ -112,7 +112,7 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
 
 // Handles a Bind of a statement name that the client has not defined, or whose text pgbalancer does not know.
 size_t bind_unknown(Session &session, const BindMessage &bind) {
-    if (preparing(session).hide(bind.name)) {
+    if (replay_for(session).hide(bind.name)) {
         return start_streaming(session, bind.header, bind.data, false);
     }
     note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
@@ -154,13 +154,13 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
         refuse_reset(session);
         return start_streaming(session, bind.header, bind.data, false);
     }
-    if (preparing(session).refuse_parameters(bind.name, *named.statement, bind.values, session.settings.lex_rules())) {
+    if (replay_for(session).refuse_parameters(bind.name, *named.statement, bind.values, session.settings.lex_rules())) {
         return start_streaming(session, bind.header, bind.data, false);
     }
     const std::optional<ClientStatement> answer =
         session.sequences.can_substitute(next.effects) ? with_sequence_values(session, named) : std::nullopt;
     const ClientStatement &used = answer ? *answer : named;
-    switch (preparing(session).prepare(answer ? "numbers" : bind.name, used)) {
+    switch (replay_for(session).prepare(answer ? "numbers" : bind.name, used)) {
     case StatementReplay::Ready::yes: break;
     case StatementReplay::Ready::comparing: await_own_query(session); return 0;
     case StatementReplay::Ready::refused: return start_streaming(session, bind.header, bind.data, false);
@@ -196,7 +196,7 @@ ClientStatement *statement_named(Session &session, std::string_view name, bool &
     if (session.server() == nullptr) {
         return session.statements.find(name);
     }
-    ClientStatement *known = preparing(session).find(name, wait);
+    ClientStatement *known = replay_for(session).find(name, wait);
     if (wait) {
         session.buffer.await(Wait::outcome);
     }
@@ -211,14 +211,14 @@ bool describe_statement(Session &session, std::string_view name, std::string_vie
         return false;
     }
     if (named == nullptr || !named->statement) {
-        if (!preparing(session).hide(name)) {
+        if (!replay_for(session).hide(name)) {
             server.expect(Reply::describe_statement);
             server.send(message);
         }
         return true;
     }
     keep_for_rerun(session, name);
-    switch (preparing(session).prepare(name, *named)) {
+    switch (replay_for(session).prepare(name, *named)) {
     case StatementReplay::Ready::yes: break;
     case StatementReplay::Ready::comparing: await_own_query(session); return false;
     case StatementReplay::Ready::refused: return true;
@@ -240,7 +240,7 @@ bool describe_statement(Session &session, std::string_view name, std::string_vie
 
 } // namespace
 
-StatementReplay preparing(Session &session) {
+StatementReplay replay_for(Session &session) {
     return {*session.server(), session.statements, session.this_lease.statements};
 }
 
@@ -259,7 +259,7 @@ PreparedStatementRef intern_statement(Session &session, std::string_view text, s
 void prepare_by_client_names(Session &session, const Classification &what) {
     // In a failed transaction a Parse would fail, and with it a Query that begins with ROLLBACK.
     if (session.server()->transaction_status() != 'E') {
-        const StatementReplay::Made made = preparing(session).materialise(what);
+        const StatementReplay::Made made = replay_for(session).materialise(what);
         session.this_lease.barrier = session.this_lease.barrier || made.any;
         session.this_lease.traces.add(made.pins_session ? kPinSession : kNoEffect);
     }
@@ -320,7 +320,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
         // The server finds the columns of EXECUTE while it parses.
         prepare_by_client_names(session, statement->statement()->what());
     }
-    switch (preparing(session).parse(name, statement, message)) {
+    switch (replay_for(session).parse(name, statement, message)) {
     case StatementReplay::Parsed::sent: break;
     case StatementReplay::Parsed::waits: session.buffer.await(Wait::outcome); return false;
     case StatementReplay::Parsed::pins_session: session.this_lease.traces.add(kPinSession); break;
@@ -411,7 +411,7 @@ bool on_describe(Session &session, std::string_view message, std::string_view da
     if (!body.empty() && body[0] == 'S') {
         return describe_statement(session, name, message);
     }
-    preparing(session).drop_begin_portal();
+    replay_for(session).drop_begin_portal();
     session.server()->expect(Reply::describe_portal);
     session.server()->send(message);
     return true;
@@ -429,7 +429,7 @@ bool on_execute(Session &session, std::string_view message) {
     }
     if (!session.server()->skipping()) {
         open_deferred_transaction(session);
-        preparing(session).drop_begin_portal();
+        replay_for(session).drop_begin_portal();
         session.this_lease.traces.note_executed(portal);
         session.server()->expect(Reply::execute);
     }
@@ -465,7 +465,7 @@ bool on_close(Session &session, std::string_view message) {
     open_deferred_transaction(session);
     if (of_statement) {
         keep_for_rerun(session, name);
-        preparing(session).close(name, exists, message);
+        replay_for(session).close(name, exists, message);
     } else {
         session.server()->expect(Reply::close);
         session.server()->send(message);

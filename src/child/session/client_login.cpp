@@ -49,10 +49,10 @@ bool awaits_lookup(const Session &session) {
 // Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
 bool count_client(Session &session) {
     session.registration.show();
-    const auto most = static_cast<uint32_t>(session.worker.config().max_client_conn);
+    const auto max_clients = static_cast<uint32_t>(session.worker.config().max_client_conn);
     // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
-    if (!session.registration.admit_to_slot(kAllClients, most) &&
-        !(session.worker.evict_slow_login(true) && session.registration.admit_to_slot(kAllClients, most))) {
+    if (!session.registration.admit_to_slot(kAllClients, max_clients) &&
+        !(session.worker.evict_slow_login(true) && session.registration.admit_to_slot(kAllClients, max_clients))) {
         session.end(too_many_clients());
         return false;
     }
@@ -104,16 +104,16 @@ void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_v
     }
     case Login::Outcome::needs_secret:
         await_lookup(session);
-        if (const auto *known = session.worker.auth_query().ask(login_->startup().database, login_->startup().user,
-                                                                session.index(), session.identity())) {
-            on_fetched(session, *known);
+        if (const auto *known = session.worker.auth_query().fetch(login_->startup().database, login_->startup().user,
+                                                                  session.index(), session.identity())) {
+            on_secret_fetched(session, *known);
         }
         break;
     case Login::Outcome::needs_host_name:
         await_lookup(session);
         if (const std::string *known =
                 session.worker.lookups().host_name(login_->address(), session.index(), session.identity())) {
-            on_looked_up(session, known);
+            on_lookup_done(session, known);
         }
         break;
     case Login::Outcome::needs_members:
@@ -196,7 +196,7 @@ void ClientLogin::await_lookup(Session &session) {
     session.buffer.await(Wait::own_query);
 }
 
-void ClientLogin::on_fetched(Session &session, const FetchedSecret &answer) {
+void ClientLogin::on_secret_fetched(Session &session, const FetchedSecret &answer) {
     if (!awaits_lookup(session)) {
         return;
     }
@@ -209,7 +209,7 @@ void ClientLogin::on_fetched(Session &session, const FetchedSecret &answer) {
     resume_after_lookup(session, outcome, out);
 }
 
-void ClientLogin::on_looked_up(Session &session, const std::string *host_name) {
+void ClientLogin::on_lookup_done(Session &session, const std::string *host_name) {
     if (!awaits_lookup(session)) {
         return;
     }
@@ -220,13 +220,13 @@ void ClientLogin::on_looked_up(Session &session, const std::string *host_name) {
 
 void ClientLogin::check_password(Session &session) {
     session.buffer.await(Wait::own_query);
-    if (!session.worker.checks().ask(login_->check_request(), session.index(), session.identity())) {
+    if (!session.worker.checks().enqueue(login_->check_request(), session.index(), session.identity())) {
         session.end({"53300", "too many logins are waiting for a password check",
                      "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
     }
 }
 
-void ClientLogin::on_checked(Session &session, const PasswordCheckResult &answer) {
+void ClientLogin::on_password_checked(Session &session, const PasswordCheckResult &answer) {
     if (awaits_lookup(session)) {
         resume_after_lookup(session, login_->resume(answer), {});
     }
@@ -284,7 +284,7 @@ void ClientLogin::on_authenticated(Session &session) {
         session.pins_ = kPinnedByMode;
         require_startup_settings(session);
     }
-    ask_server(session);
+    fetch_server_parameters(session);
 }
 
 // Counts the client against the limits of its user and database. Ends the session and returns false at a limit.
@@ -310,7 +310,7 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
         }
         const int slot = session.registration.admit_by_name(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
-            session.registration.release_places(); // at once, not only after the client has read the error
+            session.registration.release_limit_slots(); // at once, not only after the client has read the error
             if (slot == SharedState::kLimitReached) {
                 session.end(
                     {"53300", fmt::format("too many connections for {} \"{}\"", limit.noun, limit.name), limit.detail});
@@ -375,9 +375,9 @@ ParameterSetRef ClientLogin::startup_settings(Session &session) {
 // Gets the server's parameters to report to the client. They are cached for a pool and startup settings seen before.
 // Otherwise the session applies its settings on a server connection, which also validates them. In both cases, a server
 // must recently have accepted a login for this pool (Pools::admit()).
-void ClientLogin::ask_server(Session &session) {
+void ClientLogin::fetch_server_parameters(Session &session) {
     const ParameterSetRef cached = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
-    if (!session.asks_again_) {
+    if (!session.repeats_request_) {
         session.waiting_since_ms_ = session.worker.now_ms();
     }
     const Pools::Entry entry = session.worker.pools().admit(session, !cached);
@@ -426,7 +426,7 @@ void ClientLogin::complete(Session &session) {
     append_ready(out, 'I');
     session.reply(out);
     session.phase_ = Phase::ready;
-    session.gather(session.worker.turn_sends());
+    session.gather(session.worker.batched_sends());
     session.activity_ms_ = session.worker.now_ms();
     if (session.worker.config().log_connections) {
         log_at(LogLevel::log, "session {}: client {}, database \"{}\", user \"{}\"{}{}", session.index(),
@@ -495,7 +495,7 @@ int Registration::admit_by_name(LimitKind kind, std::string_view name, uint32_t 
     return slot;
 }
 
-void Registration::release_places() {
+void Registration::release_limit_slots() {
     for (int16_t &slot : slots_) {
         if (slot != kNone) {
             shared_.release_from_slot(worker_, std::exchange(slot, kNone));

@@ -47,13 +47,13 @@ class ClientLogin {
     // Handles the client's next login message. Returns the number of bytes consumed.
     size_t process(Session &session, std::string_view data);
     // Called with the result of auth_query, which fetches the user's password from a server.
-    void on_fetched(Session &session, const FetchedSecret &answer);
+    void on_secret_fetched(Session &session, const FetchedSecret &answer);
     // Called when a lookup that a pool_hba rule needs has finished; see Login::resume().
-    void on_looked_up(Session &session, const std::string *host_name);
+    void on_lookup_done(Session &session, const std::string *host_name);
     // Called with the result of an external password check (LDAP or PAM).
-    void on_checked(Session &session, const PasswordCheckResult &answer);
+    void on_password_checked(Session &session, const PasswordCheckResult &answer);
     void send_refusal(Session &session);
-    void ask_server(Session &session);
+    void fetch_server_parameters(Session &session);
     void complete(Session &session);
 
   private:
@@ -118,7 +118,7 @@ class Registration {
     [[nodiscard]] bool admit_to_slot(int slot, uint32_t limit);
     // Counts the client against the limit of a user or a database. Returns the result of SharedState::admit_by_name().
     [[nodiscard]] int admit_by_name(LimitKind kind, std::string_view name, uint32_t limit);
-    void release_places();
+    void release_limit_slots();
 
     Transferred transferred() const;
     // Takes over the key and slots of a client that comes from another worker. Does not call show().

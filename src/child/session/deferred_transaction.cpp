@@ -35,7 +35,7 @@ DeferredTransaction::Answer DeferredTransaction::on_command(const Classification
             state_ = State::none;
             return Answer::rolled_back;
         }
-        const Answer why = state_ == State::doubtful_batch ? Answer::uncertain : Answer::lost;
+        const Answer why = state_ == State::uncertain_batch ? Answer::uncertain : Answer::lost;
         const bool over = lost_batch() || (ends && !chains);
         state_ = over ? State::none : State::failed_here;
         return why;
@@ -82,7 +82,7 @@ Loss DeferredTransaction::refuse() {
     if (failed()) {
         return Loss::aborted;
     }
-    const Loss why = state_ == State::doubtful_batch ? Loss::unknown : Loss::rolled_back;
+    const Loss why = state_ == State::uncertain_batch ? Loss::unknown : Loss::rolled_back;
     note_failure();
     return why;
 }

@@ -27,9 +27,9 @@ class DeferredTransaction {
         failed,      // if the client continues, a failed transaction is created on the primary, which answers
         failed_here, // failed, and no server can be asked: pgbalancer answers until the transaction ends
         // In the following states, work was lost with its server, and the client has not been told yet:
-        lost,           // a transaction block
-        lost_batch,     // a batch without its Sync
-        doubtful_batch, // a batch without its Sync, of which a part may have been committed
+        lost,            // a transaction block
+        lost_batch,      // a batch without its Sync
+        uncertain_batch, // a batch without its Sync, of which a part may have been committed
     };
     enum class Answer : uint8_t {
         none, // a server must answer the command

@@ -55,7 +55,7 @@ struct SingleStatement {
     std::optional<std::string_view> parameter;
     bool binary_parameter = false;
     bool binary_result = false;
-    uint32_t most_rows = 0;
+    uint32_t max_rows = 0;
 };
 
 // Type OIDs from pg_type.dat.
@@ -101,7 +101,7 @@ char read_message(char type, FieldReader &fields, SingleStatement &single) {
         return bound ? 'd' : 'D';
     case 'E': {
         const bool same = fields.string() == single.portal;
-        single.most_rows = fields.u32();
+        single.max_rows = fields.u32();
         return bound && same ? 'E' : '\0';
     }
     default: return '\0';
@@ -183,7 +183,7 @@ void SingleStatement::append_preamble(std::string &out, std::string_view column)
 
 void SingleStatement::append_true(std::string &out) const {
     MessageWriter(out).begin('D').u16(1).u32(1).u8(binary_result ? 1 : 't').end();
-    if (most_rows == 1) {
+    if (max_rows == 1) {
         MessageWriter(out).begin('s').end(); // PortalSuspended: at the row limit, a server does not look for more rows
     } else {
         append_command_complete(out, "SELECT 1");
@@ -193,7 +193,7 @@ void SingleStatement::append_true(std::string &out) const {
 using Signal = Interception::Signal;
 
 // How long check_signal() waits for a server connection when the role may signal the target anyway.
-constexpr std::chrono::milliseconds kLongestWaitToCheck{1000};
+constexpr std::chrono::milliseconds kMaxPrivilegeCheckWait{1000};
 
 // Answers to signal_privilege_query().
 constexpr std::string_view kAllowed = "tt";
@@ -334,7 +334,7 @@ Step check_signal(Session &session, const BackendSignal &signal, std::string_vie
         }
         if (!session.interception->timer.pending()) {
             session.interception->timer.arm<&Interception::stop_waiting_to_check>(
-                session.worker.loop(), kLongestWaitToCheck, session.interception.get());
+                session.worker.loop(), kMaxPrivilegeCheckWait, session.interception.get());
         }
     }
     return check_at_server(session, signal_privilege_query(signal.terminates, role));
@@ -355,7 +355,7 @@ Step intercept_signal(Session &session, const SingleStatement &single, const Bac
     const auto target = session.worker.shared().find_client(*pid);
     if (!target) {
         // The target may be moving between workers, so look again. If it is still missing, the server answers.
-        return std::exchange(state.looked_twice, true) ? Step::next : retry_after(session, kHandoverTime);
+        return std::exchange(state.lookup_retried, true) ? Step::next : retry_after(session, kHandoverTime);
     }
     if (!state.checked) {
         return check_signal(session, signal, target->info.server_user.view());

@@ -151,7 +151,7 @@ struct ChangedTables {
 class TemporaryTables {
   public:
     void add(const std::string &name) {
-        if (created_.size() < kMostNames) {
+        if (created_.size() < kMaxNames) {
             created_.insert(name);
         }
     }
@@ -167,7 +167,7 @@ class TemporaryTables {
     }
 
   private:
-    static constexpr size_t kMostNames = 1000;
+    static constexpr size_t kMaxNames = 1000;
 
     std::set<std::string, std::less<>> created_;
 };
@@ -196,11 +196,11 @@ class TableChanges {
     void begin(Session &session);
     void end(Session &session, ServerConnection &server);
 
-    bool any_ = false;                // something not proven a read was sent since the last transaction boundary
-    bool in_block_ = false;           // the last ReadyForQuery reported an open transaction block
-    bool unnoted_ = false;            // something was sent while there was only one node, so its tables were not noted
-    bool of_catalog_ = false;         // DDL was sent that concerns other sessions, and they are not notified yet
-    bool may_have_made_code_ = false; // a view, trigger or function may have been created, perhaps a temporary one
+    bool any_ = false;        // something not proven a read was sent since the last transaction boundary
+    bool in_block_ = false;   // the last ReadyForQuery reported an open transaction block
+    bool unnoted_ = false;    // something was sent while there was only one node, so its tables were not noted
+    bool of_catalog_ = false; // DDL was sent that concerns other sessions, and they are not notified yet
+    bool may_have_defined_code_ = false; // a view, trigger or function may have been created, perhaps a temporary one
 };
 
 void raise_table_marks(Session &session, ServerConnection &server, int64_t time_us);

@@ -161,7 +161,7 @@ bool CommandBatch::describe(FieldReader fields) {
         return false;
     }
     if (is_console_command_) {
-        answer_pooler_command((bound_ ? bound_ : parsed_)->text(), console_view(session_)).append_description(out_);
+        answer_pooler_command((bound_ ? bound_ : parsed_)->text(), console_context(session_)).append_description(out_);
     } else {
         MessageWriter(out_).begin('n').end();
     }
@@ -180,7 +180,7 @@ bool CommandBatch::execute(FieldReader fields) {
 bool CommandBatch::run() {
     if (is_console_command_) {
         if (executed_) {
-            answer_pooler_command(bound_->text(), console_view(session_)).append_rows(out_);
+            answer_pooler_command(bound_->text(), console_context(session_)).append_rows(out_);
         }
         return true;
     }
@@ -258,7 +258,7 @@ bool answer_console_command(Session &session, std::string_view text) {
     if (!is_pooler_command(text)) {
         return false;
     }
-    const PoolerAnswer answer = answer_pooler_command(text, console_view(session));
+    const PoolerAnswer answer = answer_pooler_command(text, console_context(session));
     std::string out;
     answer.append_description(out);
     answer.append_rows(out);

@@ -80,7 +80,7 @@ struct Interception {
     enum class Signal : uint8_t { unsent, sent, done };
     Signal signal = Signal::unsent;
     bool terminates = false;
-    bool looked_twice = false; // the target session is looked up twice, because it may be moving to another worker
+    bool lookup_retried = false; // the target session is looked up twice, because it may be moving to another worker
     uint64_t cancel_key = 0;
 };
 

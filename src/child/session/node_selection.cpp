@@ -44,7 +44,7 @@ inline void count_statements(NodeCountersShm &counters, const Classification &wh
 RouteSession &update_route_state(Session &session) {
     RouteSession &memory = session.destination.memory();
     memory.defaults_us = session.pool()->defaults_us();
-    memory.shown_lsn = session.options.in_use() ? session.worker.required_lsn(session.options.now().ticket) : 0;
+    memory.visible_lsn = session.options.in_use() ? session.worker.required_lsn(session.options.now().ticket) : 0;
     TransactionIsolation level = session.settings.now()->default_isolation();
     if (level == TransactionIsolation::unspecified) {
         level = session.pool()->default_isolation();
@@ -64,7 +64,7 @@ RouteSession &update_route_state(Session &session) {
 // Asks the router for the node of a request of `bytes` bytes.
 void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
     const Topology &nodes = session.worker.topology();
-    const LoadBalancing &how = session.worker.routing().how();
+    const LoadBalancing &how = session.worker.routing().balancing();
     Route route;
     if (session.destination.is_retried()) {
         route = {.node = nodes.primary(), .reason = RouteReason::retried};
@@ -86,7 +86,7 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
     session.transaction.note_read(session.destination.is_chosen() && need.queries);
 }
 
-StayReason tie(const Session &session) {
+StayReason stay_reason_of(const Session &session) {
     if ((session.pins() & kPinnedByMode) != 0) {
         return StayReason::session_mode;
     }
@@ -223,7 +223,7 @@ bool ensure_server(Session &session) {
         return true;
     }
     session.destination.reconsider();
-    session.destination.go(
+    session.destination.set_route(
         {.node = session.worker.pools().primary(),
          .reason = session.worker.topology().any_standby() ? RouteReason::unreadable : RouteReason::single});
     return session.request_server();
@@ -232,7 +232,7 @@ bool ensure_server(Session &session) {
 // Leases a connection for the batch in `data`. Returns false if the session must wait for it, or for more of the batch.
 // Only the first message of a batch is routed.
 bool ensure_server_for_batch(Session &session, std::string_view data) {
-    return (session.server() != nullptr && !session.destination.is_chosen() && !session.destination.has_kept() &&
+    return (session.server() != nullptr && !session.destination.is_chosen() && !session.destination.has_retry_bytes() &&
             !session.server()->may_time_out()) ||
            route_batch(session, data);
 }
@@ -251,7 +251,7 @@ void route_query(Session &session, const StatementRef &statement, std::string_vi
 }
 
 void choose_only_node(Session &session) {
-    session.destination.go({.node = session.worker.pools().primary(), .reason = RouteReason::single});
+    session.destination.set_route({.node = session.worker.pools().primary(), .reason = RouteReason::single});
 }
 
 // Sets the route of the next Query or batch, which stays on the current server connection.
@@ -261,17 +261,18 @@ void keep_route(Session &session) {
     }
     if (session.worker.topology().any_standby()) {
         RouteSession tied;
-        tied.stay_reason = tie(session);
-        session.destination.go(decide_route({}, tied, session.worker.topology(), session.worker.routing().how(), 0, 0));
+        tied.stay_reason = stay_reason_of(session);
+        session.destination.set_route(
+            decide_route({}, tied, session.worker.topology(), session.worker.routing().balancing(), 0, 0));
     } else {
-        session.destination.go(session.destination.route());
+        session.destination.set_route(session.destination.route());
     }
 }
 
 // Returns the session's state for SHOW POOL_… and EXPLAIN ROUTE.
-CommandContext console_view(Session &session) {
+CommandContext console_context(Session &session) {
     RouteSession state = update_route_state(session);
-    state.stay_reason = tie(session);
+    state.stay_reason = stay_reason_of(session);
     return {.worker = session.worker,
             .database = session.pool()->database(),
             .facts = current_facts(session),

@@ -18,7 +18,8 @@ namespace pgbalancer {
 
 namespace {
 
-std::string place_text(std::string_view node, std::string_view role, std::string_view reason, std::string_view kind) {
+std::string route_status_messages(std::string_view node, std::string_view role, std::string_view reason,
+                                  std::string_view kind) {
     std::string out;
     append_parameter_status(out, "pgbalancer.node", node);
     append_parameter_status(out, "pgbalancer.node_role", role);
@@ -85,9 +86,9 @@ bool RouteReport::want(const ClientOptions &client_options) {
     return of_route_ || of_ticket_;
 }
 
-void RouteReport::note_place(std::string_view node, std::string_view role, const std::string &reason) {
-    place_ = place_text(node, role, std::exchange(reason_, std::nullopt).value_or(reason),
-                        std::exchange(writes_, false) ? "write" : "read");
+void RouteReport::note_executing_node(std::string_view node, std::string_view role, const std::string &reason) {
+    node_messages_ = route_status_messages(node, role, std::exchange(reason_, std::nullopt).value_or(reason),
+                                           std::exchange(writes_, false) ? "write" : "read");
 }
 
 void RouteReport::append(std::string &out, const WalTicket &ticket, bool session_unchanged) {
@@ -95,7 +96,7 @@ void RouteReport::append(std::string &out, const WalTicket &ticket, bool session
         append_parameter_status(out, "pgbalancer.ticket", ticket_text(ticket));
     }
     if (of_route_) {
-        out += place_.empty() ? place_text({}, {}, {}, {}) : std::exchange(place_, {});
+        out += node_messages_.empty() ? route_status_messages({}, {}, {}, {}) : std::exchange(node_messages_, {});
         append_parameter_status(out, "pgbalancer.session", session_unchanged ? "unchanged" : "changed");
     }
 }
@@ -103,7 +104,7 @@ void RouteReport::append(std::string &out, const WalTicket &ticket, bool session
 bool is_option_command(const CachedStatement &statement, std::string_view text) {
     const Classification &what = statement.what();
     return what.pooler_setting &&
-           (concerns_pooler(what.name) || std::ranges::any_of(custom_settings_in(what, text), concerns_pooler));
+           (is_pooler_item(what.name) || std::ranges::any_of(custom_settings_in(what, text), is_pooler_item));
 }
 
 bool is_option_text(Session &session, std::string_view text) {
@@ -132,7 +133,7 @@ void PoolerOptions::apply(Session &session, const ClientOptions &client_options)
         make_state().report.reset();
     }
     if (client_options.report_ticket) {
-        session.worker.note_changes_from_now();
+        session.worker.enable_change_tracking();
     }
     max_row_bytes_ = client_options.max_row_bytes;
 }
@@ -160,7 +161,7 @@ void PoolerOptions::reset_all(Session &session) {
 // Whether the stored ticket is known to cover all of the session's commits, so that the primary need not be asked.
 bool PoolerOptions::knows_ticket(const Session &session) const {
     const RouteSession &memory = session.destination.memory();
-    return !memory.unnoted && (state_ ? state_->ticket.covers(memory.mark_us) : memory.mark_us == 0);
+    return !memory.untracked_statement && (state_ ? state_->ticket.covers(memory.mark_us) : memory.mark_us == 0);
 }
 
 // Returns the newer of two tickets: the one that the client has set, and the one of the session's own commits.
@@ -168,12 +169,12 @@ const WalTicket &PoolerOptions::current_ticket() {
     return make_state().ticket.newest(make_state().settings.now().ticket);
 }
 
-void PoolerOptions::ask_for_ticket(Session &session) {
+void PoolerOptions::query_ticket(Session &session) {
     make_state().ticket.ask(monotonic_now_us());
     run_own_query(session, wal_position_query(session.worker.shared().system_identifier()), Purpose::ticket);
 }
 
-// Called with the primary's answer to ask_for_ticket(). `answer` is null if the query failed with `error`.
+// Called with the primary's answer to query_ticket(). `answer` is null if the query failed with `error`.
 void PoolerOptions::on_ticket(Session &session, const std::string *answer, const Error &error) {
     session.buffer.end_wait(Wait::own_query);
     WalTicket ticket = answer != nullptr ? parse_ticket(*answer) : WalTicket{};
@@ -206,7 +207,7 @@ void PoolerOptions::on_ticket(Session &session, const std::string *answer, const
 
 void PoolerOptions::note_ticket(Session &session, const WalTicket &ticket) {
     make_state().ticket.set(ticket);
-    session.destination.memory().unnoted = false;
+    session.destination.memory().untracked_statement = false;
 }
 
 // -- Reports.
@@ -229,8 +230,9 @@ void PoolerOptions::note_node(Session &session) {
     // The entry is rarely being written. Limit the retries, because a killed writer would never finish.
     for (int tries = 10000; tries > 0 && !session.worker.shared().read_node(session.server()->node(), node); tries--) {
     }
-    wanted->note_place(address_of(node), name_of(session.destination.is_read() ? NodeRole::standby : NodeRole::primary),
-                       route_reason(session));
+    wanted->note_executing_node(address_of(node),
+                                name_of(session.destination.is_read() ? NodeRole::standby : NodeRole::primary),
+                                route_reason(session));
 }
 
 // Sends the wanted reports ahead of a server's ReadyForQuery. Returns false if that message must wait for the ticket.
@@ -238,7 +240,7 @@ bool PoolerOptions::report_before_ready(Session &session, char status) {
     if (report()->ticket_due() && session.server()->quiet() && session.server()->transaction_status() == 'I') {
         session.this_lease.own_query.hold(status);
         session.this_lease.ends = false;
-        ask_for_ticket(session);
+        query_ticket(session);
         return false;
     }
     std::string out;
@@ -286,7 +288,7 @@ PoolerOptions::Outcome PoolerOptions::run_command(Session &session, std::string_
             return Outcome::failed;
         }
         if (ensure_server(session)) {
-            ask_for_ticket(session);
+            query_ticket(session);
         }
         return Outcome::waits;
     }

@@ -51,7 +51,7 @@ class RouteReport {
     // Saves the routing reason of a completely sent batch, because the next batch may have a different one.
     void note_reason(std::string reason) { reason_ = std::move(reason); }
     // Records where a finished Query or batch ran. `reason` is used unless note_reason() has saved one.
-    void note_place(std::string_view node, std::string_view role, const std::string &reason);
+    void note_executing_node(std::string_view node, std::string_view role, const std::string &reason);
     void note_commit() { ticket_due_ = of_ticket_; }
     bool ticket_due() const { return ticket_due_; }
 
@@ -64,7 +64,7 @@ class RouteReport {
     bool writes_ = false;
     bool ticket_due_ = false; // something was committed
     std::optional<std::string> reason_;
-    std::string place_; // ParameterStatus messages about the node; empty if the statement ran on no node
+    std::string node_messages_; // ParameterStatus messages about the node; empty if the statement ran on no node
 };
 
 class PoolerOptions {
@@ -93,7 +93,7 @@ class PoolerOptions {
 
     // -- The ticket.
     bool knows_ticket(const Session &session) const;
-    void ask_for_ticket(Session &session);
+    void query_ticket(Session &session);
     void on_ticket(Session &session, const std::string *answer, const Error &error);
 
     // -- Reports. report() is null if the client wants none.

@@ -13,19 +13,19 @@ void send_probe(Session &session) {
     ServerConnection &server = *session.server();
     Database &known = session.database();
     const PendingWork *pending = session.this_lease.pending.get();
-    FunctionQuestion &check = server.inspection().question;
+    FunctionCheckQuery &check = server.inspection().question;
     check = {};
     if (pending != nullptr && (pending->unread_code || !pending->opaque_names.empty()) &&
         server.node() == session.worker.pools().primary()) {
         const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-        check = known.functions.question_with_probe(server.node(), session.worker.now_ms(), generation);
+        check = known.functions.check_with_probe(server.node(), session.worker.now_ms(), generation);
     }
-    const ProbeQuestion question{.custom_settings = known.custom_settings,
-                                 .role = session.settings.chose_role(),
-                                 .calls = pending != nullptr ? pending->unread_calls.get() : nullptr,
-                                 .timeout = session.this_lease.own_query.timeout(),
-                                 .settings = session.this_lease.own_query.settings(),
-                                 .watched = session.pool()->watched_settings()};
+    const ProbeRequest question{.custom_settings = known.custom_settings,
+                                .role = session.settings.chose_role(),
+                                .calls = pending != nullptr ? pending->unread_calls.get() : nullptr,
+                                .timeout = session.this_lease.own_query.timeout(),
+                                .settings = session.this_lease.own_query.settings(),
+                                .watched = session.pool()->watched_settings()};
     if (question.is_one_statement() && !check) {
         const PreparedStatementRef probe = session.worker.own_statement(probe_query(question));
         server.send_internal_batch({&probe, 1}, Purpose::probe);
@@ -36,21 +36,21 @@ void send_probe(Session &session) {
 }
 
 // Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
-uint16_t pins_for_code(Session &session, const FunctionAnswer &details) {
+uint16_t pins_for_code(Session &session, const FunctionCheckResult &details) {
     session.this_lease.pending->unread_code = false;
     return details.keep_state.is_run_by(std::exchange(session.this_lease.pending->opaque_names, {})) ? kPinnedByUnknown
                                                                                                      : kNotPinned;
 }
 
 // Stores the function check's answer. Returns true if functions have changed, so the probe may have missed some state.
-bool take_function_answer(Session &session, FunctionAnswer answer) {
-    const FunctionQuestion &question = session.server()->inspection().question;
+bool take_function_check_result(Session &session, FunctionCheckResult answer) {
+    const FunctionCheckQuery &question = session.server()->inspection().question;
     const bool changed = answer.digest != question.known_digest;
-    if (question.asks == FunctionQuestion::Asks::details) {
+    if (question.asks == FunctionCheckQuery::Asks::details) {
         // These details are newer than the session's statements, so further DDL is no reason to ask again.
         session.set_pins(session.pins() | pins_for_code(session, answer));
     }
-    session.worker.pools().take_function_answer(*session.server(), std::move(answer));
+    session.worker.pools().take_function_check_result(*session.server(), std::move(answer));
     return changed;
 }
 
@@ -58,7 +58,7 @@ void apply_probe(Session &session) {
     ServerConnection &server = *session.server();
     Lease &lease = session.this_lease;
     ProbeResult found = server.take_probe();
-    if (server.inspection().question && take_function_answer(session, std::move(found.functions))) {
+    if (server.inspection().question && take_function_check_result(session, std::move(found.functions))) {
         begin_probe(session, ProbedSettings::all);
         return;
     }
@@ -149,7 +149,7 @@ void begin_probe(Session &session, ProbedSettings settings) {
 // Called when a query of pgbalancer's own has ended. If it has failed, `report_body` is the body of its ErrorResponse.
 void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body) {
     Lease &lease = session.this_lease;
-    if (purpose == Purpose::compare || purpose == Purpose::numbers) {
+    if (purpose == Purpose::compare || purpose == Purpose::sequence_values) {
         session.resume(Wait::own_query);
         deliver_cancel(session);
         return;
@@ -225,7 +225,7 @@ void release_ready(Session &session) {
     if (lease.own_query.held_ready() != 0 && session.options.report() != nullptr &&
         session.options.report()->ticket_due() && !session.options.knows_ticket(session) &&
         session.server()->transaction_status() == 'I') {
-        session.options.ask_for_ticket(session);
+        session.options.query_ticket(session);
         return;
     }
     if (lease.own_query.held_ready() != 0) {

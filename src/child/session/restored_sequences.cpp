@@ -18,7 +18,7 @@ namespace pgbalancer {
 namespace {
 
 // Only this many of the most recently used sequences are restored, because each takes a millisecond.
-constexpr size_t kMostRestored = 100;
+constexpr size_t kMaxRestored = 100;
 
 constexpr std::string_view kRestoreBegin = R"sql(DO $pgb$
 DECLARE
@@ -32,7 +32,7 @@ BEGIN
   PERFORM pg_catalog.set_config('lock_timeout', '5', true);)sql";
 
 // Outside a transaction the query commits nothing of value, so its commit waits for neither the disk nor a standby.
-constexpr std::string_view kHasNothingToLose = R"sql(
+constexpr std::string_view kAsynchronousCommit = R"sql(
   PERFORM pg_catalog.set_config('synchronous_commit', 'off', true);)sql";
 
 // The cast to regclass qualifies the name as search_path requires. Bounds and increment are overridden, because they
@@ -102,27 +102,27 @@ END $pgb$; FETCH ALL FROM pgb_numbers; CLOSE pgb_numbers)sql";
 
 } // namespace
 
-std::string restore_sequences_query(const SequenceNumbers &numbers, SequenceReads asked, bool in_transaction) {
-    std::vector<SequenceNumber> current;
+std::string restore_sequences_query(const SequenceValueSet &values, SequenceReads asked, bool in_transaction) {
+    std::vector<SequenceValue> current;
     if (asked == SequenceReads::any) {
-        const size_t count = std::min(numbers.current.size(), kMostRestored);
-        current.assign(numbers.current.end() - static_cast<std::ptrdiff_t>(count), numbers.current.end());
+        const size_t count = std::min(values.current.size(), kMaxRestored);
+        current.assign(values.current.end() - static_cast<std::ptrdiff_t>(count), values.current.end());
         // The sequence restored last determines lastval(). std::ranges is avoided, because clang 14 cannot compile it.
         std::stable_partition(current.begin(), current.end(),
-                              [&](const SequenceNumber &one) { return one.value != numbers.last; });
+                              [&](const SequenceValue &one) { return one.value != values.last; });
     }
     std::string sql(kRestoreBegin);
-    sql.append(in_transaction ? "" : kHasNothingToLose);
+    sql.append(in_transaction ? "" : kAsynchronousCommit);
     if (!current.empty()) {
         sql.append("\n  FOR one IN SELECT k.s, k.v FROM (VALUES ");
-        for (const SequenceNumber &one : current) {
+        for (const SequenceValue &one : current) {
             sql.append(&one == current.data() ? "(" : ", (").append(std::to_string(one.sequence));
             sql.append("::pg_catalog.oid, '").append(std::to_string(one.value)).append("'::pg_catalog.int8)");
         }
         sql.append(kRestartEach);
     }
-    if (numbers.last) {
-        const std::string last = "'" + std::to_string(*numbers.last) + "'";
+    if (values.last) {
+        const std::string last = "'" + std::to_string(*values.last) + "'";
         sql.append("\n  IF latest IS NULL OR latest OPERATOR(pg_catalog.<>) ").append(last);
         sql.append(kRestoreLastval).append(last).append(kLastvalRestored);
     } else {

@@ -45,7 +45,7 @@ bool uses_unnamed_sequences(const Session &session, const Classification &what) 
 }
 
 // Removes from `known` the values of the sequences that the statement itself may advance.
-void drop_advanced(const Session &session, SequenceNumbers &known, const StatementRef &statement,
+void drop_advanced(const Session &session, SequenceValueSet &known, const StatementRef &statement,
                    std::string_view text) {
     const uint32_t effects = sequence_effects(session, statement);
     if (effects == 0) {
@@ -104,7 +104,7 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
     Lease &lease = session.this_lease;
     const bool asks = (effects & kReadsSequenceState) != 0;
     if (asks && !lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
-        session.database().sequence_readers.note_question(session.settings.at_start());
+        session.database().sequence_readers.note_reader(session.settings.at_start());
     }
     const bool here = lease.used_sequence || session.server()->has_sequences_of(session);
     if (values_ && values_->has_unsaved() && !here) {
@@ -121,7 +121,7 @@ SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects,
     if (may_see_others) {
         session.database().suspect_facts(session.worker.now_ms());
     } else if (!session.server()->sequence_state().any() || here) {
-        if (!has_saved || session.server()->sequence_state().knows_all()) {
+        if (!has_saved || session.server()->sequence_state().has_all_values()) {
             return SequenceClaim::own;
         }
         const SequenceClaim caught_up =
@@ -242,8 +242,8 @@ bool SessionSequences::need_saving(const Session &session) const {
 }
 
 // Takes the values that were read from a server connection and then discarded there.
-void SessionSequences::on_saved(Session &session, SequenceNumbers numbers) {
-    make_values().saved.add(std::move(numbers));
+void SessionSequences::on_saved(Session &session, SequenceValueSet values) {
+    make_values().saved.add(std::move(values));
     values_->from.clear();
     values_->hidden = false;
     values_->earlier = false;
@@ -264,8 +264,8 @@ void SessionSequences::on_lost(Session &session) {
 
 // Returns the saved values whose sequences the session has certainly not advanced since. A doubtful value is dropped,
 // because an error is better than an outdated value.
-SequenceNumbers SessionSequences::still_valid(const Session &session) const {
-    SequenceNumbers left;
+SequenceValueSet SessionSequences::still_valid(const Session &session) const {
+    SequenceValueSet left;
     if (!values_->has_unsaved()) {
         return values_->saved;
     }
@@ -280,10 +280,10 @@ SequenceNumbers SessionSequences::still_valid(const Session &session) const {
 // Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
 std::string SessionSequences::substitute(const Session &session, const StatementRef &statement,
                                          std::string_view text) const {
-    if (values_->saved.empty() || session.server()->sequence_state().knows_all()) {
+    if (values_->saved.empty() || session.server()->sequence_state().has_all_values()) {
         return {};
     }
-    SequenceNumbers known = values_->saved;
+    SequenceValueSet known = values_->saved;
     const auto answer = [&](const StatementRef &one, std::string_view its) {
         drop_advanced(session, known, one, its);
         const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : CallTime::at_once;
@@ -318,7 +318,7 @@ std::string SessionSequences::substitute_call(std::string_view body) const {
         value = values_->saved.last;
     } else if (function == kCurrval && formats == 1 && fields.u16() == 1 /* binary */ && fields.u16() == 1 &&
                fields.u32() == sizeof(uint32_t)) {
-        const auto known = std::ranges::find(values_->saved.current, fields.u32(), &SequenceNumber::sequence);
+        const auto known = std::ranges::find(values_->saved.current, fields.u32(), &SequenceValue::sequence);
         value = known != values_->saved.current.end() ? std::optional(known->value) : std::nullopt;
     }
     const uint16_t format = fields.u16();
@@ -363,9 +363,9 @@ void SessionSequences::end_transaction(Session &session) {
             values_->earlier = true;
         }
         uses_++;
-        session.server()->sequence_state().note_draw(user(session));
+        session.server()->sequence_state().note_sequence_use(user(session));
         on_servers_ = true;
-        session.pool()->not_plain();
+        session.pool()->mark_not_plain();
     }
 }
 
@@ -373,7 +373,7 @@ void SessionSequences::end_transaction(Session &session) {
 // either saved values may not be enough or no other session waits for the connection.
 bool sequences_pin_session(const Session &session) {
     return session.worker.config().sequence_pin && may_read_sequences(session) &&
-           (needs_values_on_server(session) || !session.worker.pools().anyone_waits_for(*session.server()));
+           (needs_values_on_server(session) || !session.worker.pools().has_waiters_for(*session.server()));
 }
 
 // Re-examines statements that ran while the catalog was unknown. If the catalog now proves that they advanced no

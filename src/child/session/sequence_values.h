@@ -63,7 +63,7 @@ class SessionSequences {
     SequenceUser user(const Session &session) const;
     bool will_be_read(const Session &session) const;
     bool need_saving(const Session &session) const;
-    void on_saved(Session &session, SequenceNumbers numbers);
+    void on_saved(Session &session, SequenceValueSet values);
     void on_lost(Session &session);
     void forget() { values_.reset(); }
     static bool can_unpin(const Session &session, bool urgent);
@@ -75,7 +75,7 @@ class SessionSequences {
                                std::string_view text);
     SequenceClaim refresh(Session &session, bool asks, const StatementRef &statement, std::string_view text);
     SequenceClaim restore(Session &session, SequenceReads asked, std::string unsearched);
-    SequenceNumbers still_valid(const Session &session) const;
+    SequenceValueSet still_valid(const Session &session) const;
     void note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text);
 
     std::unique_ptr<SessionSequenceValues> values_;
@@ -101,7 +101,7 @@ SequenceReads values_read_indirectly(const Session &session, const StatementRef 
 // Returns one Query that yields one row, for a server process that has no sequence values. An open transaction stays as
 // it was. Restarting a sequence needs a lock, which waits for all open transactions that have used the sequence, and
 // blocks other sessions meanwhile. So the query waits a few milliseconds at a time, and retries for one second.
-std::string restore_sequences_query(const SequenceNumbers &numbers, SequenceReads asked, bool in_transaction);
+std::string restore_sequences_query(const SequenceValueSet &values, SequenceReads asked, bool in_transaction);
 
 struct RestoreResult {
     bool last = true;       // lastval() is right; if false, the query ran DISCARD SEQUENCES, so currval() fails too

@@ -35,7 +35,7 @@ bool has(SentKinds sent, StatementKind kind) { return (sent & sent_kind(kind)) !
 
 // Whether the client cannot know if its transaction has ended. Such a client must not be told that it has, because
 // its next statement may be meant for that transaction.
-bool leaves_in_doubt(const LossView &view) {
+bool leaves_transaction_state_unknown(const LossView &view) {
     if (!view.owed) {
         return false;
     }
@@ -172,7 +172,7 @@ void lose_transaction(Session &session, const Interrupted &was) {
 // Records the loss for a client that awaits no reply. The client's next statement gets the error.
 void remember_loss(Session &session, const Interrupted &was) {
     switch (was.loss) {
-    case Loss::unknown: session.transaction.lose(DeferredTransaction::State::doubtful_batch); break;
+    case Loss::unknown: session.transaction.lose(DeferredTransaction::State::uncertain_batch); break;
     case Loss::rolled_back:
         if (!was.failed) {
             session.transaction.lose(was.in_block ? DeferredTransaction::State::lost
@@ -217,7 +217,7 @@ void try_elsewhere(Session &session) {
              "See the server's log."});
         return;
     }
-    session.ask_again(true);
+    session.repeat_server_request(true);
 }
 
 // Sends the client the replies that the lost server owed, in their order.
@@ -347,7 +347,7 @@ bool will_be_committed(SentKinds sent, bool in_block, bool complete) {
 }
 
 Loss decide_loss(const LossView &view) {
-    if (view.pinned || view.several || leaves_in_doubt(view) || (view.effects & kPinSession) != 0 ||
+    if (view.pinned || view.several || leaves_transaction_state_unknown(view) || (view.effects & kPinSession) != 0 ||
         (view.probing && (view.sent & kSentTraces) != 0) ||
         (view.in_block && (view.effects & kOutlivesRollback) != 0)) {
         return Loss::session;

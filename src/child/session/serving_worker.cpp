@@ -56,20 +56,20 @@ ServingWorker::~ServingWorker() {
         }
     }
     pools_.close_all();
-    graveyard_.clear();
+    closed_sessions_.clear();
 }
 
 void ServingWorker::start_serving() {
     applied_ = shared().changes();
     changes_ = write_lease().watched() ? kNeverSeen : applied_;
-    look_at_nodes();
+    refresh_nodes();
     if (write_lease().watched()) {
         write_lease().refresh();
     }
     pools_.held_replies().start();
 }
 
-void ServingWorker::look_at_nodes() {
+void ServingWorker::refresh_nodes() {
     topology().refresh(shared(), config(), true);
     pools_.on_nodes_changed();
     pools_.refresh_hold();
@@ -108,23 +108,23 @@ void ServingWorker::on_write_lease() {
     }
 }
 
-void ServingWorker::on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) {
+void ServingWorker::on_secret_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) {
     if (Session *asker = find({session, identity})) {
-        asker->login.on_fetched(*asker, answer);
+        asker->login.on_secret_fetched(*asker, answer);
         to_clients().flush();
     }
 }
 
-void ServingWorker::on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) {
+void ServingWorker::on_lookup_done(uint32_t session, uint64_t identity, const std::string *host_name) {
     if (Session *asker = find({session, identity})) {
-        asker->login.on_looked_up(*asker, host_name);
+        asker->login.on_lookup_done(*asker, host_name);
         to_clients().flush();
     }
 }
 
-void ServingWorker::on_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) {
+void ServingWorker::on_password_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) {
     if (Session *asker = find({session, identity})) {
-        asker->login.on_checked(*asker, answer);
+        asker->login.on_password_checked(*asker, answer);
         to_clients().flush();
     }
 }
@@ -205,7 +205,7 @@ void ServingWorker::take_tls_client(UniqueFd fd, const TlsClientBody &about) {
 void ServingWorker::session_closed(Session &session) {
     const uint32_t index = session.index();
     proxied().remove(index);
-    graveyard_.push_back(std::move(sessions_[index]));
+    closed_sessions_.push_back(std::move(sessions_[index]));
     free_sessions_.push_back(index);
     session_count_--;
     drop(counters().sockets);
@@ -240,14 +240,14 @@ void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
 }
 
 std::unique_ptr<Login> ServingWorker::make_login(const PeerAddress &address, bool has_asked_for_tls) {
-    auto login = has_asked_for_tls ? Login::after_request(address) : std::make_unique<Login>(address);
+    auto login = has_asked_for_tls ? Login::after_ssl_request(address) : std::make_unique<Login>(address);
     login->take_slot(std::make_unique<LoginSlot>(shared(), index(), address, now_ms()));
     return login;
 }
 
 std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &address) {
-    const int most = config().max_login_connections_per_address;
-    if (most == 0 || clients_logging_in(shared(), address) < static_cast<uint64_t>(most)) {
+    const int max_clients = config().max_login_connections_per_address;
+    if (max_clients == 0 || clients_logging_in(shared(), address) < static_cast<uint64_t>(max_clients)) {
         return std::nullopt;
     }
     note_refusal("max_login_connections_per_address", address);
@@ -256,8 +256,9 @@ std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &addre
 }
 
 bool ServingWorker::are_login_slots_full() {
-    const int most = config().max_login_connections;
-    return shared().logging_in_total() >= static_cast<uint64_t>(most == 0 ? config().max_client_conn : most);
+    const int max_clients = config().max_login_connections;
+    return shared().logging_in_total() >=
+           static_cast<uint64_t>(max_clients == 0 ? config().max_client_conn : max_clients);
 }
 
 bool ServingWorker::is_full() {
@@ -356,8 +357,8 @@ bool ServingWorker::send_to_peers(const CancelBody &request) {
             awaited.until_ms = now_ms() + kPeerCancelMs;
         }
     }
-    return control().send_body(ControlType::distant_cancel,
-                               DistantCancelBody{.key_pid = request.key_pid, .key_secret = request.key_secret});
+    return control().send_body(ControlType::remote_cancel,
+                               RemoteCancelBody{.key_pid = request.key_pid, .key_secret = request.key_secret});
 }
 
 // Delivers the request to the worker that has its session. Returns false if no session has the key.

@@ -91,20 +91,20 @@ class ServingWorker : public Worker {
     void terminate_clients(std::string_view database);
 
     void on_write_lease() override;
-    void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;
-    void on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) override;
-    void on_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) override;
+    void on_secret_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;
+    void on_lookup_done(uint32_t session, uint64_t identity, const std::string *host_name) override;
+    void on_password_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) override;
 
   protected:
     explicit ServingWorker(WorkerContext context);
     ~ServingWorker();
 
     void start_serving();
-    void look_at_nodes(); // reads the state of all nodes, changed or not
-    void drain_from_now() { draining_ = true; }
+    void refresh_nodes(); // reads the state of all nodes, changed or not
+    void start_draining() { draining_ = true; }
     void on_cancel_message(const CancelBody &body);
     void tick_cancels();
-    void forget_closed_sessions() { graveyard_.clear(); }
+    void forget_closed_sessions() { closed_sessions_.clear(); }
 
   private:
     void apply_changes();
@@ -138,7 +138,7 @@ class ServingWorker : public Worker {
     TlsQueue tls_queue_;
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
-    std::vector<std::unique_ptr<Session>> graveyard_;
+    std::vector<std::unique_ptr<Session>> closed_sessions_;
     size_t session_count_ = 0;
     size_t next_to_evict_ = 0; // the session slot at which evict_slow_login() stopped searching
     LogThrottle refusals_{60'000};

@@ -68,7 +68,7 @@ void Session::on_blocked() {
 }
 
 void Session::on_io(short what) {
-    if (what == EV_READ && join_read_batch(worker.turn_receives())) {
+    if (what == EV_READ && join_read_batch(worker.batched_receives())) {
         return;
     }
     if ((what & EV_WRITE) != 0 && (blocked() || phase_ == Phase::closing)) {
@@ -267,29 +267,29 @@ void Session::on_lease(ServerConnection &server) {
     resume(Wait::lease);
 }
 
-void Session::look_again() {
+void Session::retry_wait() {
     if (!waiting()) {
         return;
     }
-    asks_again_ = true;
+    repeats_request_ = true;
     if (phase_ == Phase::login) {
         buffer.end_wait(Wait::lease);
-        login.ask_server(*this);
+        login.fetch_server_parameters(*this);
         handle_input();
     } else {
         resume(Wait::lease);
     }
-    asks_again_ = false;
+    repeats_request_ = false;
 }
 
 // Repeats the step that needs a server connection. With `keeps_time`, the time waited so far still counts.
-void Session::ask_again(bool keeps_time) {
-    asks_again_ = keeps_time;
+void Session::repeat_server_request(bool keeps_time) {
+    repeats_request_ = keeps_time;
     if (phase_ == Phase::login) {
-        login.ask_server(*this);
+        login.fetch_server_parameters(*this);
     }
     handle_input();
-    asks_again_ = false;
+    repeats_request_ = false;
 }
 
 // Leaves the queue for a server connection, if the session is in it.
@@ -392,7 +392,7 @@ bool Session::has_disconnected() {
     return false;
 }
 
-bool Session::is_worth_finishing(const ServerConnection &server) const {
+bool Session::should_finish_after_disconnect(const ServerConnection &server) const {
     if (options.now().cancel_abandoned || terminated_) {
         return false;
     }
@@ -412,7 +412,7 @@ void Session::close() {
     }
     worker.to_servers().flush();
     worker.to_clients().forget(*this);
-    worker.turn_receives().forget(*this);
+    worker.batched_receives().forget(*this);
     send_at_once();
     if (phase_ == Phase::authenticating) {
         worker.checks().forget(index_, identity());
@@ -428,7 +428,7 @@ void Session::close() {
         server->abandon();
     }
     registration.hide();
-    registration.release_places();
+    registration.release_limit_slots();
     if (pool_ != nullptr) {
         pool_->session_removed();
     }

@@ -77,7 +77,7 @@ class Session final : public Endpoint {
     bool logged_in() const { return phase_ == Phase::ready; }
     bool is_open() const { return phase_ != Phase::closed && phase_ != Phase::closing; }
     Pool *pool() const { return pool_; }
-    Database &database() const { return pool_->known(); }
+    Database &database() const { return pool_->database_state(); }
     ServerConnection *server() const { return server_; } // null between leases
     uint16_t pins() const { return pins_; }
     bool is_replication() const { return (pins_ & kPinnedByReplication) != 0; }
@@ -116,7 +116,7 @@ class Session final : public Endpoint {
     // -- The lease.
     bool lease(std::string_view data);
     bool request_server();
-    void ask_again(bool keeps_time);
+    void repeat_server_request(bool keeps_time);
     void stop_waiting();
     void set_pins(uint16_t pins);
     ServerConnection *detach();
@@ -128,7 +128,7 @@ class Session final : public Endpoint {
     int wanted_node() const;
     void on_lease(ServerConnection &server);
     // The session decides again what it waits for, such as after a change of nodes. It keeps its waiting time.
-    void look_again();
+    void retry_wait();
     // Ends the wait: the session's statement, or its login, fails with `error`.
     void give_up_waiting(ClientError error);
     // No server connection can be opened. `report_body` is an ErrorResponse body from the server or from pgbalancer.
@@ -146,7 +146,7 @@ class Session final : public Endpoint {
     // once the client's current message is complete.
     bool may_send_sync();
     // True if the running work should finish although the client has disconnected, because it will be committed.
-    bool is_worth_finishing(const ServerConnection &server) const;
+    bool should_finish_after_disconnect(const ServerConnection &server) const;
     // True if DISCARD ALL cannot undo what the session did to its server connection, or would leave visible traces.
     bool leaves_unknown_state() const;
     // Whether the session survives the loss of its server. A session that is not pinned loses at most a transaction.
@@ -191,8 +191,8 @@ class Session final : public Endpoint {
     uint32_t index_;
     uint16_t pins_ = kNotPinned;
     Phase phase_ = Phase::startup;
-    bool asks_again_ = false; // the session repeats its request for a connection, and keeps its waiting time
-    bool terminated_ = false; // set by terminate(): the running statement is cancelled, even a write
+    bool repeats_request_ = false; // the session repeats its request for a connection, and keeps its waiting time
+    bool terminated_ = false;      // set by terminate(): the running statement is cancelled, even a write
     uint64_t identity_;
     Pool *pool_ = nullptr;
     ServerConnection *server_ = nullptr;
@@ -215,14 +215,15 @@ void check_limits(Session &session, int64_t now_ms);
 bool is_active_since(const Session &session, int64_t ms);
 bool is_kept_waiting(const Session &session);
 bool at_boundary(const Session &session);
-bool waits_in_vain(const Session &session);
+bool waits_for_unavailable_node(const Session &session);
 
 // Moves a session to another worker (session_transfer.cpp). ../worker/handover.h decides which sessions move.
 class SessionTransfer {
   public:
     static bool may_leave(Session &session);
-    // Serializes the session for restore() in the other worker. Returns an empty string if that exceeds `most` bytes.
-    static std::string serialize(Session &session, size_t most);
+    // Serializes the session for restore() in the other worker. Returns an empty string if that exceeds `max_bytes`
+    // bytes.
+    static std::string serialize(Session &session, size_t max_bytes);
     // Gives up the client's socket. Call Registration::hide() first.
     static UniqueFd leave(Session &session);
     // Like leave(), before the TLS handshake. The worker that ends up with the client calls ClientLogin::begin_tls().

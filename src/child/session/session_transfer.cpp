@@ -13,7 +13,8 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMostStatements = 1000; // a session with more does not move, since each attempt examines them all
+constexpr size_t kMaxTransferredStatements =
+    1000; // a session with more does not move, since each attempt examines them all
 
 // The fixed-size part of a session's state.
 struct PlainState {
@@ -32,16 +33,16 @@ struct PlainState {
     bool logging_in;           // the login waits for a server connection, which supplies the parameters to report
 };
 
-// Serializes a session's state. Stops copying text beyond `most` bytes; take() then returns an empty string.
+// Serializes a session's state. Stops copying text beyond `max_bytes` bytes; take() then returns an empty string.
 class StateWriter {
   public:
-    explicit StateWriter(size_t most) : most_(most) {}
+    explicit StateWriter(size_t max_bytes) : max_bytes_(max_bytes) {}
     template <class T> void plain(const T &value) {
         static_assert(std::is_trivially_copyable_v<T>);
         out_.append(reinterpret_cast<const char *>(&value), sizeof value);
     }
     void text(std::string_view value) {
-        full_ = full_ || out_.size() + value.size() > most_;
+        full_ = full_ || out_.size() + value.size() > max_bytes_;
         if (!full_) {
             plain(static_cast<uint32_t>(value.size()));
             out_.append(value);
@@ -65,11 +66,11 @@ class StateWriter {
             plain(named.statement->rules());
         }
     }
-    std::string take() { return full_ || out_.size() > most_ ? std::string() : std::move(out_); }
+    std::string take() { return full_ || out_.size() > max_bytes_ ? std::string() : std::move(out_); }
 
   private:
     std::string out_;
-    size_t most_;
+    size_t max_bytes_;
     bool full_ = false;
 };
 
@@ -133,7 +134,7 @@ class StateReader {
 
 // Whether the session can move. It must be between two transactions, with nothing in progress. It must have no state
 // that only this worker knows: state on a server connection, OpenSSL's state, or custom settings. A session that waits
-// for a server connection can move, because its message is simply handled again, as in look_again().
+// for a server connection can move, because its message is simply handled again, as in retry_wait().
 bool SessionTransfer::may_leave(Session &session) {
     const bool waits_only = session.buffer.waits_only_for(Wait::lease) &&
                             session.worker.pools().unavailable_since_ms(session.wanted_node()) == 0;
@@ -146,29 +147,29 @@ bool SessionTransfer::may_leave(Session &session) {
     return idle && (session.tls_ == nullptr || session.tls_->kernel_description() != nullptr) &&
            session.pins() == kNotPinned && !session.sequences.any_on_servers() && !session.statements.real_names() &&
            !session.settings.requires_startup_settings() && !session.settings.chose_role() &&
-           session.statements.named().size() <= kMostStatements && session.statements.settled() &&
+           session.statements.named().size() <= kMaxTransferredStatements && session.statements.settled() &&
            !session.settings.has_custom();
 }
 
-std::string SessionTransfer::serialize(Session &session, size_t most) {
-    StateWriter out(most);
+std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
+    StateWriter out(max_bytes);
     const PeerSocket *proxied = session.worker.proxied().find(session.index());
     const PoolerOptions::State *own = session.options.state();
     const bool chosen = session.destination.memory().chosen_version == session.worker.topology().version();
-    out.plain(
-        PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
-                   .proxied = proxied != nullptr,
-                   .activity_ms = session.activity_ms(),
-                   .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
-                   .route = session.destination.memory(),
-                   .registration = session.registration.transferred(),
-                   .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
-                   .reads_sequence_values = session.database().sequence_readers.has_asked(session.settings.at_start()),
-                   .has_own = own != nullptr,
-                   .settings = own ? own->settings : PoolerSettings(),
-                   .ticket = own ? own->ticket : CommitTicket(),
-                   .encryption = session.tls_ != nullptr ? *session.tls_->kernel_description() : TlsDescription(),
-                   .logging_in = session.phase() == Phase::login});
+    out.plain(PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
+                         .proxied = proxied != nullptr,
+                         .activity_ms = session.activity_ms(),
+                         .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
+                         .route = session.destination.memory(),
+                         .registration = session.registration.transferred(),
+                         .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
+                         .reads_sequence_values =
+                             session.database().sequence_readers.is_known_reader(session.settings.at_start()),
+                         .has_own = own != nullptr,
+                         .settings = own ? own->settings : PoolerSettings(),
+                         .ticket = own ? own->ticket : CommitTicket(),
+                         .encryption = session.tls_ != nullptr ? *session.tls_->kernel_description() : TlsDescription(),
+                         .logging_in = session.phase() == Phase::login});
     out.text(session.pool()->database());
     out.text(session.pool()->user());
     out.text(session.login.client_user() ? *session.login.client_user() : std::string());
@@ -215,7 +216,7 @@ void SessionTransfer::discard(ServingWorker &worker, std::string_view state) {
     if (in.ok()) {
         Registration temporary(worker.shared(), worker.index(), 0); // temporary, and never shown: slot 0 is arbitrary
         temporary.arrive(plain.registration);
-        temporary.release_places();
+        temporary.release_limit_slots();
     }
 }
 
@@ -270,19 +271,19 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     session.pool()->session_added();
     session.worker.pools().check_standbys(*session.pool());
     if (plain.reads_sequence_values) {
-        session.database().sequence_readers.note_question(session.settings.at_start());
+        session.database().sequence_readers.note_reader(session.settings.at_start());
     }
     for (const std::string_view name : custom) {
         (void)session.database().add_custom_setting(std::string(name)); // if the list is full, setting this name pins
     }
     session.phase_ = plain.logging_in ? Phase::login : Phase::ready;
     if (session.phase() == Phase::ready) {
-        session.gather(session.worker.turn_sends());
+        session.gather(session.worker.batched_sends());
     }
     session.waiting_since_ms_ = plain.waiting_since_ms;
     session.buffer.keep(unread);
     session.start();
-    session.ask_again(session.waiting_since_ms() != 0);
+    session.repeat_server_request(session.waiting_since_ms() != 0);
     return true;
 }
 

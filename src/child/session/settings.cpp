@@ -258,7 +258,7 @@ void ClientSettings::note_reported(const ParameterSetRef &reported) {
     const std::string *scs = reported_->find("standard_conforming_strings");
     const std::string *encoding = reported_->find("client_encoding");
     lex_rules_.standard_conforming_strings = scs == nullptr || *scs != "off";
-    lex_rules_.ascii_is_ascii = encoding == nullptr || !encoding_embeds_ascii(*encoding);
+    lex_rules_.ascii_safe_encoding = encoding == nullptr || !encoding_embeds_ascii(*encoding);
 }
 
 std::string ClientSettings::report_changes(const ParameterSetRef &reported) {
@@ -299,7 +299,7 @@ void apply_settings(Session &session, bool deallocate) {
     ServerConnection &server = *session.server();
     // A login may need a query just to get the server's current parameters. In session mode, the query also restarts
     // idle_session_timeout: the connection's time in the pool must not count against the client.
-    const bool asks = session.phase() == Phase::login && (session.worker.pools().may_be_behind(server) ||
+    const bool asks = session.phase() == Phase::login && (session.worker.pools().predates_config_reload(server) ||
                                                           (session.pins() != kNotPinned && server.may_time_out()));
     if (server.settings() == session.settings.now() && !asks && !deallocate) {
         report_settings(session);

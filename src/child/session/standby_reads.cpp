@@ -49,7 +49,7 @@ void learn_refusal(Session &session, std::string_view batch) {
         FieldReader fields(reader.body());
         if (reader.type() == 'Q') {
             const StatementRef statement = classify_for(session, fields.string());
-            session.worker.routing().refuse_standbys(*statement, facts);
+            session.worker.routing().mark_primary_only(*statement, facts);
             return;
         }
         if (reader.type() == 'P') {
@@ -65,13 +65,13 @@ void learn_refusal(Session &session, std::string_view batch) {
                 statement = named != nullptr ? &named->statement : nullptr;
             }
             if (statement != nullptr && *statement) {
-                session.worker.routing().refuse_standbys(*(*statement)->statement(), facts);
+                session.worker.routing().mark_primary_only(*(*statement)->statement(), facts);
             }
             return;
         }
     }
     if (const PreparedStatementRef *statement = parsed.last()) {
-        session.worker.routing().refuse_standbys(*(*statement)->statement(), facts);
+        session.worker.routing().mark_primary_only(*(*statement)->statement(), facts);
     }
 }
 

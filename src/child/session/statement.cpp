@@ -184,7 +184,7 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
 
 // Makes the next message wait for the previous answer, or for the end of a hold. Returns true if it must wait.
 bool Session::must_wait(char type) {
-    if (destination.is_under_way() || must_yield(*this, type)) {
+    if (destination.is_fully_sent() || must_yield(*this, type)) {
         buffer.await(Wait::ready);
         return true;
     }
@@ -299,7 +299,7 @@ bool Session::lease(std::string_view data) {
         destination.begin_read();
         return true;
     }
-    const size_t kept = destination.take_kept();
+    const size_t kept = destination.take_retry_bytes();
     if (kept > 0) {
         server_->keep_read(data.substr(0, kept));
     }
@@ -311,7 +311,7 @@ bool Session::lease(std::string_view data) {
 
 // Asks the pool for a connection to wanted_node(). Returns false if the session waits in the queue or for its settings.
 bool Session::request_server() {
-    if (!std::exchange(asks_again_, false)) {
+    if (!std::exchange(repeats_request_, false)) {
         waiting_since_ms_ = worker.now_ms();
     }
     ServerConnection *server = worker.pools().lease(*this, wanted_node());
@@ -372,7 +372,7 @@ void Session::attach(ServerConnection &server) {
     const Classification &what = statement->what();
     this_lease.traces.note_query(
         what.kind == StatementKind::multiple ? std::reduce(what.verbs.begin(), what.verbs.end()) : uint16_t{1});
-    server_->expect(Reply::query, Purpose::client, preparing(*this).drop_unnamed());
+    server_->expect(Reply::query, Purpose::client, replay_for(*this).drop_unnamed());
     if (substituted.empty()) {
         server_->send(message);
     } else {
@@ -409,7 +409,7 @@ void Session::on_command_complete(std::string_view tag) {
     if (tag == "PREPARE TRANSACTION" && this_lease.traces.ever_had(kDdl)) {
         worker.shared().ddl_prepared().store(true, std::memory_order_relaxed);
     }
-    if (tag == "COMMIT" && this_lease.changes.any() && worker.notes_changes()) {
+    if (tag == "COMMIT" && this_lease.changes.any() && worker.tracks_changes()) {
         raise_table_marks(*this, *server_, monotonic_now_us()); // a client may act before ReadyForQuery
     }
     if (this_lease.traces.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
@@ -515,7 +515,7 @@ void Session::finish_lease() {
 }
 
 void end_transaction(Session &session, bool committed) {
-    note_transaction_end(session.destination.memory(), session.worker.routing().how());
+    note_transaction_end(session.destination.memory(), session.worker.routing().balancing());
     if (session.options.in_use()) {
         session.options.end_transaction(session, committed);
     }

@@ -45,7 +45,7 @@ bool on_execute(Session &session, std::string_view message);
 bool on_close(Session &session, std::string_view message);
 bool on_sync(Session &session, std::string_view message);
 bool on_flush(Session &session, std::string_view message);
-StatementReplay preparing(Session &session); // call only during a lease
+StatementReplay replay_for(Session &session); // call only during a lease
 PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types);
 void prepare_by_client_names(Session &session, const Classification &what);
 
@@ -65,7 +65,7 @@ bool ensure_server_for_batch(Session &session, std::string_view data);
 void route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes);
 void choose_only_node(Session &session);
 void keep_route(Session &session);
-CommandContext console_view(Session &session);
+CommandContext console_context(Session &session);
 NodeCountersShm &count_route(Session &session);
 void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text);
 std::string route_reason(const Session &session);

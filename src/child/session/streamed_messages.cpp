@@ -135,7 +135,7 @@ size_t on_large_message(Session &session, MessageHeader header, std::string_view
     } else {
         keep_route(session);
         bump(count_route(session).others);
-        session.server()->expect(Reply::query, Purpose::client, preparing(session).drop_unnamed());
+        session.server()->expect(Reply::query, Purpose::client, replay_for(session).drop_unnamed());
         session.this_lease.make_pending().large = std::make_unique<std::string>();
         note_settings_in_large(session, data.substr(0, header.total()), data.size() < header.total());
     }

@@ -40,8 +40,8 @@ void TableChanges::note_statement(Session &session, const StatementRef &statemen
     } else if ((effects & (kDdl | kPinTempObject)) != 0) {
         note_ddl(session, what, (effects & ~what.effects & kDdl) != 0);
     }
-    if (!session.worker.notes_changes()) {
-        session.destination.memory().unnoted = unnoted_ = true;
+    if (!session.worker.tracks_changes()) {
+        session.destination.memory().untracked_statement = unnoted_ = true;
         return;
     }
     if (session.destination.is_read()) {
@@ -77,13 +77,13 @@ void TableChanges::note_by_words(Session &session, StatementKind kind, std::stri
     note_ddl(session, words, hides_ddl || (facts.effects_of(words) & kDdl) != 0);
     note_tables(session, words, tables);
     // The words do not show whether a function is called now, or is the default of a new temporary table.
-    may_have_made_code_ |= !words.temporary.empty() && !tables.changed.empty();
+    may_have_defined_code_ |= !words.temporary.empty() && !tables.changed.empty();
 }
 
 // Decides whether the statement changes the catalog for other sessions, or only this session's temporary tables.
 void TableChanges::note_ddl(Session &session, const Classification &what, bool calls_ddl) {
     const CatalogFacts &facts = session.database().facts;
-    may_have_made_code_ |= what.temporary_code;
+    may_have_defined_code_ |= what.temporary_code;
     if (!what.transient.empty()) {
         std::ranges::copy(what.transient, std::back_inserter(session.this_lease.make_pending().transient_tables));
     }
@@ -107,7 +107,7 @@ void TableChanges::note_ddl(Session &session, const Classification &what, bool c
 }
 
 void TableChanges::note_catalog_change(Session &session) {
-    of_catalog_ = may_have_made_code_ = true;
+    of_catalog_ = may_have_defined_code_ = true;
     session.this_lease.traces.add(kDdl);
     note_unknown_tables(session);
 }
@@ -130,7 +130,7 @@ void TableChanges::note_tables(Session &session, const Classification &what, con
         (tables.writes_unlisted && !std::ranges::all_of(what.written, is_listed_or_temporary))) {
         changed.add_unknown();
     }
-    may_have_made_code_ |= tables.changed.unknown() || (!facts.loaded() && !what.functions.empty());
+    may_have_defined_code_ |= tables.changed.unknown() || (!facts.loaded() && !what.functions.empty());
 }
 
 void TableChanges::note_unknown_tables(Session &session) {
@@ -148,7 +148,7 @@ void TableChanges::note_unread(Session &session) {
 
 // Whether the session may have a temporary view, trigger or function. Such code is unknown, and may write any table.
 bool TableChanges::has_temporary_code(const Session &session) const {
-    return may_have_made_code_ && has_temporary_objects(session);
+    return may_have_defined_code_ && has_temporary_objects(session);
 }
 
 void TableChanges::begin(Session &session) {
@@ -187,7 +187,7 @@ void TableChanges::mark_running_commit(Session &session) {
 // Called before the server's ReadyForQuery is passed on. `quiet` means that no further request is in progress.
 void TableChanges::on_ready(Session &session, char status, bool quiet) {
     // After COMMIT AND CHAIN, or COMMIT; BEGIN in one Query, changes are committed although a transaction is open.
-    if (any_ && session.worker.notes_changes() && (status == 'I' || may_commit(session.this_lease.traces.sent()))) {
+    if (any_ && session.worker.tracks_changes() && (status == 'I' || may_commit(session.this_lease.traces.sent()))) {
         if (of_catalog_ && (status != 'I' || !quiet)) { // publish_ddl() would come too late
             session.database().version.facts.fetch_add(1, std::memory_order_acq_rel);
         }

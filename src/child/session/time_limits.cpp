@@ -138,7 +138,7 @@ bool at_boundary(const Session &session) {
 }
 
 // For shutdown: whether the session waits for a pause to end, or for a node that no running operation brings back.
-bool waits_in_vain(const Session &session) {
+bool waits_for_unavailable_node(const Session &session) {
     return is_kept_waiting(session) &&
            session.worker.pools().stays_unavailable(session.server() != nullptr ? session.server()->node()
                                                                                 : session.wanted_node());

@@ -24,7 +24,7 @@ std::string code_name_key(std::string_view name) {
 } // namespace
 
 void CodeNames::add(std::string_view name, bool written) {
-    if (any_use_.size() + written_.size() >= kMostNames) {
+    if (any_use_.size() + written_.size() >= kMaxNames) {
         overflow_ = true;
         return;
     }
@@ -61,7 +61,7 @@ bool CodeNames::is_run_by(const CodeNames &used) const {
            std::ranges::any_of(used.written_, runs_if_written);
 }
 
-std::string FunctionQuestion::sql() const {
+std::string FunctionCheckQuery::sql() const {
     std::string sql(asks == Asks::nothing ? std::string_view() : function_digest_query());
     if (asks == Asks::details) {
         sql += function_details_query();
@@ -69,7 +69,8 @@ std::string FunctionQuestion::sql() const {
     return sql;
 }
 
-bool read_function_row(std::string_view kind, std::string_view name, std::string_view value, FunctionAnswer &answer) {
+bool read_function_row(std::string_view kind, std::string_view name, std::string_view value,
+                       FunctionCheckResult &answer) {
     if (kind == "functions") {
         answer.digest = name;
     } else if (kind == "login trigger") {
@@ -88,18 +89,18 @@ bool read_function_row(std::string_view kind, std::string_view name, std::string
 }
 
 FunctionWatch::Node &FunctionWatch::node_at(int node) {
-    const auto place = static_cast<size_t>(node);
-    nodes_.resize(std::max(nodes_.size(), place + 1));
-    return nodes_[place];
+    const auto index = static_cast<size_t>(node);
+    nodes_.resize(std::max(nodes_.size(), index + 1));
+    return nodes_[index];
 }
 
 int64_t FunctionWatch::due_ms(int node) const {
-    const auto place = static_cast<size_t>(node);
-    return place < nodes_.size() ? nodes_[place].due_ms : 0;
+    const auto index = static_cast<size_t>(node);
+    return index < nodes_.size() ? nodes_[index].due_ms : 0;
 }
 
-FunctionQuestion FunctionWatch::ask(bool primary, int64_t now_ms, uint64_t generation) {
-    using Asks = FunctionQuestion::Asks;
+FunctionCheckQuery FunctionWatch::ask(bool primary, int64_t now_ms, uint64_t generation) {
+    using Asks = FunctionCheckQuery::Asks;
     return {.asks = primary && lacks_details_ ? Asks::details : Asks::digest,
             .sent_ms = now_ms,
             .generation = generation,
@@ -107,7 +108,7 @@ FunctionQuestion FunctionWatch::ask(bool primary, int64_t now_ms, uint64_t gener
             .known_digest = details_.digest};
 }
 
-FunctionQuestion FunctionWatch::question_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation) {
+FunctionCheckQuery FunctionWatch::check_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation) {
     Node &there = node_at(node);
     if (now_ms < there.due_ms && (!primary || !lacks_details_ || there.failed)) {
         return {};
@@ -118,18 +119,18 @@ FunctionQuestion FunctionWatch::question_before_lease(int node, bool primary, in
     return ask(primary, now_ms, generation);
 }
 
-FunctionQuestion FunctionWatch::question_after_ddl(int node, int64_t now_ms, uint64_t generation) {
+FunctionCheckQuery FunctionWatch::check_after_ddl(int node, int64_t now_ms, uint64_t generation) {
     const bool current = !lacks_details_ && generation == names_known_;
-    return current || node_at(node).failed ? FunctionQuestion() : ask(true, now_ms, generation);
+    return current || node_at(node).failed ? FunctionCheckQuery() : ask(true, now_ms, generation);
 }
 
-FunctionQuestion FunctionWatch::question_with_probe(int node, int64_t now_ms, uint64_t generation) {
+FunctionCheckQuery FunctionWatch::check_with_probe(int node, int64_t now_ms, uint64_t generation) {
     const bool current = !lacks_details_ && generation == generation_ && now_ms < node_at(node).checked_ms + kOverdueMs;
-    return current ? FunctionQuestion() : ask(true, now_ms, generation);
+    return current ? FunctionCheckQuery() : ask(true, now_ms, generation);
 }
 
-FunctionWatch::Change FunctionWatch::take_answer(int node, bool primary, const FunctionQuestion &question,
-                                                 FunctionAnswer answer) {
+FunctionWatch::Change FunctionWatch::take_answer(int node, bool primary, const FunctionCheckQuery &question,
+                                                 FunctionCheckResult answer) {
     Change change;
     Node &there = node_at(node);
     if (!there.checked || question.sent_ms >= there.checked_ms + kIntervalMs) {
@@ -147,7 +148,7 @@ FunctionWatch::Change FunctionWatch::take_answer(int node, bool primary, const F
         answered_ = question.number;
         generation_ = question.generation;
         names_known_ = std::max(names_known_, generation_);
-        if (question.asks == FunctionQuestion::Asks::details) {
+        if (question.asks == FunctionCheckQuery::Asks::details) {
             details_ = std::move(answer);
             lacks_details_ = false;
         } else {
@@ -165,7 +166,7 @@ void FunctionWatch::confirm(int node, int64_t sent_ms, uint64_t generation) {
     }
 }
 
-void FunctionWatch::take_failure(int node, const FunctionQuestion &question) {
+void FunctionWatch::take_failure(int node, const FunctionCheckQuery &question) {
     Node &there = node_at(node);
     there.failed = true;
     there.due_ms = question.sent_ms + kIntervalMs;
@@ -236,7 +237,7 @@ void Database::add_settings_of_functions(const std::vector<std::string> &names) 
 }
 
 bool Database::reads_sequence_values(const ParameterSetRef &startup) const {
-    return facts.reads_sequence_values() || sequence_readers.all_read() || sequence_readers.has_asked(startup);
+    return facts.reads_sequence_values() || sequence_readers.all_read() || sequence_readers.is_known_reader(startup);
 }
 
 } // namespace pgbalancer

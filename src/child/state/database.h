@@ -28,7 +28,7 @@ class CodeNames {
     bool empty() const { return any_use_.empty() && written_.empty() && !overflow_; }
 
   private:
-    static constexpr size_t kMostNames = 10000; // beyond this limit, the set matches every name
+    static constexpr size_t kMaxNames = 10000; // beyond this limit, the set matches every name
 
     std::set<std::string, std::less<>> any_use_;
     std::set<std::string, std::less<>> written_;
@@ -36,7 +36,7 @@ class CodeNames {
 };
 
 // The query of one function check (see FunctionWatch), and what the worker knew when it sent the query.
-struct FunctionQuestion {
+struct FunctionCheckQuery {
     enum class Asks : uint8_t { nothing, digest, details };
     Asks asks = Asks::nothing;
     int64_t sent_ms = 0;
@@ -49,7 +49,7 @@ struct FunctionQuestion {
 };
 
 // The server's answer to a function check.
-struct FunctionAnswer {
+struct FunctionCheckResult {
     std::string digest;
     // The details, if they were asked for:
     bool login_trigger = false;
@@ -59,13 +59,14 @@ struct FunctionAnswer {
     CodeNames load_library; // code that loads a library, and so may change a setting that the probe has not listed
 };
 // Adds one row to `answer`. Returns false if the row does not belong to a function check.
-bool read_function_row(std::string_view kind, std::string_view name, std::string_view value, FunctionAnswer &answer);
+bool read_function_row(std::string_view kind, std::string_view name, std::string_view value,
+                       FunctionCheckResult &answer);
 
 // Knows which session state the functions of one database can leave, and when to check the functions again.
 //
 // PostgreSQL lists custom settings nowhere, so the probe (probe.h) must ask for each by name. The names come from the
 // texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
-// and policies, and for the details (FunctionAnswer) if the digest is new. It runs
+// and policies, and for the details (FunctionCheckResult) if the digest is new. It runs
 //   - before the first server connection of the database is lent,
 //   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
 //   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
@@ -82,14 +83,14 @@ class FunctionWatch {
     int64_t due_ms(int node) const;
     // Returns the check, if any, that a connection must run before it is lent. Details are requested only from the
     // primary, because a standby's may be older.
-    FunctionQuestion question_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation);
+    FunctionCheckQuery check_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation);
     // Returns a check for a connection to the primary if DDL for a function has passed since the last answer.
-    FunctionQuestion question_after_ddl(int node, int64_t now_ms, uint64_t generation);
+    FunctionCheckQuery check_after_ddl(int node, int64_t now_ms, uint64_t generation);
     // Notes that a session of this database and worker has raised the generation to this value. The setting names in
     // its DDL are known from the text, so restoring a dump does not reread all functions after each CREATE FUNCTION.
     void note_own_ddl(uint64_t generation) { names_known_ += names_known_ + 1 == generation ? 1 : 0; }
     // Returns the check, if any, that must be sent together with a probe.
-    FunctionQuestion question_with_probe(int node, int64_t now_ms, uint64_t generation);
+    FunctionCheckQuery check_with_probe(int node, int64_t now_ms, uint64_t generation);
 
     // Whether a regular check has found the functions changed since the previous check of that node.
     struct Change {
@@ -97,15 +98,15 @@ class FunctionWatch {
         bool bypassed = false; // no DDL for a function has passed through pgbalancer meanwhile
         int64_t after_ms = 0;  // the change was made after this time
     };
-    Change take_answer(int node, bool primary, const FunctionQuestion &question, FunctionAnswer answer);
+    Change take_answer(int node, bool primary, const FunctionCheckQuery &question, FunctionCheckResult answer);
     // The digest at the last regular check of a node.
     const std::string &digest(int node) { return node_at(node).digest; }
     // Counts another worker's check, sent at `sent_ms`, as this worker's own, because it found the same digest.
     void confirm(int node, int64_t sent_ms, uint64_t generation);
     // Notes that the check has failed on the server. The query is repeated at the next regular check.
-    void take_failure(int node, const FunctionQuestion &question);
+    void take_failure(int node, const FunctionCheckQuery &question);
 
-    const FunctionAnswer &details() const { return details_; }
+    const FunctionCheckResult &details() const { return details_; }
 
   private:
     struct Node {
@@ -117,14 +118,14 @@ class FunctionWatch {
         int64_t due_ms = 0;
     };
     Node &node_at(int node);
-    FunctionQuestion ask(bool primary, int64_t now_ms, uint64_t generation);
+    FunctionCheckQuery ask(bool primary, int64_t now_ms, uint64_t generation);
 
     std::vector<Node> nodes_;
-    FunctionAnswer details_;
+    FunctionCheckResult details_;
     bool lacks_details_ = true; // details_ does not match the primary's newest digest yet
     uint64_t generation_ = 0;   // the generation of the primary's newest answer
     uint64_t names_known_ = 0;  // the generation up to which setting names are known; see note_own_ddl()
-    uint64_t asked_ = 0;        // the last FunctionQuestion::number that was assigned
+    uint64_t asked_ = 0;        // the last FunctionCheckQuery::number that was assigned
     uint64_t answered_ = 0;
 };
 

@@ -260,7 +260,7 @@ class UnnamedChanges {
   public:
     bool empty() const { return changes_.empty(); }
     // Whether the last change is unanswered and belongs to an earlier batch, so that the server may still skip it.
-    bool in_doubt(uint32_t batch) const { return !changes_.empty() && changes_.back().batch != batch; }
+    bool is_undecided_in(uint32_t batch) const { return !changes_.empty() && changes_.back().batch != batch; }
     void add(const ClientStatement &clients, Unnamed servers, uint32_t batch) {
         changes_.push(
             {{clients.statement || clients.has_client_name, clients.statement, clients.version, clients.shape},

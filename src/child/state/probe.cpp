@@ -58,7 +58,7 @@ std::string probe_cause(const Classification &what, uint32_t effects, const Cata
 void UnreadCalls::add(std::string_view name) {
     any |= std::ranges::any_of(name, [](char c) { return static_cast<unsigned char>(c) >= 0x80; });
     for (;;) {
-        if (any || names.size() == kMost) {
+        if (any || names.size() == kMaxEntries) {
             any = true;
             names.clear();
             return;
@@ -82,7 +82,7 @@ std::string setting_name_literal(const std::string &name) {
 }
 
 // Appends the queries for the session's authorization and role. The role counts as a setting.
-void append_role(std::string &sql, const ProbeQuestion &question) {
+void append_role(std::string &sql, const ProbeRequest &question) {
     sql += R"sql(
 SELECT 'authorization', '', ''
  WHERE pg_catalog.quote_ident(session_user)::pg_catalog.regrole::pg_catalog.oid OPERATOR(pg_catalog.<>) (
@@ -103,7 +103,7 @@ SELECT CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.<>) 'non
 }
 
 // Appends the queries for the settings. One scan of pg_settings takes longer than the whole rest of the probe.
-void append_settings(std::string &sql, const ProbeQuestion &question) {
+void append_settings(std::string &sql, const ProbeRequest &question) {
     sql += R"sql(
 WITH s AS MATERIALIZED (SELECT name, setting, context, source OPERATOR(pg_catalog.=) 'session' AS own FROM pg_catalog.pg_settings)
 SELECT 'setting', name, setting FROM s
@@ -144,7 +144,7 @@ SELECT 'watched', '', pg_catalog.string_agg(name, ',') FROM s
             THEN pg_catalog.set_config(n, '', true) IS NOT NULL END;)sql";
 }
 
-std::string digest_query(const ProbeQuestion &question) {
+std::string digest_query(const ProbeRequest &question) {
     std::string sql =
         "\nSELECT 'digest', '', pg_catalog.concat(pg_catalog.hashtextextended(v, 0), pg_catalog.hashtextextended(v, 1))"
         "\n  FROM (SELECT pg_catalog.string_agg(pg_catalog.concat(pg_catalog.current_setting(n, true)), E'\\n')"
@@ -176,7 +176,7 @@ constexpr std::string_view kStateQueries[] = {
 } // namespace
 
 // Unless it is prepared, one combined query takes up to three times as long as the same parts as separate statements.
-std::string probe_query(const ProbeQuestion &question) {
+std::string probe_query(const ProbeRequest &question) {
     std::string sql;
     if (question.timeout == ProbeTimeout::none) {
         sql = "SELECT 'setting', 'statement_timeout', pg_catalog.current_setting('statement_timeout');"

@@ -48,7 +48,7 @@ inline constexpr uint32_t kProbedEffects = kOpaque | kPinListen | kPinTempObject
 
 // Whether all temporary objects that the statement creates are ON COMMIT DROP tables, which need no probe.
 inline bool makes_only_transient_tables(const Classification &what) {
-    return !what.transient.empty() && !what.lasting_temporary;
+    return !what.transient.empty() && !what.has_lasting_temporary;
 }
 
 // Returns a readable reason why a probe follows a statement with these effects: "function public.f", "DO", "setting".
@@ -61,12 +61,12 @@ struct ProbeResult {
     ParameterSet::Entries settings; // name → statement (setting_statement)
     std::string watched;            // names of the settings that a session may change, with commas between
     std::string digest;             // digest of the values of the watched and the custom settings
-    FunctionAnswer functions;       // filled in if a function check was sent with the probe
+    FunctionCheckResult functions;  // filled in if a function check was sent with the probe
 };
 
 // Functions that a session called before the catalog facts described them.
 struct UnreadCalls {
-    static constexpr size_t kMost = 32;
+    static constexpr size_t kMaxEntries = 32;
 
     // `name` is as in Classification. Too many names, or a non-ASCII name, set `any`: any function may be meant.
     void add(std::string_view name);
@@ -83,7 +83,7 @@ enum class ProbeTimeout : bool { of_client, none };
 // whether the settings have changed since an earlier probe.
 enum class ProbedSettings : bool { all, digest };
 
-struct ProbeQuestion {
+struct ProbeRequest {
     const std::vector<std::string> &custom_settings; // names with a dot, which pg_settings does not list
     bool role = false; // the client started with a role, so the probe must also report that no role is set
     const UnreadCalls *calls = nullptr;
@@ -97,7 +97,7 @@ struct ProbeQuestion {
                timeout == ProbeTimeout::of_client;
     }
 };
-std::string probe_query(const ProbeQuestion &question);
+std::string probe_query(const ProbeRequest &question);
 // Adds one DataRow body to `result`. Returns false if it is not a row of the probe.
 bool read_probe_row(std::string_view data_row, ProbeResult &result);
 

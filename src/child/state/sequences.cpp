@@ -13,8 +13,8 @@ namespace {
 constexpr uint32_t kLast = 0;
 constexpr uint32_t kComplete = 1;
 constexpr uint32_t kMissing = 2;
-constexpr uint32_t kAsksLast = 3;
-constexpr uint32_t kAsksCurrent = 4;
+constexpr uint32_t kReadsLastval = 3;
+constexpr uint32_t kReadsCurrval = 4;
 
 constexpr std::string_view kBegin = R"sql(DO $pgb$
 DECLARE
@@ -220,8 +220,8 @@ std::optional<SavedSequenceValues> parse_saved_values(std::string_view text) {
             saved.complete = true;
         } else if (sequence == kMissing) {
             saved.missing = true;
-        } else if (sequence == kAsksLast || sequence == kAsksCurrent) {
-            saved.asked = std::max(saved.asked, sequence == kAsksLast ? SequenceReads::last : SequenceReads::any);
+        } else if (sequence == kReadsLastval || sequence == kReadsCurrval) {
+            saved.asked = std::max(saved.asked, sequence == kReadsLastval ? SequenceReads::last : SequenceReads::any);
         } else if (sequence == kLast) {
             saved.values.last = value;
         } else {
@@ -304,7 +304,7 @@ const SequenceSources::Known *SequenceSources::find(const std::string &sources) 
 }
 
 void SequenceSources::learn(const std::string &sources, const SavedSequenceValues &saved) {
-    if (known_.size() == kMost) {
+    if (known_.size() == kMaxEntries) {
         known_.clear();
     }
     const bool sure = saved.complete && saved.values.last && saved.values.current.size() == saved.sequences.size() &&
@@ -316,7 +316,7 @@ void SequenceSources::learn(const std::string &sources, const SavedSequenceValue
                        .asked = saved.asked};
 }
 
-void SequenceSources::confirm(const std::string &sources, const SequenceNumbers &values) {
+void SequenceSources::confirm(const std::string &sources, const SequenceValueSet &values) {
     const auto at = known_.find(sources);
     if (at != known_.end() && at->second.complete && !at->second.sure && values.last &&
         values.current.size() == at->second.sequences.size()) {
@@ -324,8 +324,8 @@ void SequenceSources::confirm(const std::string &sources, const SequenceNumbers 
     }
 }
 
-void SequenceSources::doubt(const std::string &sources) {
-    if (unreliable_.size() == kMost) {
+void SequenceSources::mark_unreliable(const std::string &sources) {
+    if (unreliable_.size() == kMaxEntries) {
         unreliable_.clear();
     }
     unreliable_.insert(sources);
@@ -334,12 +334,12 @@ void SequenceSources::doubt(const std::string &sources) {
     }
 }
 
-bool SequenceReaders::has_asked(const ParameterSetRef &startup) const {
+bool SequenceReaders::is_known_reader(const ParameterSetRef &startup) const {
     return std::ranges::find(asked_, startup) != asked_.end();
 }
 
-void SequenceReaders::note_question(const ParameterSetRef &startup) {
-    if (!all_read() && !has_asked(startup)) {
+void SequenceReaders::note_reader(const ParameterSetRef &startup) {
+    if (!all_read() && !is_known_reader(startup)) {
         asked_.push_back(startup);
     }
 }

@@ -36,7 +36,7 @@ std::string safe_sequence_query(const std::vector<uint32_t> &sequences);
 std::string quick_sequence_query(const std::vector<uint32_t> &sequences);
 
 struct SavedSequenceValues {
-    SequenceNumbers values;
+    SequenceValueSet values;
     std::vector<uint32_t> sequences; // the sequences that were found or asked for
     bool complete = false;           // there are no other sequences: no function uses dynamic SQL or computed names
     bool missing = false;            // a relation that was named does not exist
@@ -82,7 +82,7 @@ struct SessionSequenceValues {
     std::string from;     // the sources of the statements that used sequences since `saved` was updated
     bool hidden = false;  // those statements may have used sequences that `from` does not lead to
     bool earlier = false; // some of the unread values date from before the open transaction
-    SequenceNumbers saved;
+    SequenceValueSet saved;
 
     bool has_unsaved() const { return hidden || !from.empty(); }
 };
@@ -103,13 +103,13 @@ class SequenceSources {
     const Known *find(const std::string &sources) const;
     void learn(const std::string &sources, const SavedSequenceValues &saved);
     // Sets Known::sure if `values` has values for all sequences of these sources, unless they are marked unreliable.
-    void confirm(const std::string &sources, const SequenceNumbers &values);
+    void confirm(const std::string &sources, const SequenceValueSet &values);
     // Clears Known::sure, because a statement with these sources has not used all of their sequences.
-    void doubt(const std::string &sources);
+    void mark_unreliable(const std::string &sources);
     void forget() { known_.clear(); } // unreliable_ is kept
 
   private:
-    static constexpr size_t kMost = 1000;
+    static constexpr size_t kMaxEntries = 1000;
     std::unordered_map<std::string, Known> known_;
     std::unordered_set<std::string> unreliable_;
 };
@@ -120,14 +120,14 @@ class SequenceSources {
 // Sessions with the same startup settings count as one application.
 class SequenceReaders {
   public:
-    bool has_asked(const ParameterSetRef &startup) const;
+    bool is_known_reader(const ParameterSetRef &startup) const;
     bool any() const { return !asked_.empty(); }
     // Whether so many applications read sequence values that every application is assumed to read them.
-    bool all_read() const { return asked_.size() == kMost; }
-    void note_question(const ParameterSetRef &startup);
+    bool all_read() const { return asked_.size() == kMaxEntries; }
+    void note_reader(const ParameterSetRef &startup);
 
   private:
-    static constexpr size_t kMost = 32;
+    static constexpr size_t kMaxEntries = 32;
     std::vector<ParameterSetRef> asked_;
 };
 

@@ -22,7 +22,7 @@ uint32_t thousandths(uint64_t part_ns, uint64_t whole_ns) {
     return whole_ns == 0 ? 0 : static_cast<uint32_t>(std::min<uint64_t>(part_ns * 1000 / whole_ns, 1000));
 }
 
-constexpr int64_t kAskAgainMs = 5000;
+constexpr int64_t kOpenRequestRetryMs = 5000;
 
 size_t digest_of_secret(const Secret &secret) {
     const auto *verifier = std::get_if<ScramVerifier>(&secret);
@@ -347,9 +347,9 @@ void Handover::handle(ControlMessage &message) {
     }
 }
 
-// ---- ServedAccounts ----
+// ---- AccountSharing ----
 
-void ServedAccounts::select_worker(int worker) {
+void AccountSharing::select_worker(int worker) {
     target_ = worker;
     served_.clear();
     SharedState &shared = worker_.shared();
@@ -361,10 +361,11 @@ void ServedAccounts::select_worker(int worker) {
             served_.push_back({std::string(info.database.view()), std::string(info.user.view())});
         }
     }
-    std::erase_if(requests_, [this](const OpenRequest &q) { return worker_.now_ms() - q.asked_ms >= kAskAgainMs; });
+    std::erase_if(requests_,
+                  [this](const OpenRequest &q) { return worker_.now_ms() - q.requested_ms >= kOpenRequestRetryMs; });
 }
 
-bool ServedAccounts::can_serve(const Session &session, ControlChannel &inbox) {
+bool AccountSharing::can_serve(const Session &session, ControlChannel &inbox) {
     const Account account{session.pool()->database(), session.pool()->user()};
     if (std::ranges::find(served_, account) != served_.end()) {
         return true;
@@ -377,7 +378,7 @@ bool ServedAccounts::can_serve(const Session &session, ControlChannel &inbox) {
     return false;
 }
 
-void ServedAccounts::share_secret(Pool &pool, std::vector<ControlChannel> &inboxes) {
+void AccountSharing::share_secret(Pool &pool, std::vector<ControlChannel> &inboxes) {
     const Secret *secret = inboxes.empty() ? nullptr : worker_.secret_of(pool.database(), pool.user());
     if (secret == nullptr) {
         return;
@@ -399,7 +400,7 @@ void ServedAccounts::share_secret(Pool &pool, std::vector<ControlChannel> &inbox
     }
 }
 
-bool ServedAccounts::send(const Account &account, bool only_secret, ControlChannel &inbox) {
+bool AccountSharing::send(const Account &account, bool only_secret, ControlChannel &inbox) {
     AccountBody body{};
     body.only_secret = only_secret;
     if (account.database.size() >= sizeof body.database || account.user.size() >= sizeof body.user) {

@@ -36,9 +36,9 @@ class ServingWorker;
 //
 // After a password change, only the worker where a client logs in with the new password learns it. That worker sends
 // the secret to the other workers, whose open sessions need it for new server connections.
-class ServedAccounts {
+class AccountSharing {
   public:
-    explicit ServedAccounts(ServingWorker &worker) : worker_(worker) {}
+    explicit AccountSharing(ServingWorker &worker) : worker_(worker) {}
 
     // Selects the worker that can_serve() refers to, and reads which accounts that worker has connections for.
     void select_worker(int worker);
@@ -56,7 +56,7 @@ class ServedAccounts {
     struct OpenRequest {
         int worker;
         Account account;
-        int64_t asked_ms;
+        int64_t requested_ms;
     };
     bool send(const Account &account, bool only_secret, ControlChannel &inbox);
 
@@ -145,7 +145,7 @@ class Handover {
 
     ServingWorker &worker_;
     DescriptorWatch &descriptors_;
-    ServedAccounts accounts_;
+    AccountSharing accounts_;
     ControlChannel inbox_;
     IoEvent inbox_event_;
     std::vector<ControlChannel> outboxes_;

@@ -34,7 +34,7 @@ constexpr std::chrono::milliseconds kNoDescriptorTime{100};
 int run_worker(WorkerContext context) {
     log_set_role("worker", context.index);
     signal(SIGPIPE, SIG_IGN);
-    (void)forget_libpq_environment();
+    (void)clear_libpq_environment();
     WorkerProcess worker(std::move(context));
     return worker.run();
 }
@@ -81,10 +81,11 @@ bool WorkerProcess::turn() {
     }
     // If only one socket is ready, batching gains nothing, so send at once. The exception is a watched write lease,
     // which send_all() must check before anything goes to the primary.
-    turn_sends().send_at_once(turn_receives().holds_one_socket() && turn_sends().empty() && !write_lease().watched());
-    turn_receives().deliver();
+    batched_sends().send_at_once(batched_receives().holds_one_socket() && batched_sends().empty() &&
+                                 !write_lease().watched());
+    batched_receives().deliver();
     between_turns();
-    turn_sends().send_at_once(false);
+    batched_sends().send_at_once(false);
     return !exiting();
 }
 
@@ -118,10 +119,10 @@ void WorkerProcess::between_turns() {
 void WorkerProcess::send_all() {
     to_servers().flush();
     to_clients().flush();
-    if (write_lease().watched() && !turn_sends().empty()) {
+    if (write_lease().watched() && !batched_sends().empty()) {
         write_lease().refresh(); // if the write lease has expired, this holds back the output for the primary
     }
-    turn_sends().deliver();
+    batched_sends().deliver();
 }
 
 void WorkerProcess::on_tick() {
@@ -205,7 +206,7 @@ void WorkerProcess::on_reload(ConfigLoad load) {
     }
     (void)load_credentials(); // logs its own errors
     configure_io_uring();
-    look_at_nodes();
+    refresh_nodes();
     (void)control().send(ControlType::reload_done);
 }
 
@@ -223,15 +224,15 @@ void WorkerProcess::configure_io_uring() {
                ring == nullptr ? "; each send and receive uses a separate system call" : "");
         logged_ring_status_ = status;
     }
-    turn_sends().use(ring);
-    turn_receives().use(std::move(ring));
+    batched_sends().use(ring);
+    batched_receives().use(std::move(ring));
 }
 
 void WorkerProcess::on_shut_down(ShutDownMode mode) {
     acceptor_.stop();
     handover_.stop();
     handover_.receive(); // take the clients that are moving here, so that they get the shutdown error too
-    drain_from_now();
+    start_draining();
     if (mode == ShutDownMode::smart) {
         drain();
         return;
@@ -245,7 +246,7 @@ void WorkerProcess::on_shut_down(ShutDownMode mode) {
 void WorkerProcess::drain() {
     handover_.receive();
     for_each_session([](Session &session) {
-        if (at_boundary(session) || waits_in_vain(session)) {
+        if (at_boundary(session) || waits_for_unavailable_node(session)) {
             session.end({"57P01", kShutdownMessage});
         }
     });

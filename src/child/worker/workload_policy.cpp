@@ -13,11 +13,11 @@ constexpr uint32_t kLongWaitMs = 500;
 constexpr uint32_t kNegligibleWaitMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
 // The following thresholds are for Workload::busy and Workload::queued, in thousandths of the time.
 constexpr uint32_t kOverloaded = 800;
-constexpr uint32_t kClearlyLess = 300;
-constexpr uint32_t kProcessorsTaken = 100;
-constexpr uint32_t kWorthMoving = 30;
-constexpr uint32_t kEnoughForOne = 600; // well below kOverloaded, or clients would move back and forth
-constexpr uint32_t kWantsHelp = 700;    // from this load on, the next worker also accepts clients
+constexpr uint32_t kBusyMargin = 300;
+constexpr uint32_t kQueuedWhenSaturated = 100;
+constexpr uint32_t kMinBusyToMove = 30;
+constexpr uint32_t kMaxCombinedBusy = 600;    // well below kOverloaded, or clients would move back and forth
+constexpr uint32_t kBusyToShareAccepts = 700; // from this load on, the next worker also accepts clients
 
 // Returns how many clients must move so that both workers have the same number of active clients.
 uint32_t half_the_difference(const Workload &mine, const Workload &other) {
@@ -25,13 +25,13 @@ uint32_t half_the_difference(const Workload &mine, const Workload &other) {
 }
 
 // Whether the processors are the bottleneck: all are taken, and the worker has enough connections to keep them busy.
-bool is_held_up_by_processors(const Workload &worker, uint32_t queued) {
-    return queued >= kProcessorsTaken && worker.connections >= worker.enough_connections;
+bool is_cpu_bound(const Workload &worker, uint32_t queued) {
+    return queued >= kQueuedWhenSaturated && worker.connections >= worker.enough_connections;
 }
 
 bool is_crowded(const Workload &worker) {
     return worker.waiting_clients > 0 && worker.free_connections == 0 && // else a connection is being opened
-           !(worker.wait_ms < kNegligibleWaitMs && is_held_up_by_processors(worker, worker.queued));
+           !(worker.wait_ms < kNegligibleWaitMs && is_cpu_bound(worker, worker.queued));
 }
 bool is_overloaded(const Workload &worker) { return worker.busy >= kOverloaded && worker.active_clients >= 2; }
 bool has_room(const Workload &worker) {
@@ -39,7 +39,7 @@ bool has_room(const Workload &worker) {
 }
 
 // Limits a move to as many clients as the target has open connections (at least one): the servers may refuse more.
-uint32_t at_a_time(const Workload &worker, uint32_t clients) {
+uint32_t limit_to_open_connections(const Workload &worker, uint32_t clients) {
     return std::min(clients, std::max(worker.open_connections, 1U));
 }
 
@@ -52,8 +52,8 @@ HandoverPlan relieve(int to, uint32_t clients, std::span<const Workload> workers
     }
     const auto all = static_cast<uint32_t>(std::ranges::count_if(workers, in_need));
     const auto before = static_cast<uint32_t>(std::ranges::count_if(workers.first(static_cast<size_t>(self)), in_need));
-    const uint32_t part = at_a_time(workers[static_cast<size_t>(to)],
-                                    clients * 2 / (all + 1) + (before < clients * 2 % (all + 1) ? 1 : 0));
+    const uint32_t part = limit_to_open_connections(
+        workers[static_cast<size_t>(to)], clients * 2 / (all + 1) + (before < clients * 2 % (all + 1) ? 1 : 0));
     return part == 0 ? HandoverPlan{} : HandoverPlan{.to = to, .clients = part, .relief = true};
 }
 
@@ -87,7 +87,7 @@ HandoverPlan relieve_processor(std::span<const Workload> workers, int self) {
         return {};
     }
     int to = -1;
-    uint32_t least = mine.busy - kClearlyLess;
+    uint32_t least = mine.busy - kBusyMargin;
     for (int i = 0; i < static_cast<int>(workers.size()); i++) {
         const Workload &other = workers[static_cast<size_t>(i)];
         // Skip a worker that shed clients recently: it may have sent the very client that makes this worker busy.
@@ -103,7 +103,7 @@ HandoverPlan relieve_processor(std::span<const Workload> workers, int self) {
 HandoverPlan consolidate(std::span<const Workload> workers, int self) {
     const Workload &mine = workers[static_cast<size_t>(self)];
     HandoverPlan best;
-    if (mine.busy < kWorthMoving || mine.waiting_clients > 0 || mine.active_clients == 0 || mine.relieved) {
+    if (mine.busy < kMinBusyToMove || mine.waiting_clients > 0 || mine.active_clients == 0 || mine.relieved) {
         return best;
     }
     uint32_t most = 0;
@@ -115,11 +115,11 @@ HandoverPlan consolidate(std::span<const Workload> workers, int self) {
         const uint32_t queued = mine.queued + other.queued;
         const bool has_connections = (other.free_connections >= mine.active_clients &&
                                       other.connections >= mine.active_clients + other.active_clients) ||
-                                     is_held_up_by_processors(other, queued);
-        if (i != self && takes && has_room(other) && !other.relieved && queued >= kProcessorsTaken &&
-            mine.busy + other.busy <= kEnoughForOne && has_connections && other.active_clients > most) {
+                                     is_cpu_bound(other, queued);
+        if (i != self && takes && has_room(other) && !other.relieved && queued >= kQueuedWhenSaturated &&
+            mine.busy + other.busy <= kMaxCombinedBusy && has_connections && other.active_clients > most) {
             most = other.active_clients;
-            best = {.to = i, .clients = at_a_time(other, mine.active_clients), .relief = false};
+            best = {.to = i, .clients = limit_to_open_connections(other, mine.active_clients), .relief = false};
         }
     }
     return best;
@@ -140,8 +140,9 @@ bool should_accept(std::span<const Workload> workers, int self) {
     if (workers[static_cast<size_t>(self)].lacks_descriptors) {
         return std::ranges::none_of(workers, &Workload::serves);
     }
-    return std::ranges::all_of(workers.first(static_cast<size_t>(self)),
-                               [](const Workload &before) { return !before.serves || before.busy >= kWantsHelp; });
+    return std::ranges::all_of(workers.first(static_cast<size_t>(self)), [](const Workload &before) {
+        return !before.serves || before.busy >= kBusyToShareAccepts;
+    });
 }
 
 int choose_for_new_client(std::span<const uint64_t> clients, int self, uint64_t imbalance) {

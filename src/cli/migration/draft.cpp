@@ -21,7 +21,7 @@ void Draft::copy(const ForeignSetting &setting) {
 void Draft::set(std::string name, std::string value, std::string why, const ForeignSetting *setting) {
     const std::string origin = setting == nullptr ? name : setting->name;
     const std::string subject = setting == nullptr ? name + " is not set" : setting->describe();
-    const ForeignSetting changed{.name = name, .value = value, .place = {}};
+    const ForeignSetting changed{.name = name, .value = value, .location = {}};
     remark(RemarkKind::changed, subject, changed.describe().substr(2) + ": " + why);
     lines_.push_back({.name = std::move(name),
                       .value = std::move(value),

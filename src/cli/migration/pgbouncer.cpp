@@ -20,7 +20,7 @@ namespace {
 // A line of [databases] or [users]: a name and its settings.
 struct PgbouncerEntry {
     std::string name; // "*" stands for all other names
-    std::string place;
+    std::string location;
     ForeignSettings settings;
 };
 
@@ -65,7 +65,7 @@ class PgbouncerReader {
     PgbouncerFile take() { return std::move(file_); }
 
   private:
-    void read_line(std::string_view line, const std::string &path, const std::string &place, int depth) {
+    void read_line(std::string_view line, const std::string &path, const std::string &location, int depth) {
         constexpr std::string_view kInclude = "%include";
         if (line.empty() || line.starts_with(';') || line.starts_with('#')) {
             return;
@@ -73,50 +73,50 @@ class PgbouncerReader {
         if (line.starts_with('[')) {
             section_ = lower_case(line.substr(1, line.find(']') - 1));
         } else if (line.starts_with(kInclude)) {
-            include(std::string(trimmed(line.substr(kInclude.size()))), path, place, depth);
+            include(std::string(trimmed(line.substr(kInclude.size()))), path, location, depth);
         } else if (section_ == "databases") {
-            read_entry(line, place, file_.databases);
+            read_entry(line, location, file_.databases);
         } else if (section_ == "users") {
-            read_entry(line, place, file_.users);
+            read_entry(line, location, file_.users);
         } else if (section_ == "pgbouncer") {
             const std::string_view name = trimmed(take_until(line, '='));
-            file_.general.add({.name = std::string(name), .value = std::string(trimmed(line)), .place = place});
+            file_.general.add({.name = std::string(name), .value = std::string(trimmed(line)), .location = location});
         } else if (section_ != "peers") { // [peers] is not needed: workers forward cancel requests themselves
-            out_.remark(RemarkKind::refused, place,
+            out_.remark(RemarkKind::refused, location,
                         section_.empty() ? "this line is outside any section"
                                          : fmt::format("pgbouncer has no section [{}]", printable(section_)));
         }
     }
 
-    void include(const std::string &name, const std::string &path, const std::string &place, int depth) {
+    void include(const std::string &name, const std::string &path, const std::string &location, int depth) {
         const std::string other = (std::filesystem::path(path).parent_path() / name).string();
         const auto text = depth < kMaxIncludeDepth ? read_source_file(other) : std::nullopt;
         if (text) {
             read(text->view(), other, depth + 1);
         } else {
-            out_.refuse("include", place + ": %include", fmt::format("\"{}\" cannot be read", other));
+            out_.refuse("include", location + ": %include", fmt::format("\"{}\" cannot be read", other));
         }
     }
 
     // Parses a line of the form: name = key=value key='a value' ...
-    void read_entry(std::string_view line, const std::string &place, std::vector<PgbouncerEntry> &entries) {
+    void read_entry(std::string_view line, const std::string &location, std::vector<PgbouncerEntry> &entries) {
         const auto name = take_text(line, '"', " \t=");
         line = trimmed(line);
         if (!name || !line.starts_with('=')) {
-            out_.remark(RemarkKind::refused, place, "expected name = settings");
+            out_.remark(RemarkKind::refused, location, "expected name = settings");
             return;
         }
-        PgbouncerEntry entry{.name = *name, .place = place, .settings = {}};
+        PgbouncerEntry entry{.name = *name, .location = location, .settings = {}};
         for (line = trimmed(line.substr(1)); !line.empty(); line = trimmed(line)) {
             const std::string_view key = trimmed(take_until(line, '='));
             line = trimmed(line);
             auto value = take_text(line, '\'', " \t");
             if (!value) {
-                out_.remark(RemarkKind::refused, place,
+                out_.remark(RemarkKind::refused, location,
                             fmt::format("the value of {} has no closing quote", printable(key)));
                 return;
             }
-            entry.settings.add({.name = std::string(key), .value = std::move(*value), .place = place});
+            entry.settings.add({.name = std::string(key), .value = std::move(*value), .location = location});
         }
         entries.push_back(std::move(entry));
     }
@@ -137,7 +137,7 @@ bool is_same_server(const Server &a, const Server &b) {
     return a.second == b.second && (a.first == b.first || (is_local_host(a.first) && is_local_host(b.first)));
 }
 
-std::string entry_name(const PgbouncerEntry &entry) { return entry.place + ": " + printable(entry.name); }
+std::string entry_name(const PgbouncerEntry &entry) { return entry.location + ": " + printable(entry.name); }
 
 class EntryTranslator {
   public:
@@ -210,7 +210,7 @@ class EntryTranslator {
     }
 
     void add(const std::string &name, const std::string &value) {
-        out_.copy({.name = name, .value = value, .place = "[databases]"});
+        out_.copy({.name = name, .value = value, .location = "[databases]"});
     }
 
     // Makes the mode of "*" the general pool_mode. Returns the previous general mode if it differs, otherwise "".
@@ -448,9 +448,9 @@ void choose_health_check_user(Translation &translation, const PgbouncerFile &fil
                                 "pgbalancer needs a user for health checks; consider creating a dedicated user",
                                 nullptr);
             translation.out.copy(
-                {.name = "health_check_password", .value = std::string(password->view()), .place = {}});
+                {.name = "health_check_password", .value = std::string(password->view()), .location = {}});
             if (!database.empty()) {
-                translation.out.copy({.name = "health_check_database", .value = database, .place = {}});
+                translation.out.copy({.name = "health_check_database", .value = database, .location = {}});
             }
             return;
         }
@@ -464,7 +464,7 @@ void convert_auth_type(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("auth_type");
     const ForeignSetting type{.name = "auth_type",
                               .value = lower_case(setting == nullptr ? "md5" : setting->value),
-                              .place = setting == nullptr ? translation.request.path : setting->place};
+                              .location = setting == nullptr ? translation.request.path : setting->location};
     const auto *rule = std::ranges::find(kRules, type.value, &MethodRule::method);
     if (rule != std::end(kRules)) {
         create_hba_rule(translation, type, *rule);

@@ -456,7 +456,7 @@ void convert_tls(Translation &translation) {
     out.copy(*ssl);
     for (const char *name : {"ssl_cert", "ssl_key", "ssl_ca_cert", "ssl_crl_file", "ssl_dh_params_file"}) {
         if (const ForeignSetting *file = in.find_nonempty(name)) {
-            out.copy({.name = file->name, .value = translation.absolute(file->value), .place = file->place});
+            out.copy({.name = file->name, .value = translation.absolute(file->value), .location = file->location});
         }
     }
     for (const char *name : {"ssl_prefer_server_ciphers", "ssl_passphrase_command"}) {
@@ -623,7 +623,7 @@ void convert_watchdog(Translation &translation) {
             continue;
         }
         const auto add = [&](const std::string &name, const std::string &value) {
-            translation.out.copy({.name = name + digits, .value = value, .place = use->place});
+            translation.out.copy({.name = name + digits, .value = value, .location = use->location});
         };
         add("hostname", members[i].host);
         add("wd_port", members[i].wd_port);
@@ -646,8 +646,8 @@ void convert_log_destination(Translation &translation) {
     if (in.is_on("logging_collector")) {
         const ForeignSetting *collector = in.find("logging_collector");
         const std::string directory = translation.absolute(in.value("log_directory", "/tmp/pgpool_logs"));
-        const ForeignSetting *place = in.find("log_directory");
-        use_log_file(translation, directory + "/pgbalancer.log", place != nullptr ? place : collector);
+        const ForeignSetting *location = in.find("log_directory");
+        use_log_file(translation, directory + "/pgbalancer.log", location != nullptr ? location : collector);
         return;
     }
     const ForeignSetting *destination = in.find_nonempty("log_destination");
@@ -758,24 +758,24 @@ constexpr Conversion kConversions[] = {
 void read_text(Translation &translation, std::string_view text, const std::string &path, int depth) {
     ProblemList problems(path);
     for (Setting &setting : read_conf(text, problems).list) {
-        const std::string place = fmt::format("{}:{}", path, setting.line);
+        const std::string location = fmt::format("{}:{}", path, setting.line);
         // pgpool-II does not treat backslashes as escapes, so use the verbatim value.
         std::string value = setting.verbatim ? std::move(*setting.verbatim) : std::move(setting.value);
         if (setting.shape == ValueShape::unreadable) {
             continue;
         }
         if (setting.bare && (has_foreign_quotes(value) || value.ends_with(';'))) {
-            translation.out.remark(RemarkKind::refused, place + ": " + setting.name,
+            translation.out.remark(RemarkKind::refused, location + ": " + setting.name,
                                    "put the value in single quotes, and do not end the line with a semicolon");
             continue;
         }
         if (setting.ends_at_comment) {
             translation.out.remark(
-                RemarkKind::to_do, place + ": " + setting.name,
+                RemarkKind::to_do, location + ": " + setting.name,
                 "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
         }
         if (!equals_ignoring_case(setting.name, "include")) {
-            translation.in.add({.name = std::move(setting.name), .value = std::move(value), .place = place});
+            translation.in.add({.name = std::move(setting.name), .value = std::move(value), .location = location});
             continue;
         }
         const std::string other = (std::filesystem::path(path).parent_path() / value).string();
@@ -783,7 +783,7 @@ void read_text(Translation &translation, std::string_view text, const std::strin
         if (included) {
             read_text(translation, included->view(), other, depth + 1);
         } else {
-            translation.out.refuse("include", place + ": include", fmt::format("\"{}\" cannot be read", other));
+            translation.out.refuse("include", location + ": include", fmt::format("\"{}\" cannot be read", other));
         }
     }
     for (const ConfigProblem &problem : problems.take()) {

@@ -85,7 +85,7 @@ std::string ForeignSetting::describe() const {
     const std::string text = is_secret && !value.empty() ? "..."
                              : is_plain                  ? printable(value)
                                                          : "'" + printable(value) + "'";
-    return fmt::format("{}: {} = {}", place, name, text);
+    return fmt::format("{}: {} = {}", location, name, text);
 }
 
 void ForeignSettings::add(ForeignSetting setting) {

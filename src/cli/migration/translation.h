@@ -54,7 +54,7 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
 struct ForeignSetting {
     std::string name;
     std::string value;
-    std::string place; // "file:line"
+    std::string location; // "file:line"
 
     bool is_on() const;
     // Returns "file:line: name = value" for messages, with a secret value hidden.

@@ -58,17 +58,17 @@ class ClusterSearch {
                 note_if_unreachable(addresses[i], info.error());
                 continue;
             }
-            if (!seen_.empty() && seen_.front().info.cluster != info->cluster) {
+            if (!inspected_.empty() && inspected_.front().info.cluster != info->cluster) {
                 return make_error("{} belongs to a different cluster than {}", name_of_server(addresses[i]),
-                                  name_of_server(seen_.front().info.address));
+                                  name_of_server(inspected_.front().info.address));
             }
             const ServerAddress source = info->source;
             add(std::move(*link), std::move(*info));
-            if (i + 1 == addresses.size() && !source.host.empty() && primary() == seen_.end()) {
+            if (i + 1 == addresses.size() && !source.host.empty() && primary() == inspected_.end()) {
                 addresses.push_back(source);
             }
         }
-        named_ = seen_.size();
+        named_ = inspected_.size();
         return Ok{};
     }
 
@@ -76,9 +76,9 @@ class ClusterSearch {
     // unreachable and is a configured node, because the other nodes then belong to its cluster.
     void inspect_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
-            return std::ranges::find(silent_, named, &UnreachableServer::address) != silent_.end();
+            return std::ranges::find(unreachable_, named, &UnreachableServer::address) != unreachable_.end();
         };
-        if (seen_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
+        if (inspected_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
                 return is_silent(named) && is_configured(named);
             })) {
             return;
@@ -87,7 +87,7 @@ class ClusterSearch {
             const ServerAddress address{.host = backend.hostname, .port = backend.port};
             auto link = is_silent(address) ? Result<BlockingConnection>(Error{}) : open(backend);
             auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
-            if (info && (seen_.empty() || seen_.front().info.cluster == info->cluster)) {
+            if (info && (inspected_.empty() || inspected_.front().info.cluster == info->cluster)) {
                 add(std::move(*link), std::move(*info));
             }
         }
@@ -95,7 +95,7 @@ class ClusterSearch {
 
     Result<InspectedCluster> finish() {
         const auto current = primary();
-        if (current == seen_.end()) {
+        if (current == inspected_.end()) {
             return make_error("could not reach a primary:{}", problems_);
         }
         if (const Status clear = check_choice(*current); !clear) {
@@ -104,33 +104,34 @@ class ClusterSearch {
         InspectedCluster cluster;
         cluster.members.push_back(current->info);
         cluster.primary = std::move(current->link);
-        for (Seen &one : seen_) {
+        for (InspectedServer &one : inspected_) {
             const bool is_former = !one.info.in_recovery && one.info.timeline < current->info.timeline;
             if (one.info.in_recovery || is_former) {
                 (is_former ? cluster.former : cluster.members).push_back(std::move(one.info));
             }
         }
-        cluster.silent = std::move(silent_);
+        cluster.unreachable = std::move(unreachable_);
         cluster.manager = detect_cluster_manager(cluster.primary);
         inspect_passwords(cluster);
         return cluster;
     }
 
   private:
-    struct Seen {
+    struct InspectedServer {
         ServerInfo info;
         BlockingConnection link;
     };
 
     void add(BlockingConnection link, ServerInfo info) {
-        if (std::ranges::none_of(seen_, [&](const Seen &one) { return one.info.instance == info.instance; })) {
-            seen_.push_back({.info = std::move(info), .link = std::move(link)});
+        if (std::ranges::none_of(inspected_,
+                                 [&](const InspectedServer &one) { return one.info.instance == info.instance; })) {
+            inspected_.push_back({.info = std::move(info), .link = std::move(link)});
         }
     }
 
     void note_if_unreachable(const ServerAddress &server, const Error &error) {
         if (classify_refusal(error.sqlstate) != ProbeOutcome::alive) {
-            silent_.push_back({.address = server, .reason = error.message});
+            unreachable_.push_back({.address = server, .reason = error.message});
         }
     }
 
@@ -160,20 +161,20 @@ class ClusterSearch {
     }
 
     // Returns the primary with the highest timeline; the first one if several have that timeline.
-    std::vector<Seen>::iterator primary() {
-        auto found = seen_.end();
-        for (auto one = seen_.begin(); one != seen_.end(); ++one) {
-            if (!one->info.in_recovery && (found == seen_.end() || one->info.timeline > found->info.timeline)) {
+    std::vector<InspectedServer>::iterator primary() {
+        auto found = inspected_.end();
+        for (auto one = inspected_.begin(); one != inspected_.end(); ++one) {
+            if (!one->info.in_recovery && (found == inspected_.end() || one->info.timeline > found->info.timeline)) {
                 found = one;
             }
         }
         return found;
     }
 
-    Status check_choice(const Seen &current) const {
-        for (size_t i = 0; i < seen_.size(); i++) {
-            const ServerInfo &other = seen_[i].info;
-            if (other.in_recovery || &seen_[i] == &current) {
+    Status check_choice(const InspectedServer &current) const {
+        for (size_t i = 0; i < inspected_.size(); i++) {
+            const ServerInfo &other = inspected_[i].info;
+            if (other.in_recovery || &inspected_[i] == &current) {
                 continue;
             }
             if (other.timeline == current.info.timeline && i < named_) {
@@ -191,9 +192,9 @@ class ClusterSearch {
 
     InitLogin &login_;
     const Config &config_;
-    std::vector<Seen> seen_; // one entry per server
-    size_t named_ = 0;       // the first named_ entries of seen_ come from inspect_named()
-    std::vector<UnreachableServer> silent_;
+    std::vector<InspectedServer> inspected_; // one entry per server
+    size_t named_ = 0;                       // the first named_ entries of seen_ come from inspect_named()
+    std::vector<UnreachableServer> unreachable_;
     std::string problems_;
 };
 
@@ -222,12 +223,13 @@ bool is_known_by_name(const std::vector<ServerInfo> &members, const ReplicaRow &
     });
 }
 
-// Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
-Result<ServerInfo> inspect_candidate(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
-    const auto link = open(place);
+// Returns the server at `candidate`, or an error if it is unreachable or belongs to another cluster.
+Result<ServerInfo> inspect_candidate(const ServerAddress &candidate, const std::string &cluster,
+                                     const OpenServer &open) {
+    const auto link = open(candidate);
     auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
     if (info && info->cluster != cluster) {
-        return make_error("a server of another cluster answers on port {}", place.port);
+        return make_error("a server of another cluster answers on port {}", candidate.port);
     }
     return info;
 }
@@ -278,7 +280,7 @@ ServerAddress fastest_address(const ServerInfo &server) {
     const auto there = std::ranges::find_if(server.socket_directories, [&](const std::string &directory) {
         return directory.starts_with('/') && access((directory + name).c_str(), F_OK) == 0;
     });
-    const bool is_quicker = server.sockets_for_all && there != server.socket_directories.end();
+    const bool is_quicker = server.socket_admits_all_users && there != server.socket_directories.end();
     return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
 }
 
@@ -286,7 +288,7 @@ std::vector<ServerAddress> candidate_addresses(const ServerInfo &reporter, const
     const bool beside = replica.host.empty() || is_local_host(replica.host) || replica.host == reporter.address.host;
     std::vector<ServerAddress> addresses;
     if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
-        for (const uint16_t port : reporter.is_here ? other_local_ports(reporter) : std::set<uint16_t>()) {
+        for (const uint16_t port : reporter.is_on_this_machine ? other_local_ports(reporter) : std::set<uint16_t>()) {
             addresses.push_back({.host = reporter.address.host, .port = port});
         }
         return addresses;
@@ -299,27 +301,27 @@ std::vector<ServerAddress> candidate_addresses(const ServerInfo &reporter, const
 }
 
 MemberSearchResult find_members(std::vector<ServerInfo> known, const OpenServer &open) {
-    MemberSearchResult found{.members = std::move(known), .hidden = {}};
+    MemberSearchResult found{.members = std::move(known), .unreachable = {}};
     // Standbys may have standbys of their own, so the list grows during the loop.
     for (size_t i = 0; i < found.members.size(); i++) {
         const ServerInfo reporter = found.members[i];
         for (const ReplicaRow &replica : reporter.replicas) {
             bool reached = false;
-            UnreachableStandby hidden{.place = {.host = replica.host.empty() ? reporter.address.host : replica.host},
-                                      .name = replica.name,
-                                      .reason = "the standby's port is unknown"};
+            UnreachableStandby standby{.address = {.host = replica.host.empty() ? reporter.address.host : replica.host},
+                                       .name = replica.name,
+                                       .reason = "the standby's port is unknown"};
             if (replica.host.empty() && replica.name.empty()) {
-                hidden.reason = "this login is not allowed to see the standby's address";
-                found.hidden.push_back(std::move(hidden));
+                standby.reason = "this login is not allowed to see the standby's address";
+                found.unreachable.push_back(std::move(standby));
                 continue;
             }
-            for (const ServerAddress &place : candidate_addresses(reporter, replica)) {
-                auto member = inspect_candidate(place, reporter.cluster, open);
+            for (const ServerAddress &candidate : candidate_addresses(reporter, replica)) {
+                auto member = inspect_candidate(candidate, reporter.cluster, open);
                 if (!member) {
                     // Keep an earlier refusal: a server that refuses is more likely the standby than a silent port is.
-                    const bool refuses = !find_sqlstate(hidden.reason).empty();
-                    hidden.place = refuses ? hidden.place : place;
-                    hidden.reason = refuses ? hidden.reason : member.error().message;
+                    const bool refuses = !find_sqlstate(standby.reason).empty();
+                    standby.address = refuses ? standby.address : candidate;
+                    standby.reason = refuses ? standby.reason : member.error().message;
                 } else if (std::ranges::count(found.members, member->instance, &ServerInfo::instance) == 0) {
                     found.members.push_back(std::move(*member));
                     reached = true;
@@ -328,7 +330,7 @@ MemberSearchResult find_members(std::vector<ServerInfo> known, const OpenServer 
                 }
             }
             if (!reached && !is_known_by_name(found.members, replica)) {
-                found.hidden.push_back(std::move(hidden));
+                found.unreachable.push_back(std::move(standby));
             }
         }
     }

@@ -24,7 +24,7 @@ struct InspectedCluster {
     BlockingConnection primary;
     std::vector<ServerInfo> members; // the primary first, then the named and configured standbys
     std::vector<ServerInfo> former;  // former primaries that the current primary has replaced
-    std::vector<UnreachableServer> silent;
+    std::vector<UnreachableServer> unreachable;
     std::string manager; // the other tool that chooses the primary; empty if none was detected
     ClientPasswords passwords = ClientPasswords::in_pool_passwd;
     std::vector<std::string> without_password; // up to ten roles that may log in but have no password
@@ -42,14 +42,14 @@ ServerAddress fastest_address(const ServerInfo &server);
 
 // A standby that receives WAL, but that the search could not reach.
 struct UnreachableStandby {
-    ServerAddress place; // the address that `reason` refers to
+    ServerAddress address; // the address that `reason` refers to
     std::string name;
     std::string reason;
 };
 
 struct MemberSearchResult {
     std::vector<ServerInfo> members;
-    std::vector<UnreachableStandby> hidden;
+    std::vector<UnreachableStandby> unreachable;
 };
 
 using OpenServer = std::function<Result<BlockingConnection>(const ServerAddress &)>;

@@ -32,7 +32,7 @@ std::string errors_in(const ConfigLoad &load) {
 // If `member` has a loopback or socket address, returns a standby on another machine, which cannot use that address.
 const ServerInfo *member_elsewhere(const std::vector<ServerInfo> &members, const ServerInfo &member) {
     const auto found = std::ranges::find_if(members, [&](const ServerInfo &other) {
-        return is_local_host(member.address.host) && !other.is_here && !other.source.host.empty();
+        return is_local_host(member.address.host) && !other.is_on_this_machine && !other.source.host.empty();
     });
     return found == members.end() ? nullptr : &*found;
 }
@@ -158,10 +158,10 @@ bool manages_servers(const ExistingConfig &existing, const std::string &manager)
            (nodes.empty() || std::ranges::any_of(nodes, &BackendConfig::allow_to_failover));
 }
 
-Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &parts) {
+Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections) {
     std::string text = existing.text;
     text += text.empty() || text.ends_with('\n') ? "" : "\n";
-    for (const ConfigSection &part : parts) {
+    for (const ConfigSection &part : sections) {
         std::string lines;
         for (const auto &[name, value] : part.settings) {
             if (existing.sets(name)) {

@@ -49,7 +49,7 @@ ConfigSection draft_commands(const ExistingConfig &existing, const std::string &
 bool manages_servers(const ExistingConfig &existing, const std::string &manager);
 
 // Returns the file's text with the settings of `sections` that it lacks, or the errors that this text would have.
-Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &parts);
+Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections);
 
 // ---- pgbalancer's own logins, its clients and its API ----
 

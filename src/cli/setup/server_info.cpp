@@ -65,7 +65,7 @@ std::string without_conninfo(std::string message, const std::string &conninfo) {
 }
 
 // Whether the host is a TCP address or name of this machine.
-bool is_here(const std::string &host) {
+bool is_tcp_host_of_this_machine(const std::string &host) {
     return !host.starts_with('/') && (is_local_host(host) || is_own_name(host) || is_own_address(host));
 }
 
@@ -87,7 +87,7 @@ enum ServerInfoColumn : size_t {
     kInRecovery,
     kCluster,
     kInstance,
-    kIsHere,
+    kIsOnThisMachine,
     kBySuperuser,
     kDataDirectory,
     kListenAddresses,
@@ -166,10 +166,10 @@ bool both_mean_own_machine(const std::string &one, const std::string &other) {
 } // namespace
 
 ScopedAccount::ScopedAccount(uid_t user, gid_t group)
-    : borrowed_(geteuid() == 0 && getuid() == 0 && setegid(group) == 0 && seteuid(user) == 0) {}
+    : switched_(geteuid() == 0 && getuid() == 0 && setegid(group) == 0 && seteuid(user) == 0) {}
 
 ScopedAccount::~ScopedAccount() {
-    if (borrowed_ && (seteuid(0) != 0 || setegid(getgid()) != 0)) {
+    if (switched_ && (seteuid(0) != 0 || setegid(getgid()) != 0)) {
         abort();
     }
 }
@@ -182,8 +182,8 @@ Status InitLogin::check() const {
                                                     : Error{tidy_message(without_conninfo(message, conninfo_))};
 }
 
-InitLogin::InitLogin(std::string conninfo, AskPassword ask_password)
-    : conninfo_(std::move(conninfo)), ask_password_(std::move(ask_password)) {
+InitLogin::InitLogin(std::string conninfo, PasswordPrompter prompt_for_password)
+    : conninfo_(std::move(conninfo)), prompt_for_password_(std::move(prompt_for_password)) {
     const Options options = effective_options(conninfo_);
     servers_ = servers_in(options);
     own_database_ = value_of(options, "dbname");
@@ -220,13 +220,13 @@ Result<BlockingConnection> InitLogin::open(const ServerAddress &server) {
     // Try the local socket: packages create a superuser that has no password and logs in by peer authentication. Do so
     // after a wrong password, too, because PGPASSWORD may be meant for another user.
     const bool is_refused = tried.needs_password || find_sqlstate(tried.problem) == kNoPassword;
-    if (is_refused && password_.empty() && is_here(server.host)) {
+    if (is_refused && password_.empty() && is_tcp_host_of_this_machine(server.host)) {
         if (auto link = open_without_prompt({.host = DEFAULT_PGSOCKET_DIR, .port = server.port})) {
             return link;
         }
     }
     if (tried.needs_password && password_.empty()) {
-        auto password = ask_password_(PQuser(tried.connection.get()));
+        auto password = prompt_for_password_(PQuser(tried.connection.get()));
         if (!password) {
             return Error{.message = password.error().message, .sqlstate = kNoPassword};
         }
@@ -273,7 +273,7 @@ Result<ServerInfo> inspect_server(const BlockingConnection &link) {
                     .instance = row[kCluster] + " " + row[kInstance],
                     .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
                     .in_recovery = row[kInRecovery] == "t",
-                    .is_here = row[kIsHere] == "t",
+                    .is_on_this_machine = row[kIsOnThisMachine] == "t",
                     .login_is_superuser = row[kBySuperuser] == "t",
                     .data_directory = row[kDataDirectory],
                     .listen_addresses = row[kListenAddresses],
@@ -284,9 +284,9 @@ Result<ServerInfo> inspect_server(const BlockingConnection &link) {
     for (std::string_view rest = row[kSocketDirectories]; !rest.empty();) {
         info.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
     }
-    if (info.is_here && info.login_is_superuser) { // only a superuser may read pg_hba_file_rules
+    if (info.is_on_this_machine && info.login_is_superuser) { // only a superuser may read pg_hba_file_rules
         const auto rules = link.query(kSocketRulesQuery);
-        info.sockets_for_all = rules && rules->front().front() == "t";
+        info.socket_admits_all_users = rules && rules->front().front() == "t";
     }
     for (const std::vector<std::string> &replica : *replicas) {
         info.replicas.push_back({.host = replica[0], .name = replica[1]});
@@ -321,7 +321,7 @@ std::optional<std::string> hba_advice(const ServerAddress &server, const std::st
     if (reason.find("client certificate") != std::string::npos) {
         return "the server requires a client certificate: set backend_ssl_cert and backend_ssl_key";
     }
-    const std::string address = own_address_towards(server.host, server.port);
+    const std::string address = local_address_for(server.host, server.port);
     const std::string network =
         address.empty() ? "ADDRESS/32" : address + (address.find(':') == std::string::npos ? "/32" : "/128");
     return fmt::format("add this line at the top of the server's pg_hba.conf (it also admits pgbalancer's clients), "

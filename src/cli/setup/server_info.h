@@ -28,10 +28,10 @@ class ScopedAccount {
     ScopedAccount &operator=(const ScopedAccount &) = delete;
 
     // Whether the process now acts as that account. Only root can switch accounts.
-    explicit operator bool() const { return borrowed_; }
+    explicit operator bool() const { return switched_; }
 
   private:
-    bool borrowed_ = false;
+    bool switched_ = false;
 };
 
 // The login that the user gives `pgbalancer init`: a connection string, completed as psql would complete it from PG…
@@ -39,9 +39,9 @@ class ScopedAccount {
 class InitLogin {
   public:
     // Prompts for the password of that user. Returns an error if prompting is not possible.
-    using AskPassword = std::function<Result<SecretText>(const std::string &user)>;
+    using PasswordPrompter = std::function<Result<SecretText>(const std::string &user)>;
 
-    InitLogin(std::string conninfo, AskPassword ask_password);
+    InitLogin(std::string conninfo, PasswordPrompter prompt_for_password);
 
     // Checks the syntax of the connection string.
     Status check() const;
@@ -61,7 +61,7 @@ class InitLogin {
     Result<BlockingConnection> finish(const ServerAddress &server, LoginAttempt tried);
 
     std::string conninfo_;
-    AskPassword ask_password_;
+    PasswordPrompter prompt_for_password_;
     std::vector<ServerAddress> servers_;
     std::vector<ConninfoOption> tls_;
     std::string user_; // empty means libpq's default
@@ -82,14 +82,14 @@ struct ServerInfo {
     std::string instance;  // unique per server: system identifier, start time and port
     uint32_t timeline = 0; // primaries only; of two primaries, the higher timeline is the newer
     bool in_recovery = false;
-    bool is_here = false; // the server runs on this machine
+    bool is_on_this_machine = false; // the server runs on this machine
     bool login_is_superuser = false;
     std::string data_directory; // empty if the login may not see it
     std::string listen_addresses;
     std::vector<std::string> socket_directories;
-    bool sockets_for_all = false; // the local socket admits all users with a password, also for replication
-    ServerAddress source;         // a standby's upstream server; the host is empty if there is none
-    std::string application_name; // a standby's name on its upstream server
+    bool socket_admits_all_users = false; // the local socket admits all users with a password, also for replication
+    ServerAddress source;                 // a standby's upstream server; the host is empty if there is none
+    std::string application_name;         // a standby's name on its upstream server
     std::vector<ReplicaRow> replicas;
 };
 

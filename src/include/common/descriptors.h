@@ -58,13 +58,13 @@ std::optional<UniqueFd> take_descriptor(int socket);
 // The directory's path may have any length, but the socket's file name must be short.
 
 // Replaces a leftover socket file at `path`.
-Result<UniqueFd> listen_privately(const std::string &path, int backlog);
-Result<UniqueFd> connect_privately(const std::string &path);
+Result<UniqueFd> listen_private_socket(const std::string &path, int backlog);
+Result<UniqueFd> connect_private_socket(const std::string &path);
 // Returns true if the process at the other end runs as this account or as root.
-bool is_peer_own_account(int fd);
+bool is_peer_same_user_or_root(int fd);
 // Accepts the next connection. The result is empty if none is waiting, or if another account connected; in the second
 // case `refused` is set.
-UniqueFd accept_privately(int listener, bool &refused);
+UniqueFd accept_private_socket(int listener, bool &refused);
 
 // ---- Wakeups ----
 // A wakeup is an eventfd with which one process wakes the event loop of another. It is created before both are forked.

@@ -29,7 +29,7 @@ struct EditedFile {
     SecretText text; // UTF-8, with lines ending in \n or \r\n; may contain passwords
     mode_t mode = 0; // permission bits
     uid_t owner = 0;
-    bool has_mark = false; // the file starts with a byte-order mark, which `text` omits
+    bool has_byte_order_mark = false; // the file starts with a byte-order mark, which `text` omits
 };
 
 // The error message gives the reason, without the path.

@@ -117,6 +117,6 @@ inline bool is_valid_utf8(std::string_view text) { return valid_utf8(text) == te
 
 // Appends the beginning of `text` to `out`, escaped for a JSON string, without quotes. Stops after about `max_bytes`
 // of output, and appends nothing if `max_bytes` is 0. Returns the number of bytes of `text` consumed.
-size_t append_json_text(std::string &out, std::string_view text, size_t most);
+size_t append_json_text(std::string &out, std::string_view text, size_t max_bytes);
 
 } // namespace pgbalancer

@@ -96,7 +96,7 @@ bool is_own_name(std::string_view host);
 
 // Returns the local address that a connection to `host` would use, or an empty string if there is none. Sends no packet
 // to the host, but may look up its name.
-std::string own_address_towards(const std::string &host, uint16_t port);
+std::string local_address_for(const std::string &host, uint16_t port);
 
 // ---- Listening TCP sockets, close-on-exec and non-blocking ----
 

@@ -52,7 +52,7 @@ class SecretText {
     std::vector<char, WipingAllocator<char>> bytes_;
 };
 
-// 32 bytes: a SHA-256 digest or a SCRAM key. Wiped on destruction; compare with same_bytes() only.
+// 32 bytes: a SHA-256 digest or a SCRAM key. Wiped on destruction; compare with constant_time_equal() only.
 struct Key {
     static constexpr size_t kSize = 32;
     std::array<unsigned char, kSize> bytes{};
@@ -67,8 +67,8 @@ struct Key {
 Key operator^(const Key &a, const Key &b);
 
 // Compares in a time that depends only on the sizes. Returns false if the sizes differ.
-bool same_bytes(std::string_view a, std::string_view b);
-inline bool same_bytes(const Key &a, const Key &b) { return same_bytes(a.view(), b.view()); }
+bool constant_time_equal(std::string_view a, std::string_view b);
+inline bool constant_time_equal(const Key &a, const Key &b) { return constant_time_equal(a.view(), b.view()); }
 
 Key sha256(std::string_view data);
 // Computes the HMAC of the concatenated parts.

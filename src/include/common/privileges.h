@@ -19,12 +19,12 @@ namespace pgbalancer {
 bool may_set_addresses();
 // Drops both network rights, for this process and the programs that it starts (programs run as root regain them).
 void drop_network_capabilities();
-// Drops the other rights that become_account() kept: reading any file and binding any port. Does nothing for root.
+// Drops the other rights that switch_user() kept: reading any file and binding any port. Does nothing for root.
 void drop_file_capabilities();
 
 // Switches permanently from root to an account and its groups. With `network`, the network rights are kept, also for
 // programs that this process starts.
-Status become_account(uid_t user, gid_t group, bool network);
+Status switch_user(uid_t user, gid_t group, bool network);
 
 // While this object exists, the process can read files that only root may read. Has no effect without that capability.
 class ReadCapability {
@@ -48,7 +48,7 @@ Result<EditedFile> read_private_key(const std::string &path);
 
 // For a library that opens the file itself: returns `path`, or the path of a readable copy. Valid until the key
 // changes.
-std::string private_key_name(const std::string &path);
+std::string readable_key_path(const std::string &path);
 
 // Serialises the keys that only root may read, without zero bytes. load_root_keys() loads them in another process.
 std::string root_keys_text();

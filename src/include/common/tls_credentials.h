@@ -18,7 +18,7 @@ namespace pgbalancer {
 using TlsContext = CHandle<SSL_CTX, SSL_CTX_free>;
 
 // Returns OpenSSL's message for its last error in this thread, and clears the error queue.
-std::string tls_problem();
+std::string last_tls_error();
 
 // Creates a context for TLS 1.2 and later, without renegotiation or compression.
 Result<TlsContext> make_tls_context();
@@ -27,7 +27,7 @@ struct TlsIdentity {
     const std::string &certificate; // paths; the certificate's file may hold its chain, too
     const std::string &key;
     std::string_view passphrase = {}; // for the key; empty if there is none
-    bool secret_key = false;          // refuse a key that others can read, as PostgreSQL does
+    bool check_permissions = false;   // refuse a key that others can read, as PostgreSQL does
 };
 // Loads the certificate, its chain and the private key into `context`.
 Status use_identity(SSL_CTX &context, const TlsIdentity &identity);
@@ -36,8 +36,8 @@ Status use_identity(SSL_CTX &context, const TlsIdentity &identity);
 // they add the reason to `errors` and take that part from `former`, the current context (which may be null).
 // Certificate and key count as one part. Returns false if `context` ends up without a certificate.
 
-bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
-                            std::vector<std::string> &errors);
+bool use_identity_or_previous(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
+                              std::vector<std::string> &errors);
 
 // Trusts certificates that are signed by `authorities` and not listed in `revoked` (a path, or empty). The caller sets
 // the verification mode with SSL_CTX_set_verify(). Returns false if `context` ends up without an authority.

@@ -78,7 +78,7 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
 std::vector<std::string> changes_needing_restart(const Config &running, const Config &next);
 
 // `running` with every reloadable parameter taken from `next`: what is in force after the reload.
-Config reloadable_part(const Config &running, const Config &next);
+Config config_after_reload(const Config &running, const Config &next);
 
 // --- Descriptions of the parameters ---
 

@@ -36,7 +36,7 @@ ShellCommand expand_command(std::string_view command, const CommandNodes &nodes,
 std::string values_for_log(const ShellCommand &command);
 
 // Returns the last percentage ("NN%") in a program's progress line, or -1 if the line has none.
-int percent_in(std::string_view line);
+int parse_percent(std::string_view line);
 
 // ---- Environment variables ----
 
@@ -59,7 +59,7 @@ EnvironmentVariables command_environment(const Config &config, const CommandSubj
 ServerAddress replication_address(const BackendConfig &server);
 
 // Returns true if the command runs pgbalancer-server, which learns the node from variables instead of placeholders.
-bool names_server_command(const std::string &command);
+bool runs_server_command(const std::string &command);
 
 // Returns true if `conninfo` may be copied to another server. Returns false if it is empty or malformed, or holds the
 // password of cluster_admin_user.

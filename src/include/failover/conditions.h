@@ -66,7 +66,7 @@ struct QueryScope {
 std::string conditions_query(const BackendConfig &server, QueryScope scope);
 Answers read_answers(std::span<const std::vector<std::string>> rows);
 // The role that the server had when it answered.
-NodeRole role_in(const Answers &answers);
+NodeRole reported_role(const Answers &answers);
 
 // Returns true if the server is a standby without primary_conninfo, which therefore reads only the archive.
 bool has_no_source(const Answers &answers);

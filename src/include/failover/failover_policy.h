@@ -21,8 +21,8 @@ struct FailoverSettings {
 
 enum class PrimaryCondition : uint8_t {
     present,
-    down,       // the server does not answer, is quarantined, or is a standby after an interrupted switchover
-    waited_for, // the server answers, but is starting up or is now a standby
+    down,      // the server does not answer, is quarantined, or is a standby after an interrupted switchover
+    not_ready, // the server answers, but is starting up or is now a standby
     // No standby may be promoted: an operator has taken the primary out of use, or its flags forbid a failover, or the
     // server answers without showing its role.
     no_failover,
@@ -35,7 +35,7 @@ struct PrimaryView {
     int answering = 0;    // number of nodes that are up or quarantined, in any role
 };
 
-struct PrimaryPast {
+struct PrimaryRecord {
     int primary = -1; // index of the node that takes writes, -1 = none
     int former = -1;  // index of the previous primary; -1 if there was none since the start
     // A switchover was interrupted. If the former primary is now a standby, only a failover will promote a node.
@@ -44,15 +44,15 @@ struct PrimaryPast {
 
 // `backends` has an entry for each of `nodes`.
 PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,
-                         const PrimaryPast &past);
+                         const PrimaryRecord &past);
 
 // Tracks how long the primary has been missing. Call check() after every change, and at the time that it returns.
 class PrimaryWatch {
   public:
     // Returns when a failover is due; a time up to `now` means at once. Returns nullopt if this state needs no
     // failover.
-    std::optional<std::chrono::nanoseconds> look(const PrimaryView &view, std::chrono::nanoseconds now,
-                                                 const FailoverSettings &settings);
+    std::optional<std::chrono::nanoseconds> check(const PrimaryView &view, std::chrono::nanoseconds now,
+                                                  const FailoverSettings &settings);
     // Records a failed failover. The delay before a retry doubles each time, from 1 s up to 1 min. The delay is reset
     // when one more node answers, because the failover may have lacked that node.
     void failed(std::chrono::nanoseconds now);

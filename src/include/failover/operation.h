@@ -34,7 +34,7 @@ std::string conditions_text(const RestartConditions &conditions);
 // The options of a restart request.
 struct RestartOptions {
     RestartConditions conditions = {};
-    std::chrono::milliseconds patience{0}; // time within which the server must accept connections again
+    std::chrono::milliseconds timeout{0}; // time within which the server must accept connections again
 };
 
 struct OperationContext {

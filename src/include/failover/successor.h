@@ -60,7 +60,7 @@ struct SuccessionRules {
     uint32_t timeline = 0;          // the latest timeline seen on a primary of the cluster
     uint64_t primary_lsn = 0;       // the primary's WAL position at its last sample; 0 if unknown
     uint32_t num_sync = 0;          // every acknowledged commit is on at least this many synchronous standbys
-    SynchronousDoubt doubt = SynchronousDoubt::none;
+    SynchronousWarning doubt = SynchronousWarning::none;
     uint64_t require_lag_below = 0; // maximum bytes of WAL that the successor may lack; 0 means no limit
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
     bool is_switchover = false;     // a switchover: the successor receives all WAL before it is promoted

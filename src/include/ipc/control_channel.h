@@ -58,15 +58,15 @@ enum class ControlType : uint16_t {
     tls_client = 50,      // TlsClientBody and the socket of a client that is about to start TLS, and cannot move later
     client = 51,          // no body; the socket of a client that has just connected
     // between the supervisor and the watchdog process; texts come in a sealed memfd
-    agreed = 56,        // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed_state.h)
-    in_force = 57,      // InForceBody, supervisor → watchdog: sent when either of its revisions has changed
-    propose = 58,       // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
-    proposed = 59,      // ProposedBody: watchdog → supervisor
-    ask_leader = 60,    // PeerRequestBody and an optional text: a request on its way to the leader's supervisor
-    leader_answer = 61, // PeerAnswerBody and an optional text: the reply to ask_leader
-    // DistantCancelBody: a cancel request whose key matches no session of this instance. It travels worker → supervisor
+    agreed = 56,         // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed_state.h)
+    in_force = 57,       // AppliedRevisionBody, supervisor → watchdog: sent when either of its revisions has changed
+    propose = 58,        // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
+    proposed = 59,       // ProposedBody: watchdog → supervisor
+    leader_request = 60, // PeerRequestBody and an optional text: a request on its way to the leader's supervisor
+    leader_answer = 61,  // PeerAnswerBody and an optional text: the reply to leader_request
+    // RemoteCancelBody: a cancel request whose key matches no session of this instance. It travels worker → supervisor
     // → watchdog → each peer's watchdog → that peer's supervisor.
-    distant_cancel = 62,
+    remote_cancel = 62,
     leave = 63, // no body, supervisor → watchdog: leave the cluster for an orderly shutdown, then exit
 };
 
@@ -173,7 +173,7 @@ enum class RequestKind : uint16_t {
     unschedule, // uses schedule
     show_schedules,
     // In the next two requests, `node` is the number of a pgbalancer. The leader's watchdog process answers them, so
-    // the supervisor forwards them with ask_leader even if it is the leader.
+    // the supervisor forwards them with leader_request even if it is the leader.
     transfer_lead, // makes that pgbalancer the leader; -1 = any other
     // Removes a pgbalancer that will not return, so that the majority is counted without it. force does so even if too
     // many are gone for a majority to agree.
@@ -200,7 +200,7 @@ struct RequestBody {
     // For restart: checked when the restart begins. If a condition does not hold, the operation fails and names it.
     RestartConditions conditions = {};
     uint64_t schedule = 0; // unschedule: Schedule::id. show_operations: Operation::id, to get only its outcome
-    bool patient = false;  // detach: answer only when the node is detached, however long that takes
+    bool wait_until_detached = false; // detach: answer only when the node is detached, however long that takes
 };
 
 enum class AnswerCode : uint16_t {
@@ -231,7 +231,7 @@ struct AgreedBody {
     bool leads; // this instance is the leader, and knows everything that was agreed before
 };
 
-struct InForceBody {
+struct AppliedRevisionBody {
     uint64_t revision; // the revision of the agreed state that this instance has applied
     uint64_t complied; // the latest revision whose hold all local workers comply with
 };
@@ -266,7 +266,7 @@ struct PeerAnswerBody {
     AnswerBody answer;
 };
 
-struct DistantCancelBody {
+struct RemoteCancelBody {
     uint32_t key_pid;
     uint32_t key_secret;
 };

@@ -50,7 +50,7 @@ std::vector<RequiredLogin> required_logins(const Config &config, const BackendCo
 struct LoginTestResult {
     LoginVerdict verdict = LoginVerdict::unknown;
     std::string reason = {};
-    bool is_silent = false; // the server accepts no logins now, so the failure is not specific to this login
+    bool accepts_no_logins = false; // the server accepts no logins now, so the failure is not specific to this login
 };
 // Classifies a failed login by libpq's error text.
 LoginTestResult classify_login_failure(std::string_view message, bool needs_password);

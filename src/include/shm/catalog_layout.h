@@ -150,7 +150,7 @@ class RoleMembers {
 
 class RoleMembersShm {
   public:
-    static constexpr size_t kMost = 1'000'000; // roles and direct memberships together
+    static constexpr size_t kMaxGrants = 1'000'000; // roles and direct memberships together
 
     // Does not initialize the entries, because pages that are never written take no memory.
     RoleMembersShm() : version_(0), count_(0) {}
@@ -169,7 +169,7 @@ class RoleMembersShm {
 
     std::atomic<uint64_t> version_; // odd during a write, as in SeqlockShm
     std::atomic<uint32_t> count_;
-    mutable RoleMembers::Grant grants_[kMost]; // read and written through std::atomic_ref
+    mutable RoleMembers::Grant grants_[kMaxGrants]; // read and written through std::atomic_ref
 };
 
 // The message for the log, the health report and refused clients when the memberships do not fit.

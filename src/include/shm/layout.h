@@ -453,14 +453,14 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<uint64_t> primary_lsn; // the primary's WAL position at the last check; kept after the primary is lost
     // An acknowledged commit is on at least this many of the standbys with NodeShm::synchronous; 0 = not known.
     std::atomic<uint32_t> num_sync;
-    std::atomic<SynchronousDoubt> synchronous_doubt;
+    std::atomic<SynchronousWarning> synchronous_warning;
     SeqlockShm<TimelineHistory> timelines;
     // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.
     std::atomic<int64_t> server_reload_us;
     // Raised by any worker after DDL in any database, also on temporary tables: prepared statements may have changed.
     alignas(kCacheLineBytes) std::atomic<uint64_t> ddl_generation;
     // Monotonic milliseconds until which the catalog queries' budget is spent; see SharedState::take_catalog_time().
-    std::atomic<int64_t> catalog_paid_ms;
+    std::atomic<int64_t> catalog_budget_used_until_ms;
     // The number of renewals so far, and a ring of the latest: renewal n is in entry n % kRenewals. Written by any
     // process with `mutex` held; the entry is written before the count.
     std::atomic<uint64_t> renewals;

@@ -38,10 +38,10 @@ constexpr std::string_view name_of(NodeRole role) {
 // Returns "db1:5432", "[::1]:5432" or, for a socket directory, "/run/postgresql:5432".
 inline std::string address_of(const NodeSnapshot &node) { return host_and_port(node.hostname.view(), node.port); }
 
-constexpr std::string_view warning_of(SynchronousDoubt doubt) {
+constexpr std::string_view warning_of(SynchronousWarning doubt) {
     switch (doubt) {
-    case SynchronousDoubt::none: break;
-    case SynchronousDoubt::unknown_standbys:
+    case SynchronousWarning::none: break;
+    case SynchronousWarning::unknown_standbys:
         return "a failover may lose acknowledged commits: the application_name of a synchronous standby matches no "
                "backend_application_nameN";
     }

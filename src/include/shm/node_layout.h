@@ -151,7 +151,7 @@ struct NodePosition {
     FixedText<16> replication_sync_state = {};
     // Digest of settings that affect a read's result (health/settings_comparison.h); valid in any epoch. 0 = not known.
     uint64_t settings_digest = 0;
-    int64_t settings_asked_us = 0; // monotonic time, taken before the server was asked for those settings
+    int64_t settings_queried_us = 0; // monotonic time, taken before the server was asked for those settings
 
     bool operator==(const NodePosition &) const = default;
 };
@@ -225,9 +225,9 @@ struct LoginResult {
 // Whether a server accepts each of pgbalancer's own logins, tested with new connections.
 struct NodeLogins {
     std::array<LoginResult, kLoginPurposes.size()> results;
-    // When `standing` was read, through the login for operations; 0 = never.
+    // When `server_status` was read, through the login for operations; 0 = never.
     int64_t status_monotonic_us = 0;
-    ServerStatus standing;
+    ServerStatus server_status;
 
     LoginResult &of(LoginPurpose purpose) { return results[static_cast<size_t>(purpose)]; }
     const LoginResult &of(LoginPurpose purpose) const { return results[static_cast<size_t>(purpose)]; }
@@ -259,7 +259,7 @@ struct alignas(kCacheLineBytes) NodeShm {
 };
 
 // Why an acknowledged commit may exist on no node except the primary, although replication is synchronous.
-enum class SynchronousDoubt : uint8_t {
+enum class SynchronousWarning : uint8_t {
     none,
     unknown_standbys, // enough synchronous standbys to acknowledge a commit match no node's application name
 };

@@ -14,7 +14,7 @@
 
 namespace pgbalancer {
 
-inline bool is_lent(ConnectionState state) {
+inline bool is_leased(ConnectionState state) {
     return state == ConnectionState::active || state == ConnectionState::pinned;
 }
 

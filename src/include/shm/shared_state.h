@@ -109,10 +109,12 @@ class SharedState {
     bool is_synchronous(int index) const { return node(index).synchronous.load(std::memory_order_relaxed); }
     void note_num_sync(uint32_t number) { segment().num_sync.store(number, std::memory_order_relaxed); }
     uint32_t num_sync() const { return segment().num_sync.load(std::memory_order_relaxed); }
-    void note_synchronous_doubt(SynchronousDoubt doubt) {
-        segment().synchronous_doubt.store(doubt, std::memory_order_relaxed);
+    void note_synchronous_warning(SynchronousWarning doubt) {
+        segment().synchronous_warning.store(doubt, std::memory_order_relaxed);
     }
-    SynchronousDoubt synchronous_doubt() const { return segment().synchronous_doubt.load(std::memory_order_relaxed); }
+    SynchronousWarning synchronous_warning() const {
+        return segment().synchronous_warning.load(std::memory_order_relaxed);
+    }
 
     // -- Workers and their server connections.
     WorkerShm &worker(int index) const { return table<WorkerShm>(layout_.workers)[index]; }
@@ -143,16 +145,16 @@ class SharedState {
     // Whether any worker has, or may have, a server connection to this node.
     bool is_connected(int node) const;
     // Frees this index for another node: clears its data and counters, and removes it from past events and operations.
-    void vacate_node(int index);
+    void free_node_index(int index);
 
     // -- Holding sessions. The supervisor sets the reasons for which transactions may not begin. Each worker reports
     // the hold that it complies with (WorkerShm::held).
     uint64_t hold() const { return segment().hold.load(std::memory_order_acquire); }
     void set_hold(HoldReason reason, bool on);
     // Whether all running workers comply with the current hold, including the peers' workers if this instance leads.
-    bool all_held() const { return workers_held() && all_comply(); }
+    bool all_held() const { return workers_held() && peers_comply(); }
     bool workers_held() const;
-    bool all_comply() const {
+    bool peers_comply() const {
         const uint64_t wanted = watchdog().hold_revision.load(std::memory_order_acquire);
         return wanted == 0 || watchdog().complied_revision.load(std::memory_order_acquire) >= wanted;
     }

@@ -188,7 +188,7 @@ struct Classification {
     std::vector<std::string> dropped;   // named by DROP … IF EXISTS; they may be temporary or may not exist
     // Those `temporary` tables that are dropped at commit and use no user-defined function, type or relation.
     std::vector<std::string> transient;
-    bool lasting_temporary = false; // some statement has kPinTempObject without creating a `transient` table
+    bool has_lasting_temporary = false; // some statement has kPinTempObject without creating a `transient` table
     DdlScope ddl_scope = DdlScope::none;
     bool temporary_code = false; // creates a temporary view, or a temporary table that calls a user's function
     // The text may read or change tables that its names do not lead to: EXECUTE, TRUNCATE … CASCADE, query_to_xml().

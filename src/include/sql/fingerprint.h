@@ -29,7 +29,7 @@ struct LexRules {
     // If false, a backslash also starts an escape in an ordinary '…' string.
     bool standard_conforming_strings = true;
     // False for client encodings whose multibyte characters contain ASCII bytes (see encoding_embeds_ascii()).
-    bool ascii_is_ascii = true;
+    bool ascii_safe_encoding = true;
     bool operator==(const LexRules &) const = default;
 };
 

@@ -27,7 +27,7 @@ std::optional<SettingCommand> read_setting_command(std::string_view sql);
 std::string_view hinted_ticket(std::string_view sql);
 
 // Whether pgbalancer, not a server, handles this setting or SHOW item. `name` must be in lower case.
-inline bool concerns_pooler(std::string_view name) { return name.starts_with("pgbalancer.") || name == "pool_ticket"; }
+inline bool is_pooler_item(std::string_view name) { return name.starts_with("pgbalancer.") || name == "pool_ticket"; }
 
 // SELECT pg_cancel_backend(pid) or SELECT pg_terminate_backend(pid), with a constant or with $1.
 struct BackendSignal {

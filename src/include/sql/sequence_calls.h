@@ -14,18 +14,18 @@
 
 namespace pgbalancer {
 
-struct SequenceNumber {
+struct SequenceValue {
     uint32_t sequence; // the sequence's OID in pg_class
     int64_t value;     // currval()
 };
 
-struct SequenceNumbers {
+struct SequenceValueSet {
     std::optional<int64_t> last; // lastval()
-    std::vector<SequenceNumber> current;
+    std::vector<SequenceValue> current;
 
     bool empty() const { return !last && current.empty(); }
     // Merges in values that were obtained later than the present ones.
-    void add(SequenceNumbers newer);
+    void add(SequenceValueSet newer);
     // Forgets the values of these sequences and lastval(), because the sequences have been advanced again.
     void drop(const std::vector<uint32_t> &sequences);
 };
@@ -37,7 +37,7 @@ enum class CallTime : uint8_t {
 
 // Returns the text with the calls replaced by known values. Each replacement has the same type and column name as the
 // call. Returns "" if there is nothing to replace.
-std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceNumbers &numbers,
+std::string with_sequence_values(std::string_view sql, LexRules rules, const SequenceValueSet &values,
                                  CallTime when = CallTime::at_once);
 
 // Which of currval() and lastval() a text may call, judged by whether these names occur anywhere in it.

@@ -22,7 +22,7 @@
 namespace pgbalancer {
 
 class CatalogFacts;
-class KnownTexts;
+class RecentTexts;
 
 // A Classification and what one database's catalog adds to it.
 class CachedStatement {
@@ -36,7 +36,7 @@ class CachedStatement {
     // A value that the caller has derived from the effects, cached as long as they are. `rules` identifies the caller's
     // rule set. verdict() returns 0 if nothing is cached for these facts and rules.
     uint32_t verdict(const CatalogFacts &facts, uint32_t rules);
-    void keep_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict);
+    void cache_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict);
 
     CachedStatement(const CachedStatement &) = delete;
     CachedStatement &operator=(const CachedStatement &) = delete;
@@ -123,7 +123,7 @@ class StatementCache {
     using Entries = std::unordered_map<Fingerprint, Entry, LowBits>;
     void insert(const Fingerprint &key, const StatementRef &statement);
 
-    std::unique_ptr<KnownTexts> known_texts_;
+    std::unique_ptr<RecentTexts> recent_texts_;
     FingerprintKey key_;
     size_t capacity_;
     Entries entries_;
@@ -136,8 +136,8 @@ class StatementCache {
 //
 // Applications repeat the same few texts, unchanged or with another integer key. Comparing with a remembered text costs
 // a tenth of computing a fingerprint. The result is the same statement, because a fingerprint ignores the values of
-// integers. The size is bounded; each StatementCache has one KnownTexts.
-class KnownTexts {
+// integers. The size is bounded; each StatementCache has one RecentTexts.
+class RecentTexts {
   public:
     // Returns null if the text is not known; then pass `digest` to keep(). A result is valid until the next keep().
     const StatementRef *find(std::string_view sql, LexRules rules, uint32_t &digest) const;

@@ -28,7 +28,7 @@ inline constexpr std::chrono::seconds kAddressRetry{1};
 
 // Returns true if this instance must undo what it did as the leader. A slightly late renewal of the lease is tolerated,
 // because no other machine takes the address until more than kAddressLifetime after the lease ends.
-inline bool is_lead_over(int64_t now_us, int64_t leads_until_us) {
+inline bool is_leadership_over(int64_t now_us, int64_t leads_until_us) {
     constexpr std::chrono::microseconds kLateRenewal = std::chrono::seconds(1);
     return leads_until_us == 0 || now_us >= leads_until_us + kLateRenewal.count();
 }
@@ -47,7 +47,7 @@ enum class AddressStep : uint8_t { none, take, refresh, drop };
 
 // Returns the next step for the address. Must be called several times within kAddressRefresh.
 inline AddressStep decide_address(const AddressView &view) {
-    if (!view.serving || is_lead_over(view.now_us, view.leads_until_us)) {
+    if (!view.serving || is_leadership_over(view.now_us, view.leads_until_us)) {
         return view.here ? AddressStep::drop : AddressStep::none;
     }
     if (view.now_us >= view.leads_until_us) {

@@ -52,14 +52,14 @@ constexpr std::chrono::microseconds kUnfit = 60s;
 
 // ---- HeldAddress ----
 
-std::optional<PeerAddress> virtual_address_in(const Config &config) {
+std::optional<PeerAddress> configured_virtual_address(const Config &config) {
     const bool witness = std::ranges::any_of(
         config.peers, [&](const PeerConfig &peer) { return peer.id == config.pgbalancer_node_id && peer.witness; });
     return config.use_watchdog && !witness ? PeerAddress::from_text(config.delegate_ip) : std::nullopt;
 }
 
 Status check_virtual_address(const Config &config) {
-    const auto address = virtual_address_in(config);
+    const auto address = configured_virtual_address(config);
     if (!address || !config.if_up_cmd.empty()) {
         return Ok{};
     }
@@ -202,8 +202,8 @@ void HeldAddress::fail(const std::string &why) {
 namespace {
 
 // Time limits for the commands that handle the address, and for the escalation commands.
-constexpr auto kAddressLimit = 10s;
-constexpr auto kOtherLimit = 60s;
+constexpr auto kAddressCommandTimeout = 10s;
+constexpr auto kEscalationCommandTimeout = 60s;
 constexpr int kTurnMs = 100;
 
 // The body of the helper process. `dismissal` closes on dismissal. run() returns 0 unless adding or removing the
@@ -223,7 +223,7 @@ class LeaderCommandRunner {
             good = remove_address() && good;
         }
         if (gained) {
-            run("wd_de_escalation_command", commands_.lost, kOtherLimit, true);
+            run("wd_de_escalation_command", commands_.lost, kEscalationCommandTimeout, true);
         }
         return good ? 0 : 1;
     }
@@ -231,7 +231,7 @@ class LeaderCommandRunner {
   private:
     bool must_stop(int wait_ms = 0) const {
         return is_dismissed(dismissal_, wait_ms) ||
-               is_lead_over(monotonic_now_us(), watchdog_.leads_until_us.load(std::memory_order_acquire));
+               is_leadership_over(monotonic_now_us(), watchdog_.leads_until_us.load(std::memory_order_acquire));
     }
 
     // Runs one command. Returns true if it succeeded, or if `text` is empty.
@@ -275,7 +275,7 @@ class LeaderCommandRunner {
                    commands_.marker_file, strerror(errno));
             return false;
         }
-        if (!left && !run("if_up_cmd", commands_.add_address, kAddressLimit, false)) {
+        if (!left && !run("if_up_cmd", commands_.add_address, kAddressCommandTimeout, false)) {
             return false;
         }
         watchdog_.address_here.store(true, std::memory_order_release);
@@ -294,7 +294,8 @@ class LeaderCommandRunner {
         if (const auto address = PeerAddress::from_text(commands_.address)) {
             end_connections(*address);
         }
-        const bool removed = run("if_down_cmd", commands_.remove_address, kAddressLimit, true) || device() == 0;
+        const bool removed =
+            run("if_down_cmd", commands_.remove_address, kAddressCommandTimeout, true) || device() == 0;
         if (removed) {
             unlink(commands_.marker_file.c_str());
             watchdog_.address_here.store(false, std::memory_order_release);
@@ -304,8 +305,8 @@ class LeaderCommandRunner {
     }
 
     void serve() {
-        run("arping_cmd", commands_.announce_address, kAddressLimit, false);
-        run("wd_escalation_command", commands_.gained, kOtherLimit, false);
+        run("arping_cmd", commands_.announce_address, kAddressCommandTimeout, false);
+        run("wd_escalation_command", commands_.gained, kEscalationCommandTimeout, false);
         while (!must_stop(kTurnMs)) {
         }
     }
@@ -332,7 +333,7 @@ LeaderCommands LeaderCommands::from(const Config &config) {
 // ---- VirtualAddress ----
 
 VirtualAddress::VirtualAddress(Parts parts)
-    : parts_(parts), watchdog_(parts.shared.watchdog()), address_(virtual_address_in(parts.config)),
+    : parts_(parts), watchdog_(parts.shared.watchdog()), address_(configured_virtual_address(parts.config)),
       trusted_(parts.title, parts.watch, watchdog_), commands_(parts.title, parts.watch) {}
 
 void VirtualAddress::begin() {
@@ -396,7 +397,7 @@ bool VirtualAddress::is_due(int64_t now_us) const {
         !address_ ||
         (by_command() ? now_us >= watchdog_.address_free_us.load(std::memory_order_acquire) : held_->is_here());
     const int64_t leads_until_us = watchdog_.leads_until_us.load(std::memory_order_acquire);
-    const bool leads = commands_.running() ? !is_lead_over(now_us, leads_until_us) : now_us < leads_until_us;
+    const bool leads = commands_.running() ? !is_leadership_over(now_us, leads_until_us) : now_us < leads_until_us;
     return may_have && leads && now_us < ends_us_;
 }
 

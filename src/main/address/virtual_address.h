@@ -66,7 +66,7 @@ class HeldAddress {
 // Returns an error for the operator if no device of this machine can take delegate_ip.
 Status check_virtual_address(const Config &config);
 // Returns the address that this instance takes as the leader; nullopt if none is configured or this is a witness.
-std::optional<PeerAddress> virtual_address_in(const Config &config);
+std::optional<PeerAddress> configured_virtual_address(const Config &config);
 
 // ---- The leader's commands ----
 // The operator's commands for a change of leadership: if_up_cmd, arping_cmd and wd_escalation_command when this

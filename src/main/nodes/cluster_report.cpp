@@ -36,7 +36,7 @@ std::string number_of(const SharedState &shared, int index) {
 // Returns a node's remark: why the node is not used, or a warning about a node that is in use.
 std::string remark_of(const SharedState &shared, int index, const NodeSnapshot &node) {
     std::string text(!node.is_used() || node.refuses_logins ? node.last_error.view()
-                     : index == shared.primary_node()       ? warning_of(shared.synchronous_doubt())
+                     : index == shared.primary_node()       ? warning_of(shared.synchronous_warning())
                                                             : "");
     NodeLogins logins;
     for (const std::string &remark :

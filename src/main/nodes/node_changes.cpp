@@ -48,7 +48,7 @@ void NodeTable::set_view(int index, NodeView view) {
     node.server = view;
     node.seen.outcome = ProbeOutcome::none;
     node.role_set_us = wall_now_us();
-    node.starting_since = node.steady_at = 0ns;
+    node.starting_since = node.probation_ends_at = 0ns;
 }
 
 void NodeTable::promote(int index, int former) {
@@ -74,7 +74,7 @@ void NodeTable::recovered(int index) {
     if (index < 0) {
         return;
     }
-    at(index).steady_at = 0ns;
+    at(index).probation_ends_at = 0ns;
     at(index).losses = 0;
     update_status();
 }
@@ -144,7 +144,7 @@ NodeAnswer NodeTable::attach(int index, bool force) {
         lineage_ = {
             .system_identifier = node.seen.system_identifier, .timeline = node.seen.timeline, .last_primary = index};
     }
-    node.steady_at = 0ns;
+    node.probation_ends_at = 0ns;
     node.losses = 0;
     update_status();
     return {.code = AnswerCode::done,
@@ -177,7 +177,7 @@ NodeAnswer NodeTable::detach(int index, std::chrono::seconds drain_timeout, bool
         node.drain_timeout = drain_timeout;
         node.at_once = force;
         node.draining_since = now;
-        node.drained_at = drain_timeout > 0s ? now + drain_timeout : 0ns;
+        node.drain_deadline = drain_timeout > 0s ? now + drain_timeout : 0ns;
         update_status();
     }
     return {.code = AnswerCode::done, .message = fmt::format("{} is {}", name, name_of(node.published.status))};
@@ -288,8 +288,8 @@ void NodeTable::adopt(int index, const SavedNode &agreed, std::vector<std::strin
         node.drain_timeout = agreed.drain_timeout;
         node.at_once = agreed.at_once;
         node.draining_since = clock_();
-        node.drained_at = agreed.drain_timeout > 0s ? node.draining_since + agreed.drain_timeout : 0ns;
-        node.steady_at = 0ns;
+        node.drain_deadline = agreed.drain_timeout > 0s ? node.draining_since + agreed.drain_timeout : 0ns;
+        node.probation_ends_at = 0ns;
     } else if (detached && agreed.at_once) {
         node.admin_state = AdminState::detached;
     }

@@ -13,13 +13,13 @@ bool is_foreign(const ClusterNode &node, const Lineage &lineage) {
            node.system_identifier != lineage.system_identifier;
 }
 
-bool says_primary(const ClusterNode &node) {
+bool reports_primary(const ClusterNode &node) {
     return node.exists && node.wanted && node.server.status == NodeStatus::up && node.server.role == NodeRole::primary;
 }
 
 // Returns true if this node, which is not the current primary, may become the primary.
-bool may_lead(const ClusterNode &node, const Lineage &lineage, bool was_primary) {
-    if (!says_primary(node) || is_foreign(node, lineage) || node.diverged) {
+bool qualifies_as_primary(const ClusterNode &node, const Lineage &lineage, bool was_primary) {
+    if (!reports_primary(node) || is_foreign(node, lineage) || node.diverged) {
         return false;
     }
     return node.timeline > lineage.timeline || lineage.timeline == 0 ||
@@ -61,16 +61,17 @@ NodeView decide_node(const NodeView &before, const NodeObservation &seen, const 
 int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int current, int always_primary) {
     const auto at = [nodes](int index) -> const ClusterNode & { return nodes[index]; };
     if (always_primary >= 0) {
-        return says_primary(at(always_primary)) ? always_primary : -1;
+        return reports_primary(at(always_primary)) ? always_primary : -1;
     }
-    if (current >= 0 && says_primary(at(current))) {
+    if (current >= 0 && reports_primary(at(current))) {
         return current;
     }
     const bool only_one = std::ranges::count_if(nodes, &ClusterNode::exists) == 1;
     int best = -1;
     for (int i = 0; i < static_cast<int>(nodes.size()); i++) {
         // A single node is always accepted, because there is no other server to compare its data with.
-        const bool eligible = only_one ? says_primary(at(i)) : may_lead(at(i), lineage, i == lineage.last_primary);
+        const bool eligible =
+            only_one ? reports_primary(at(i)) : qualifies_as_primary(at(i), lineage, i == lineage.last_primary);
         if (eligible && (best < 0 || at(i).timeline > at(best).timeline)) {
             best = i;
         }
@@ -93,13 +94,14 @@ uint64_t find_replacement_cluster(std::span<const ClusterNode> nodes, const Line
     return successor;
 }
 
-bool is_confirmed(const ClusterNode &standby, const Lineage &lineage, PrimaryKnown primary) {
+bool is_confirmed(const ClusterNode &standby, const Lineage &lineage, PrimaryReference primary) {
     if (standby.diverged || standby.verdict != HistoryVerdict::unknown) {
         return !standby.diverged && standby.verdict != HistoryVerdict::diverged;
     }
     // Without a verdict, compare timeline numbers. On timeline 1 that is proof, because a cluster has only one.
     const bool same = standby.timeline == lineage.timeline || standby.timeline == 0 || lineage.timeline == 0;
-    return same && (primary == PrimaryKnown::absent || (primary == PrimaryKnown::compared && lineage.timeline <= 1));
+    return same &&
+           (primary == PrimaryReference::absent || (primary == PrimaryReference::compared && lineage.timeline <= 1));
 }
 
 NodeFault find_fault(const ClusterNode &node, const Lineage &lineage, bool is_primary, bool following_late) {

@@ -63,13 +63,13 @@ int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, i
 uint64_t find_replacement_cluster(std::span<const ClusterNode> nodes, const Lineage &lineage);
 
 // What is known of the primary that a standby's history is compared with.
-enum class PrimaryKnown : uint8_t {
+enum class PrimaryReference : uint8_t {
     compared,      // the node answers as a primary
     absent,        // there is no primary, or it cannot be queried
     just_promoted, // the primary's new timeline is not known yet
 };
 // Whether a standby counts as being on the cluster's history.
-bool is_confirmed(const ClusterNode &standby, const Lineage &lineage, PrimaryKnown primary);
+bool is_confirmed(const ClusterNode &standby, const Lineage &lineage, PrimaryReference primary);
 
 // `following_late` means that a standby has had enough time to follow the primary to a newer timeline.
 NodeFault find_fault(const ClusterNode &node, const Lineage &lineage, bool is_primary, bool following_late);

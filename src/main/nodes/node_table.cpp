@@ -21,7 +21,7 @@ constexpr auto kNextCheck = 200ms; // interval of polling for an awaited health 
 
 NodeTable::NodeTable(SharedState &shared, const Config &config, const SavedNodes &saved, Clock clock)
     : shared_(shared), clock_(clock) {
-    place_nodes(config);
+    assign_node_slots(config);
     restore(saved);
     configure(config);
 }
@@ -42,11 +42,11 @@ int NodeTable::find_id(int id) const {
     return found == nodes_.end() ? -1 : static_cast<int>(found - nodes_.begin());
 }
 
-int NodeTable::nodes_left() const {
+int NodeTable::configured_node_count() const {
     return static_cast<int>(std::ranges::count_if(nodes_, [](const Node &node) { return !node.removed; }));
 }
 
-void NodeTable::place_nodes(const Config &config) {
+void NodeTable::assign_node_slots(const Config &config) {
     const int former_primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id;
     for (size_t i = 0; i < config.backends.size(); i++) {
         const BackendConfig &backend = config.backends[i];
@@ -54,7 +54,7 @@ void NodeTable::place_nodes(const Config &config) {
             nodes_.push_back(new_node(backend));
         } else if (nodes_[i].removed != backend.removed) {
             if (!backend.removed && address_of(nodes_[i].published) != address_of(new_node(backend).published)) {
-                shared_.vacate_node(static_cast<int>(i));
+                shared_.free_node_index(static_cast<int>(i));
                 former_primary_ = former_primary_ == static_cast<int>(i) ? -1 : former_primary_;
             }
             // The node was added again or removed. In both cases, forget what was known about it.
@@ -133,7 +133,7 @@ void NodeTable::configure(const Config &config) {
     auto_failback_ = config.auto_failback;
     max_probation_ = config.auto_failback_interval;
     always_primary_ = -1;
-    place_nodes(config);
+    assign_node_slots(config);
     if (config.backend_discovery.empty() || (leader_ >= 0 && at(leader_).removed)) {
         leader_ = -1;
     }
@@ -194,7 +194,7 @@ bool NodeTable::end_first_check() {
 NodeTraits NodeTable::traits_of(int index) const {
     const Node &node = at(index);
     return {.always_primary = index == always_primary_,
-            .only_node = nodes_left() == 1,
+            .only_node = configured_node_count() == 1,
             .starting_too_long = node.starting_since != 0ns && clock_() - node.starting_since >= startup_grace_};
 }
 
@@ -231,7 +231,7 @@ void NodeTable::on_standby_returned(Node &node) {
         return;
     }
     const auto wait = probation(node.losses, max_probation_);
-    node.steady_at = wait == 0ms ? 0ns : clock_() + wait;
+    node.probation_ends_at = wait == 0ms ? 0ns : clock_() + wait;
 }
 
 // ---- Deciding ----
@@ -245,13 +245,13 @@ StandbyHistory NodeTable::history_of(const Node &node) const {
 }
 
 std::vector<ClusterNode> NodeTable::members() const {
-    PrimaryKnown known = PrimaryKnown::absent;
+    PrimaryReference known = PrimaryReference::absent;
     if (primary_ >= 0) {
         const NodeObservation &seen = at(primary_).seen;
         if (seen.outcome == ProbeOutcome::answered && !seen.in_recovery) {
-            known = PrimaryKnown::compared;
+            known = PrimaryReference::compared;
         } else if (seen.outcome == ProbeOutcome::none && seen.in_recovery) {
-            known = PrimaryKnown::just_promoted;
+            known = PrimaryReference::just_promoted;
         }
     }
     std::vector<ClusterNode> members;
@@ -278,11 +278,11 @@ bool NodeTable::update_status() {
         node.server = decide_node(node.server, node.seen, traits_of(i));
         const bool drained = now - node.draining_since >= kMinDrain && shared_.leases(i).none();
         if (node.admin_state == AdminState::draining &&
-            (drained || (node.drained_at != 0ns && now >= node.drained_at))) {
+            (drained || (node.drain_deadline != 0ns && now >= node.drain_deadline))) {
             node.admin_state = AdminState::detached;
         }
-        if (now >= node.steady_at) {
-            node.steady_at = 0ns;
+        if (now >= node.probation_ends_at) {
+            node.probation_ends_at = 0ns;
         }
     }
     std::vector<ClusterNode> all = members();
@@ -350,7 +350,7 @@ void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::n
 }
 
 void NodeTable::choose_primary(std::span<const ClusterNode> all) {
-    const bool may_choose = first_check_over_ || named_primary() >= 0 || nodes_left() == 1;
+    const bool may_choose = first_check_over_ || named_primary() >= 0 || configured_node_count() == 1;
     const int choice = may_choose ? decide_primary(all, lineage_, primary_, named_primary()) : -1;
     if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
         primary_ = choice;
@@ -369,9 +369,10 @@ void NodeTable::choose_primary(std::span<const ClusterNode> all) {
     shared_.note_lineage(lineage_.system_identifier, lineage_.timeline, lineage_.last_primary);
 }
 
-bool NodeTable::has_rival_primary() const {
-    return primary_ >= 0 &&
-           std::ranges::any_of(nodes_, [](const Node &node) { return node.rival_since_us != 0 && !node.diverged; });
+bool NodeTable::has_second_primary() const {
+    return primary_ >= 0 && std::ranges::any_of(nodes_, [](const Node &node) {
+               return node.second_primary_since_us != 0 && !node.diverged;
+           });
 }
 
 // Marks second primaries as diverged: each of two primaries commits what the other lacks. But the current primary may
@@ -387,13 +388,14 @@ void NodeTable::find_diverged() {
         }
         if (i == primary_) {
             node.diverged = false;
-            node.rival_since_us = 0;
+            node.second_primary_since_us = 0;
         } else if (node.server.role == NodeRole::standby) {
-            node.rival_since_us = 0;
+            node.second_primary_since_us = 0;
             update_diverged(node);
         } else if (primary_ >= 0 && node.server.role == NodeRole::primary && !node.diverged && decides()) {
-            node.rival_since_us = node.rival_since_us == 0 ? node.seen.last_check_us : node.rival_since_us;
-            node.diverged = checked && present.last_check_us - present.last_duration_us > node.rival_since_us;
+            node.second_primary_since_us =
+                node.second_primary_since_us == 0 ? node.seen.last_check_us : node.second_primary_since_us;
+            node.diverged = checked && present.last_check_us - present.last_duration_us > node.second_primary_since_us;
             epoch_ += node.diverged ? 1 : 0; // a new epoch makes the supervisor save the state
         }
         if (node.server.role == NodeRole::primary) {
@@ -421,14 +423,14 @@ void NodeTable::update_diverged(Node &node) {
 // Called when there is no primary. Ends all probations if no standby is in use, so that a failover has a candidate.
 void NodeTable::end_probations() {
     const auto now = clock_();
-    const auto waits = [now](const Node &node) { return node.steady_at > now; };
+    const auto waits = [now](const Node &node) { return node.probation_ends_at > now; };
     const auto serves = [waits](const Node &node) {
         return !node.removed && node.admin_state == AdminState::in_service && node.server.status == NodeStatus::up &&
                node.server.role == NodeRole::standby && !waits(node);
     };
     if (std::ranges::none_of(nodes_, serves)) {
         for (Node &node : nodes_) {
-            node.steady_at = 0ns;
+            node.probation_ends_at = 0ns;
         }
     }
 }
@@ -455,7 +457,7 @@ NodeFault NodeTable::fault_of(int index, std::span<const ClusterNode> all, int p
         return NodeFault::starved;
     }
     const ClusterNode *present = primary < 0 ? nullptr : &all[primary];
-    return node.steady_at > now              ? NodeFault::unsteady
+    return node.probation_ends_at > now      ? NodeFault::unsteady
            : is_avoided(all[index], present) ? NodeFault::refuses_logins
                                              : NodeFault::none;
 }
@@ -479,7 +481,7 @@ std::optional<std::chrono::nanoseconds> NodeTable::next_check() const {
     const auto no_later_than = [&next](std::chrono::nanoseconds time) { next = std::min(next.value_or(time), time); };
     for (int i = 0; i < size(); i++) {
         const Node &node = at(i);
-        if (awaits_check(i) || (primary_ >= 0 && node.rival_since_us != 0 && !node.diverged)) {
+        if (awaits_check(i) || (primary_ >= 0 && node.second_primary_since_us != 0 && !node.diverged)) {
             no_later_than(clock_() + kNextCheck);
         }
         if (node.admin_state == AdminState::draining) {
@@ -488,8 +490,8 @@ std::optional<std::chrono::nanoseconds> NodeTable::next_check() const {
         if (node.server.status == NodeStatus::starting) {
             no_later_than(node.starting_since + startup_grace_);
         }
-        if (node.steady_at != 0ns) {
-            no_later_than(node.steady_at);
+        if (node.probation_ends_at != 0ns) {
+            no_later_than(node.probation_ends_at);
         }
         if (node.behind_since != 0ns && node.published.status == NodeStatus::up) {
             no_later_than(node.behind_since + kFollowGrace);

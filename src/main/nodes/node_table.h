@@ -74,7 +74,7 @@ class NodeTable {
     bool observe(int index);
     // Returns true if another node also claims to be a primary, and is not yet marked as diverged. Checking the current
     // primary soon shows whether both run as primaries.
-    bool has_rival_primary() const;
+    bool has_second_primary() const;
     // Called when every node has been checked, or has had enough time to answer. Until then no primary is chosen,
     // because a node that has not answered yet may have newer data. The exceptions are a single node, and a
     // named_primary().
@@ -159,9 +159,9 @@ class NodeTable {
         // The following times are monotonic. 0 means that the condition does not hold now.
         std::chrono::nanoseconds starting_since{0};
         std::chrono::nanoseconds up_since{0};
-        std::chrono::nanoseconds behind_since{0}; // the standby should receive WAL, but does not
-        std::chrono::nanoseconds steady_at{0};    // end of the probation of a node that was lost too often
-        std::chrono::nanoseconds drained_at{0};   // deadline of the drain; 0 = no limit
+        std::chrono::nanoseconds behind_since{0};      // the standby should receive WAL, but does not
+        std::chrono::nanoseconds probation_ends_at{0}; // end of the probation of a node that was lost too often
+        std::chrono::nanoseconds drain_deadline{0};    // deadline of the drain; 0 = no limit
         std::chrono::nanoseconds draining_since{0};
         bool removed = false;
         bool checked = false;
@@ -171,16 +171,16 @@ class NodeTable {
         int losses = 0; // losses in a row, each soon after the previous return
         // See ClusterNode::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
-        uint32_t diverged_timeline = 0; // the timeline on which the node was a second primary; 0 = not known
-        int64_t rival_since_us = 0;     // when the node was first seen as a second primary; 0 = it is not one
+        uint32_t diverged_timeline = 0;      // the timeline on which the node was a second primary; 0 = not known
+        int64_t second_primary_since_us = 0; // when the node was first seen as a second primary; 0 = it is not one
     };
 
     Node &at(int index) { return nodes_[index]; }
     const Node &at(int index) const { return nodes_[index]; }
     static std::string address_of(const NodeSnapshot &node);
     static Node new_node(const BackendConfig &backend);
-    int nodes_left() const;
-    void place_nodes(const Config &config);
+    int configured_node_count() const;
+    void assign_node_slots(const Config &config);
     void restore(const SavedNodes &saved);
     void adopt(int index, const SavedNode &agreed, std::vector<std::string> &changes);
     bool decides() const { return peer_role_ != PeerRole::follows; }

@@ -229,9 +229,9 @@ void restore_schedule(SharedState &shared, const Config &config, Schedule schedu
     shared.append_event(new_event(EventType::schedule, text));
 }
 
-int number_at(const SharedState &shared, int place) {
+int number_at(const SharedState &shared, int slot) {
     NodeSnapshot node;
-    return place >= 0 && place < shared.node_count() && shared.read_node(place, node) ? node.id : -1;
+    return slot >= 0 && slot < shared.node_count() && shared.read_node(slot, node) ? node.id : -1;
 }
 
 void map_state(JsonFields &fields, SavedState &state) {
@@ -406,14 +406,14 @@ void map_part(JsonFields &fields, std::string_view name, ClusterState &state) {
     }
 }
 
-NamedTexts parts_of(ClusterState state) {
+StateParts parts_of(ClusterState state) {
     Json nodes = Json::array();
     for (SavedNode &node : state.nodes.nodes) {
         JsonFields fields;
         map_agreed_node(fields, node);
         nodes.add(fields.object());
     }
-    NamedTexts parts{{"nodes", nodes.dump(JsonStyle::canonical)}};
+    StateParts parts{{"nodes", nodes.dump(JsonStyle::canonical)}};
     for (const char *name : kObjectParts) {
         JsonFields fields;
         map_part(fields, name, state);
@@ -430,12 +430,12 @@ uint64_t revision_in(const Json &object) {
 
 } // namespace
 
-Result<AgreedText> read_agreed(std::string_view text) {
+Result<AgreedSnapshot> read_agreed(std::string_view text) {
     const auto root = parse_state_object(text);
     if (!root) {
         return root.error();
     }
-    AgreedText agreed;
+    AgreedSnapshot agreed;
     agreed.revision = revision_in(*root);
     const Json values = root->member("values");
     for (const char *name : values.names()) {
@@ -454,9 +454,9 @@ Result<AgreedText> read_agreed(std::string_view text) {
     return agreed;
 }
 
-NamedTexts differences(const ClusterState &present, const AgreedText &agreed) {
-    NamedTexts parts = parts_of(present);
-    NamedTexts before = parts_of(agreed.state);
+StateParts differences(const ClusterState &present, const AgreedSnapshot &agreed) {
+    StateParts parts = parts_of(present);
+    StateParts before = parts_of(agreed.state);
     SavedNodes cluster = agreed.state.nodes;
     cluster.epoch = std::max(cluster.epoch, present.nodes.epoch);
     before["cluster"] = record_to_json(cluster).dump(JsonStyle::canonical);
@@ -464,7 +464,7 @@ NamedTexts differences(const ClusterState &present, const AgreedText &agreed) {
     return parts;
 }
 
-std::string write_command(const NamedTexts &parts, const Revisions &expected, std::span<const Event> events, int self) {
+std::string write_command(const StateParts &parts, const Revisions &expected, std::span<const Event> events, int self) {
     Json expect = Json::object();
     for (const auto &[name, revision] : expected) {
         expect.set(name.c_str(), revision);

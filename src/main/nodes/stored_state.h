@@ -95,7 +95,7 @@ struct ClusterState {
     std::string parameters; // the parameters changed by request, see config/config_loader.h
 };
 
-using NamedTexts = std::map<std::string, std::string, std::less<>>;
+using StateParts = std::map<std::string, std::string, std::less<>>;
 using Revisions = std::map<std::string, uint64_t, std::less<>>;
 
 struct AgreedEvent {
@@ -103,7 +103,7 @@ struct AgreedEvent {
     Event event; // `peer` is the pgbalancer that reported the event
 };
 
-struct AgreedText {
+struct AgreedSnapshot {
     uint64_t revision = 0; // 0 = nothing is agreed yet
     Revisions revisions;   // the revision of each part, by its name
     ClusterState state;    // a part without an entry in `revisions` is meaningless
@@ -113,13 +113,13 @@ struct AgreedText {
 };
 
 // Parses the agreed state. Ignores parts and fields that a later version has added.
-Result<AgreedText> read_agreed(std::string_view text);
+Result<AgreedSnapshot> read_agreed(std::string_view text);
 
 // Returns the parts of `present` that differ from the agreed state. A higher epoch alone is not a difference.
-NamedTexts differences(const ClusterState &present, const AgreedText &agreed);
+StateParts differences(const ClusterState &present, const AgreedSnapshot &agreed);
 
 // Builds a command that sets `parts` and appends `events`, provided that the parts in `expected` still have those
 // revisions. `self` is the number of the pgbalancer that reports the events.
-std::string write_command(const NamedTexts &parts, const Revisions &expected, std::span<const Event> events, int self);
+std::string write_command(const StateParts &parts, const Revisions &expected, std::span<const Event> events, int self);
 
 } // namespace pgbalancer

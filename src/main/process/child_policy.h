@@ -15,10 +15,10 @@ namespace pgbalancer {
 struct ChildExit {
     int wait_status = 0; // from waitpid
     std::chrono::nanoseconds lifetime{0};
-    int quick_deaths = 0;        // in a row, this one included (see is_quick_death)
-    bool service_ready = false;  // the startup is complete: every child has been ready once
-    bool clients_need_it = true; // the service cannot start without a child of this kind
-    bool needed_to_serve = true; // no other process does this child's work: health, or the last worker
+    int early_exits = 0;           // in a row, this one included (see is_early_exit)
+    bool service_ready = false;    // the startup is complete: every child has been ready once
+    bool needed_by_clients = true; // the service cannot start without a child of this kind
+    bool needed_to_serve = true;   // no other process does this child's work: health, or the last worker
 };
 
 enum class SpawnAction {
@@ -34,27 +34,27 @@ struct SpawnDecision {
 };
 
 // Returns true if the child exited soon after its fork, which suggests a fault that a replacement will meet too.
-inline bool is_quick_death(std::chrono::nanoseconds lifetime) { return lifetime < std::chrono::seconds(2); }
+inline bool is_early_exit(std::chrono::nanoseconds lifetime) { return lifetime < std::chrono::seconds(2); }
 
 inline SpawnDecision decide_spawn(const ChildExit &end) {
     constexpr std::chrono::milliseconds kFirstDelay{100};
     constexpr std::chrono::milliseconds kLongestDelay{5000};
     // Give up after this many early exits during startup. The service has no clients yet that would gain from retries.
-    constexpr int kQuickDeathsAtStart = 5;
-    if (end.clients_need_it && WIFEXITED(end.wait_status) && WEXITSTATUS(end.wait_status) == kExitDoNotRestart) {
+    constexpr int kMaxEarlyExitsAtStart = 5;
+    if (end.needed_by_clients && WIFEXITED(end.wait_status) && WEXITSTATUS(end.wait_status) == kExitDoNotRestart) {
         if (!end.service_ready || end.needed_to_serve) {
             return {.action = SpawnAction::stop_service, .exit_code = kExitDoNotRestart};
         }
         return {.action = SpawnAction::abandon};
     }
-    if (!end.service_ready && end.clients_need_it && end.quick_deaths >= kQuickDeathsAtStart) {
+    if (!end.service_ready && end.needed_by_clients && end.early_exits >= kMaxEarlyExitsAtStart) {
         return {.action = SpawnAction::stop_service, .exit_code = 1};
     }
     // After the first early exit the child is replaced at once. From the second on, the delay doubles each time.
-    if (end.quick_deaths <= 1) {
+    if (end.early_exits <= 1) {
         return {.action = SpawnAction::replace, .delay = {}};
     }
-    const int doublings = std::min(end.quick_deaths - 2, 10);
+    const int doublings = std::min(end.early_exits - 2, 10);
     return {.action = SpawnAction::replace, .delay = std::min(kFirstDelay * (1 << doublings), kLongestDelay)};
 }
 

@@ -99,7 +99,7 @@ pid_t read_pid(const UniqueFd &fd) {
 
 // Returns true if `path` still names the open file. The former owner may have removed the file between open and lock,
 // which makes the lock worthless.
-bool still_there(const UniqueFd &fd, const std::string &path) {
+bool is_same_file(const UniqueFd &fd, const std::string &path) {
     struct stat opened {};
     struct stat named {};
     return fstat(fd.get(), &opened) == 0 && stat(path.c_str(), &named) == 0 && opened.st_ino == named.st_ino &&
@@ -248,7 +248,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
         if (!try_lock(fd)) {
             return make_error("\"{}\" belongs to the running process {}", path, read_pid(fd));
         }
-        if (!still_there(fd, path)) {
+        if (!is_same_file(fd, path)) {
             continue;
         }
         struct stat info {};
@@ -308,7 +308,7 @@ Result<UniqueFd> lock_directory(const std::string &path) {
 
 void remove_abandoned(const LeftoverFile &left, pid_t dead) {
     const UniqueFd fd(open(left.lock.c_str(), O_RDWR | O_CLOEXEC | O_NOFOLLOW));
-    if (!fd || !try_lock(fd) || !still_there(fd, left.lock) || read_pid(fd) != dead) {
+    if (!fd || !try_lock(fd) || !is_same_file(fd, left.lock) || read_pid(fd) != dead) {
         return;
     }
     for (const std::string &companion : left.companions) {

@@ -249,7 +249,7 @@ class PasswordServer {
 
     void on_connection(short) {
         bool refused = false;
-        if (UniqueFd fd = accept_privately(listener_, refused)) {
+        if (UniqueFd fd = accept_private_socket(listener_, refused)) {
             clients_.push_back(std::make_unique<PasswordClient>(loop_, std::move(fd),
                                                                 std::bind_front(&PasswordServer::on_request, this)));
         } else if (refused) {
@@ -365,7 +365,7 @@ void PasswordService::start() {
     }
     if (!listener_) {
         const std::string path = password_socket(config_.work_dir);
-        auto listener = listen_privately(path, kRequestBacklog);
+        auto listener = listen_private_socket(path, kRequestBacklog);
         if (!listener) {
             log_at(LogLevel::error, "cannot run password_command: {}", listener.error().message);
             return;

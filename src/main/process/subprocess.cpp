@@ -64,7 +64,7 @@ bool await_packet(int socket, int timeout_ms) {
 
 // Runs the command in the command service, and exits as the command did. Returns only if it could not be sent.
 void run_in_service(const ShellCommand &command, const Subprocess::Options &options) {
-    const auto service = connect_privately(options.service_socket);
+    const auto service = connect_private_socket(options.service_socket);
     const auto request = seal_text(service_request(command));
     if (!service || !request || !pass_descriptor(service->get(), request->get()) ||
         !pass_descriptor(service->get(), options.output) || !pass_descriptor(service->get(), options.errors)) {
@@ -271,7 +271,7 @@ std::string command_service_socket() {
 int run_command_service() {
     constexpr int kRequestTimeoutMs = 10000; // the descriptors should arrive at once
     constexpr int kKillRetryMs = 100;
-    if (!is_peer_own_account(STDIN_FILENO)) {
+    if (!is_peer_same_user_or_root(STDIN_FILENO)) {
         return refuse_request("standard input is not a socket of this account; only systemd should start this command");
     }
     std::array<UniqueFd, 3> passed; // request, output, errors

@@ -51,8 +51,8 @@ std::string bucket_key(const PeerAddress &peer) {
 
 } // namespace
 
-bool is_owner(const HttpPeer &peer, uid_t ours) {
-    return peer.account && (*peer.account == 0 || (*peer.account == ours && ours != kNobody));
+bool is_owner(const HttpPeer &peer, uid_t own_uid) {
+    return peer.account && (*peer.account == 0 || (*peer.account == own_uid && own_uid != kNobody));
 }
 
 bool is_from_foreign_page(const Config &config, std::string_view machine, const HttpRequest &request) {
@@ -66,10 +66,10 @@ bool is_from_foreign_page(const Config &config, std::string_view machine, const 
     return !own_page && !(config.rest_api_cors_enabled && names_origin(config.rest_api_cors_origins, *origin));
 }
 
-Access unauthenticated_access(const Config &config, std::string_view machine, uid_t ours, const HttpRequest &request,
+Access unauthenticated_access(const Config &config, std::string_view machine, uid_t own_uid, const HttpRequest &request,
                               const HttpPeer &peer) {
     const bool here = config.rest_api_local_changes == LocalChanges::owner
-                          ? is_owner(peer, ours)
+                          ? is_owner(peer, own_uid)
                           : peer.is_loopback() || peer.is_local_socket();
     if (!config.rest_api_allow_unauthenticated_changes && (!here || is_from_proxy(request))) {
         return Access::viewer;

@@ -23,10 +23,10 @@ namespace pgbalancer {
 // rest_api_allow_unauthenticated_changes, every caller except a foreign web page may make changes.
 
 // Whether the peer is root or the account that runs pgbalancer (`own_uid`).
-bool is_owner(const HttpPeer &peer, uid_t ours);
+bool is_owner(const HttpPeer &peer, uid_t own_uid);
 
 // Returns the role of an unauthenticated caller. `machine` is this machine's host name.
-Access unauthenticated_access(const Config &config, std::string_view machine, uid_t ours, const HttpRequest &request,
+Access unauthenticated_access(const Config &config, std::string_view machine, uid_t own_uid, const HttpRequest &request,
                               const HttpPeer &peer);
 
 // Whether a browser sent the request for a page that is neither this API's own nor in rest_api_cors_origins. Browsers

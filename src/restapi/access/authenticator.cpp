@@ -35,7 +35,7 @@ bool verify_password(const ScramVerifier &verifier, std::string_view password) {
     const SecretText prepared = saslprep(password);
     const Key salted = pbkdf2_sha256(prepared.view(), verifier.salt, verifier.iterations);
     const Key client_key = hmac_sha256(salted.view(), {"Client Key"});
-    return same_bytes(sha256(client_key.view()), verifier.stored_key);
+    return constant_time_equal(sha256(client_key.view()), verifier.stored_key);
 }
 
 bool is_last_administrator(const std::vector<Credential> &users, const Credential &user) {
@@ -164,7 +164,7 @@ Key Authenticator::cache_hash(const BasicCredentials &basic) const {
 
 bool Authenticator::is_cached(const BasicCredentials &basic) const {
     const auto cached = password_cache_.find(basic.user);
-    return cached != password_cache_.end() && same_bytes(cached->second, cache_hash(basic));
+    return cached != password_cache_.end() && constant_time_equal(cached->second, cache_hash(basic));
 }
 
 std::optional<Caller> Authenticator::check_password(const BasicCredentials &basic) {
@@ -187,7 +187,8 @@ Result<std::vector<Credential>> Authenticator::load_keys() const {
 
 std::optional<Caller> Authenticator::find_key(std::string_view key) const {
     const std::string hash = hash_of_key(key);
-    const auto found = std::ranges::find_if(keys_, [&](const Credential &k) { return same_bytes(k.secret, hash); });
+    const auto found =
+        std::ranges::find_if(keys_, [&](const Credential &k) { return constant_time_equal(k.secret, hash); });
     return found == keys_.end() ? std::nullopt
                                 : std::optional(Caller{.name = "key " + found->name, .access = found->access});
 }

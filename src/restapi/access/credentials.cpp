@@ -199,7 +199,7 @@ std::optional<TokenClaims> verify_token(std::string_view token, std::string_view
         return std::nullopt;
     }
     const auto signature = base64url_decode(token.substr(last + 1));
-    if (!signature || !same_bytes(*signature, hmac_sha256(key, {token.substr(0, last)}).view())) {
+    if (!signature || !constant_time_equal(*signature, hmac_sha256(key, {token.substr(0, last)}).view())) {
         return std::nullopt;
     }
     const auto header = decode_object(token.substr(0, first));

@@ -81,8 +81,8 @@ LoadRates RateSampler::rates() const {
 
 Json tags_json(const Config &config, int node) {
     Json tags = Json::object();
-    if (const auto place = static_cast<size_t>(node); place < config.backends.size()) {
-        for (const NodeTag &tag : config.backends[place].tags.list()) {
+    if (const auto slot = static_cast<size_t>(node); slot < config.backends.size()) {
+        for (const NodeTag &tag : config.backends[slot].tags.list()) {
             const auto *flag = std::get_if<bool>(&tag.value);
             const auto *number = std::get_if<double>(&tag.value);
             tags.set(tag.name.c_str(), flag != nullptr     ? Json(*flag)

@@ -140,10 +140,10 @@ void SqlConnection::resume() {
     }
     has_new_input_ = reads;
     bool more = true;
-    size_t room = kBytesPerTurn;
-    for (int i = 0; i < kRowsPerTurn && more && !reads && room > 0; i++) {
+    size_t budget = kBytesPerTurn;
+    for (int i = 0; i < kRowsPerTurn && more && !reads && budget > 0; i++) {
         more = unfinished_ || PQisBusy(connection) == 0;
-        if (more && !read_result(room)) {
+        if (more && !read_result(budget)) {
             return;
         }
     }
@@ -155,7 +155,7 @@ void SqlConnection::resume() {
 }
 
 // Delivers one result to the owner. Returns false if no more results will follow.
-bool SqlConnection::read_result(size_t &room) {
+bool SqlConnection::read_result(size_t &budget) {
     LibpqResult answer(unfinished_ ? unfinished_.release() : PQgetResult(connection_.get()));
     if (!answer) {
         stage_ = Stage::idle;
@@ -164,8 +164,8 @@ bool SqlConnection::read_result(size_t &room) {
         return false;
     }
     largest_row_ = std::max(largest_row_, PQresultMemorySize(answer.get()));
-    if (!owner_.on_sql_result(*this, *answer, room) && stage_ == Stage::executing) {
-        room = 0;
+    if (!owner_.on_sql_result(*this, *answer, budget) && stage_ == Stage::executing) {
+        budget = 0;
         unfinished_ = std::move(answer);
     } else if (stage_ == Stage::executing && PQstatus(connection_.get()) == CONNECTION_BAD) {
         fail();
@@ -290,11 +290,11 @@ void SqlRequests::resume() {
     }
 }
 
-bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, size_t &room) {
+bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, size_t &budget) {
     Task &task = *task_of(connection);
     switch (PQresultStatus(&result)) {
     case PGRES_SINGLE_TUPLE:
-    case PGRES_TUPLES_OK: return take_rows(task, result, room);
+    case PGRES_TUPLES_OK: return take_rows(task, result, budget);
     case PGRES_COMMAND_OK: set_result(task, result); break;
     case PGRES_EMPTY_QUERY: fail_task(task, SqlResult::End::refused, "Empty query"); break;
     case PGRES_COPY_IN:
@@ -309,8 +309,8 @@ bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, siz
 }
 
 // Returns false if the rest of the result must wait for the next turn. An aborted task counts as complete (true).
-bool SqlRequests::take_rows(Task &task, PGresult &result, size_t &room) {
-    const bool whole = task.rows.write(result, room);
+bool SqlRequests::take_rows(Task &task, PGresult &result, size_t &budget) {
+    const bool whole = task.rows.write(result, budget);
     if (task.rows.count() > static_cast<size_t>(api_.config().rest_api_sql_max_rows)) {
         fail_task(task, SqlResult::End::refused,
                   fmt::format("the result has more than {} rows (rest_api_sql_max_rows): the statement was canceled",

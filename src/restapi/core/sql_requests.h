@@ -57,7 +57,7 @@ class SqlConnection {
     void on_io(short what);
     void handle_login_state();
     void send();
-    bool read_result(size_t &room);
+    bool read_result(size_t &budget);
     void watch(short what);
     void fail();
 
@@ -108,7 +108,7 @@ class SqlRequests {
     void on_sql_ready(SqlConnection &connection);
     // Delivers a row or the end of a statement, and lowers `budget`, the bytes that this turn may write. Returns
     // false if the budget was too small; the same result is then delivered again in the next turn.
-    bool on_sql_result(SqlConnection &connection, PGresult &result, size_t &room);
+    bool on_sql_result(SqlConnection &connection, PGresult &result, size_t &budget);
     // The whole answer has been delivered, and the connection is idle.
     void on_sql_done(SqlConnection &connection);
     // The connection has failed and is closed. `message` is libpq's, and contains the SQLSTATE.
@@ -131,7 +131,7 @@ class SqlRequests {
     Task *task_of(const SqlConnection &connection);
     std::unique_ptr<SqlConnection> take_connection();
     std::string too_large() const;
-    bool take_rows(Task &task, PGresult &result, size_t &room);
+    bool take_rows(Task &task, PGresult &result, size_t &budget);
     void set_error(Task &task, const PGresult &result) const;
     void set_result(Task &task, PGresult &result) const;
     void fail_task(Task &task, SqlResult::End end, std::string error, std::string_view sqlstate = {});

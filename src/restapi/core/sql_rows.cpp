@@ -65,7 +65,7 @@ std::string &SqlRows::open_piece() {
     return pieces_.back();
 }
 
-bool SqlRows::write(const PGresult &result, size_t &room) {
+bool SqlRows::write(const PGresult &result, size_t &budget) {
     const int columns = PQnfields(&result);
     if (pieces_.empty()) {
         Json names = Json::array();
@@ -74,7 +74,7 @@ bool SqlRows::write(const PGresult &result, size_t &room) {
         }
         open_piece() = R"({"columns":)" + names.dump() + R"(,"rows":[)";
     }
-    const size_t end = bytes() + room;
+    const size_t end = bytes() + budget;
     bool whole = true;
     while (whole && row_ < PQntuples(&result)) {
         if (column_ == 0 && !in_text_) {
@@ -91,7 +91,7 @@ bool SqlRows::write(const PGresult &result, size_t &room) {
         }
     }
     row_ = whole ? 0 : row_;
-    room = end - std::min(end, bytes());
+    budget = end - std::min(end, bytes());
     return whole;
 }
 

@@ -19,7 +19,7 @@ class SqlRows {
     // bytes, and is lowered by the bytes written; a row of small values may exceed it. Returns false if the budget ran
     // out; call again with the same result. Numbers and booleans are written as such, and everything else as strings.
     // Numbers that a JSON reader could not hold exactly also become strings: beyond 2^53, more than 15 digits, NaN.
-    [[nodiscard]] bool write(const PGresult &result, size_t &room);
+    [[nodiscard]] bool write(const PGresult &result, size_t &budget);
 
     size_t count() const { return count_; }
     size_t bytes() const { return full_bytes_ + (pieces_.empty() ? 0 : pieces_.back().size()); }

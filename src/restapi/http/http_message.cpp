@@ -177,7 +177,7 @@ BodyFields::BodyFields(const HttpRequest &request) : object_(Json::object()) {
 }
 
 Json BodyFields::take(const char *name) {
-    known_.insert(name);
+    read_members_.insert(name);
     return object_.member(name);
 }
 
@@ -261,7 +261,7 @@ void BodyFields::require(const char *name) {
 
 std::optional<HttpResponse> BodyFields::problem() {
     for (const char *name : object_.names()) {
-        if (!problem_ && !known_.contains(std::string_view(name))) {
+        if (!problem_ && !read_members_.contains(std::string_view(name))) {
             problem_ =
                 error_response(400, "unknown_field", fmt::format("unknown field \"{}\" in the request body", name));
         }

@@ -145,7 +145,7 @@ class BodyFields {
     void require(const char *name);
 
     Json object_;
-    std::set<std::string, std::less<>> known_;
+    std::set<std::string, std::less<>> read_members_;
     std::optional<HttpResponse> problem_;
 };
 

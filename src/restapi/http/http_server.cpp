@@ -564,7 +564,7 @@ Result<TlsContext> make_tls_context(const Config &config) {
     std::vector<std::string> errors;
     auto made = remake_tls_context(config, nullptr, errors);
     if (!made || !errors.empty()) {
-        return Error{errors.empty() ? tls_problem() : errors.front()};
+        return Error{errors.empty() ? last_tls_error() : errors.front()};
     }
     return std::move(*made);
 }
@@ -580,8 +580,8 @@ std::optional<TlsContext> remake_tls_context(const Config &config, SSL_CTX *form
     }
     SSL_CTX &context = **made;
     SSL_CTX_set_options(&context, SSL_OP_CIPHER_SERVER_PREFERENCE);
-    if (!use_identity_or_former(context, {.certificate = config.rest_api_ssl_cert, .key = config.rest_api_ssl_key},
-                                former, errors)) {
+    if (!use_identity_or_previous(context, {.certificate = config.rest_api_ssl_cert, .key = config.rest_api_ssl_key},
+                                  former, errors)) {
         return std::nullopt;
     }
     if (!config.rest_api_ssl_ca_cert.empty() && config.rest_api_ssl_verify_client != VerifyClient::none) {

@@ -90,7 +90,7 @@ struct Connection {
 
 Json connection_json(const SharedState &shared, const Connection &connection) {
     const ConnectionInfo &info = connection.info;
-    const bool lent = is_lent(connection.lease.state);
+    const bool lent = is_leased(connection.lease.state);
     return Json::object({{"backend_id", id_of_node(shared, info.node)},
                          {"server_pid", info.server_pid},
                          {"database", info.database.view()},
@@ -117,7 +117,7 @@ Json process_json(const SharedState &shared, int index, bool &active) {
             continue;
         }
         pools.add(connection_json(shared, connection));
-        active |= is_lent(connection.lease.state);
+        active |= is_leased(connection.lease.state);
         if (!last || connection.lease.lease_time_us > last->lease.lease_time_us) {
             last = connection;
         }
@@ -130,7 +130,7 @@ Json process_json(const SharedState &shared, int index, bool &active) {
                          {"create_time", of_last([](const Connection &c) { return utc_text(c.info.create_time_us); })},
                          {"pool_counter", of_last([](const Connection &c) { return c.lease.uses; })},
                          {"backend_id", of_last([&](const Connection &c) { return id_of_node(shared, c.info.node); })},
-                         {"connected", last && is_lent(last->lease.state)},
+                         {"connected", last && is_leased(last->lease.state)},
                          {"clients", worker.counters.clients.load(std::memory_order_relaxed)},
                          {"pools", std::move(pools)}});
 }

@@ -75,7 +75,7 @@ int index_of(const std::vector<ClusterMember> &members, const std::optional<std:
 
 // Returns why the current cluster does not allow the request, or an empty string.
 std::string cluster_error(const LeaderChange &change, const std::vector<ClusterMember> &members) {
-    const auto leader = std::ranges::find_if(members, &ClusterMember::leads);
+    const auto leader = std::ranges::find_if(members, &ClusterMember::is_leader);
     if (change.leader && (leader == members.end() || leader->name != *change.leader)) {
         return "leader name does not match";
     }
@@ -292,7 +292,7 @@ Reply post_patroni_reinitialize(ApiServer &api, ApiCall &call) {
     if (!target) {
         return target.error();
     }
-    if (target->member.leads) {
+    if (target->member.is_leader) {
         return text_response(503, "I am the leader, can not reinitialize");
     }
     return api.requests().send_unchecked(call, request_for(RequestKind::recover, target->member.index, true),

@@ -25,7 +25,7 @@ SyncRole sync_role(const SharedState &shared, const ClusterMember &member) {
 void find_lag(const SharedState &shared, ClusterMember &member) {
     const NodePosition &position = member.position;
     const uint64_t end = shared.primary_lsn();
-    if (member.leads || position.lsn == 0 || end == 0) {
+    if (member.is_leader || position.lsn == 0 || end == 0) {
         return;
     }
     const auto behind = [end](uint64_t lsn) { return end > lsn ? end - lsn : 0; };
@@ -42,17 +42,17 @@ ClusterMember member_at(const ApiServer &api, int index, const std::vector<std::
     const bool held = (shared.hold() & (kHoldsToStop | kHoldFailover | kHoldIsolated)) != 0;
     ClusterMember member;
     static_cast<NodeReport &>(member) = read_node_report(shared, index);
-    member.leads = !held && member.is_primary && member.snapshot.is_used();
-    const auto place = static_cast<size_t>(index);
+    member.is_leader = !held && member.is_primary && member.snapshot.is_used();
+    const auto slot = static_cast<size_t>(index);
     // A node that was just added may not be in this process's configuration yet.
-    member.name = place < names.size() && !names[place].empty()
-                      ? names[place]
+    member.name = slot < names.size() && !names[slot].empty()
+                      ? names[slot]
                       : fmt::format("{}:{}", member.snapshot.hostname.view(), member.snapshot.port);
-    if (place < api.config().backends.size() && api.config().backends[place].id == member.snapshot.id) {
-        member.tags = api.config().backends[place].tags;
+    if (slot < api.config().backends.size() && api.config().backends[slot].id == member.snapshot.id) {
+        member.tags = api.config().backends[slot].tags;
     }
     member.is_balanced = member.snapshot.weight > 0 && !member.tags.noloadbalance();
-    member.sync = member.leads ? SyncRole::none : sync_role(shared, member);
+    member.sync = member.is_leader ? SyncRole::none : sync_role(shared, member);
     find_lag(shared, member);
     return member;
 }
@@ -150,8 +150,8 @@ bool has_lag_below(const std::optional<uint64_t> &lag, const HttpRequest &reques
     if (!text) {
         return true;
     }
-    const auto most = parse_bytes(*text);
-    return most && lag && *lag <= *most;
+    const auto max_lag = parse_bytes(*text);
+    return max_lag && lag && *lag <= *max_lag;
 }
 
 bool serves_reads(const ClusterMember &member, const HttpRequest &request) {
@@ -187,24 +187,24 @@ bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &r
     const auto fits = [&] {
         switch (check) {
         case MemberCheck::replica: return serves_reads(member, request);
-        case MemberCheck::read_only: return member.leads || serves_reads(member, request);
+        case MemberCheck::read_only: return member.is_leader || serves_reads(member, request);
         case MemberCheck::synchronous: return reads(SyncRole::sync);
-        case MemberCheck::read_only_synchronous: return member.leads || reads(SyncRole::sync);
+        case MemberCheck::read_only_synchronous: return member.is_leader || reads(SyncRole::sync);
         case MemberCheck::quorum: return reads(SyncRole::quorum);
-        case MemberCheck::read_only_quorum: return member.leads || reads(SyncRole::quorum);
+        case MemberCheck::read_only_quorum: return member.is_leader || reads(SyncRole::quorum);
         case MemberCheck::asynchronous: return reads(SyncRole::none);
         case MemberCheck::health: return member.snapshot.is_used();
         default: return false;
         }
     };
     // The primary and leader checks ignore tags.
-    return check == MemberCheck::primary || check == MemberCheck::leader ? member.leads
+    return check == MemberCheck::primary || check == MemberCheck::leader ? member.is_leader
                                                                          : fits() && has_tags(member, request);
 }
 
 bool is_ready(const ClusterMember &member, const HttpRequest &request) {
     const bool writes = request.parameter("mode") == "write";
-    return member.leads ||
+    return member.is_leader ||
            (member.is_replica() && has_lag_below(writes ? member.receive_lag : member.replay_lag, request));
 }
 
@@ -212,7 +212,7 @@ bool is_ready(const ClusterMember &member, const HttpRequest &request) {
 
 namespace {
 
-Json known_time(int64_t wall_us) { return wall_us == 0 ? Json() : Json(iso_time(wall_us, ' ')); }
+Json iso_time_or_null(int64_t wall_us) { return wall_us == 0 ? Json() : Json(iso_time(wall_us, ' ')); }
 
 Json xlog_json(const ClusterMember &member) {
     if (!member.is_standby()) {
@@ -220,7 +220,7 @@ Json xlog_json(const ClusterMember &member) {
     }
     return Json::object({{"received_location", std::max(member.position.received_lsn, member.position.lsn)},
                          {"replayed_location", member.position.lsn},
-                         {"replayed_timestamp", known_time(member.details.replayed_commit_us)},
+                         {"replayed_timestamp", iso_time_or_null(member.details.replayed_commit_us)},
                          {"paused", member.details.replay_paused}});
 }
 
@@ -242,7 +242,7 @@ Json replication_json(const NodeDetails &details) {
 void add_server(Json &status, const ClusterMember &member) {
     status.set("server_version", member.seen.server_version);
     if (member.details.postmaster_start_us != 0) {
-        status.set("postmaster_start_time", known_time(member.details.postmaster_start_us));
+        status.set("postmaster_start_time", iso_time_or_null(member.details.postmaster_start_us));
     }
     if (member.position.lsn != 0) {
         status.set("xlog", xlog_json(member));

@@ -25,17 +25,17 @@ enum class SyncRole : uint8_t { none, sync, quorum };
 struct ClusterMember : NodeReport {
     std::string name;
     NodeTags tags;
-    bool leads = false;       // the member is the primary and accepts writes
+    bool is_leader = false;   // the member is the primary and accepts writes
     bool is_balanced = false; // the member may receive reads
     SyncRole sync = SyncRole::none;
     // Bytes behind the primary. Unlike lag_bytes, these use the primary's last known position while there is none.
     std::optional<uint64_t> replay_lag;
     std::optional<uint64_t> receive_lag;
 
-    bool is_replica() const { return !leads && snapshot.is_used() && is_confirmed_standby(); }
+    bool is_replica() const { return !is_leader && snapshot.is_used() && is_confirmed_standby(); }
     // Whether the server responds, even if pgbalancer does not use it.
     bool is_running() const;
-    bool is_standby() const { return is_running() && !leads && seen.in_recovery; }
+    bool is_standby() const { return is_running() && !is_leader && seen.in_recovery; }
 };
 
 // Returns the members' names by index in the node table. A name is backend_application_nameN. Duplicates become

@@ -28,7 +28,7 @@ constexpr auto kTtl = 30s;
 HttpResponse plain_status(bool good) { return text_response(good ? 200 : 503, {}); }
 
 // Returns the longest possible interval between two health checks of this node, including retries.
-std::chrono::milliseconds longest_check(const Config &config, int index) {
+std::chrono::milliseconds longest_check_interval(const Config &config, int index) {
     const auto place = static_cast<size_t>(index);
     if (index < 0 || place >= config.backends.size()) {
         return 0ms;
@@ -50,7 +50,7 @@ Reply get_patroni_check(ApiServer &api, ApiCall &call) {
 Reply get_patroni_liveness(ApiServer &api, ApiCall &call) {
     const SharedState &shared = api.shared();
     const ClusterMember member = read_member(api, call.node);
-    const auto max_age = kTtl * (member.leads ? 1 : 2) + longest_check(api.config(), member.index);
+    const auto max_age = kTtl * (member.is_leader ? 1 : 2) + longest_check_interval(api.config(), member.index);
     const int64_t last_us = std::max(member.seen.last_check_us, shared.start_time_us());
     return plain_status(shared.in_maintenance() || std::chrono::microseconds(wall_now_us() - last_us) < max_age);
 }
@@ -94,14 +94,14 @@ Reply get_patroni_metrics(ApiServer &api, ApiCall &call) {
         text.sample({{"scope", scope}, {"name", member.name}}, value);
     };
     const uint64_t lsn = running ? member.position.lsn : 0;
-    const double leads = member.leads ? 1 : 0;
+    const double is_leader = member.is_leader ? 1 : 0;
     add("version", gauge, "Patroni version that this API is compatible with, without periods.",
         padded_version(kPatroniVersion));
     add("postgres_running", gauge, "1 if the server runs, else 0.", running);
     add("postmaster_start_time", gauge, "When the PostgreSQL server was started, in seconds since the epoch.",
         us_to_seconds(member.details.postmaster_start_us));
-    add("master", gauge, "1 if this node accepts writes, else 0.", leads);
-    add("primary", gauge, "1 if this node accepts writes, else 0.", leads);
+    add("master", gauge, "1 if this node accepts writes, else 0.", is_leader);
+    add("primary", gauge, "1 if this node accepts writes, else 0.", is_leader);
     add("xlog_location", bare_counter, "Position in the write-ahead log; 0 if this is not the primary.",
         standby || !running ? 0 : member.position.flushed_lsn);
     add("standby_leader", gauge, "1 if this node leads a standby cluster, else 0.", 0);
@@ -137,7 +137,7 @@ Reply get_patroni_metrics(ApiServer &api, ApiCall &call) {
 // ---- The whole cluster: its members and its timeline history ----
 
 std::string_view role_of(const ClusterMember &member) {
-    if (member.leads) {
+    if (member.is_leader) {
         return "leader";
     }
     switch (member.is_standby() ? member.sync : SyncRole::none) {
@@ -200,7 +200,7 @@ Json member_json(const ApiServer &api, const ApiCall &call, const ClusterMember 
     if (!member.tags.list().empty()) {
         json.set("tags", tags_json(api.config(), member.index));
     }
-    if (!member.leads) {
+    if (!member.is_leader) {
         const NodePosition &position = member.position;
         const uint64_t received = std::max(position.lsn, position.received_lsn);
         add_lag(json, "lag", "lsn", member.replay_lag, position.lsn);
@@ -419,7 +419,7 @@ bool BodyReader::flag(const char *name) const {
 
 ScheduledTime read_schedule(std::string_view text, std::string_view action, int64_t now_us) {
     const auto time = parse_timestamp(text);
-    if (!time && time.error() == TimestampFault::no_zone) {
+    if (!time && time.error() == TimestampError::no_zone) {
         return {.status = 400,
                 .problem = fmt::format("Timezone information is mandatory for the scheduled {}", action)};
     }

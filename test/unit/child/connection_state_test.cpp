@@ -97,9 +97,9 @@ TEST(sequence_values_belong_to_the_only_session_that_drew_them) {
         SequenceState drawn;
         for (const char step : c.steps) {
             switch (step) {
-            case 'a': drawn.note_draw(kAnn); break;
-            case 'A': drawn.note_draw(kAnnElsewhere); break;
-            case 'b': drawn.note_draw(kBob); break;
+            case 'a': drawn.note_sequence_use(kAnn); break;
+            case 'A': drawn.note_sequence_use(kAnnElsewhere); break;
+            case 'b': drawn.note_sequence_use(kBob); break;
             case 'f': drawn.forget(); break;
             default: drawn.disown(); break;
             }
@@ -116,18 +116,18 @@ TEST(restored_values_are_known_until_the_owner_changes) {
     drawn.note_restored(kAnn, SequenceReads::last, true);
     assert_true(drawn.holds_latest_of(kAnn) && drawn.has_restored(SequenceReads::last) &&
                 !drawn.has_restored(SequenceReads::any));
-    assert_false(drawn.knows_all());
+    assert_false(drawn.has_all_values());
     drawn.note_restored(kAnn, SequenceReads::any, false);
-    assert_true(drawn.has_restored(SequenceReads::any) && !drawn.knows_all());
+    assert_true(drawn.has_restored(SequenceReads::any) && !drawn.has_all_values());
     drawn.note_restored(kAnn, SequenceReads::any, true);
-    drawn.note_draw(kAnn);
-    assert_true(drawn.knows_all());
+    drawn.note_sequence_use(kAnn);
+    assert_true(drawn.has_all_values());
     for (const auto &loses : {+[](SequenceState &d) { d.forget(); }, +[](SequenceState &d) { d.disown(); },
-                              +[](SequenceState &d) { d.note_draw(kBob); }}) {
+                              +[](SequenceState &d) { d.note_sequence_use(kBob); }}) {
         SequenceState other;
         other.note_restored(kAnn, SequenceReads::any, true);
         loses(other);
-        assert_false(other.knows_all() || other.has_restored(SequenceReads::last));
+        assert_false(other.has_all_values() || other.has_restored(SequenceReads::last));
     }
     drawn.note_attempt(kAnn);
     assert_true(drawn.take_attempt(kAnn));
@@ -163,9 +163,9 @@ std::string row(std::initializer_list<std::string_view> values) {
 TEST(columns_are_kept_apart) {
     Database known(1, "db", catalog_version);
     OwnQueryResult answer;
-    answer.begin(Purpose::numbers);
-    answer.add_row(Purpose::numbers, row({"16384", "7"}), known);
-    answer.add_row(Purpose::numbers, row({"16390"}), known);
+    answer.begin(Purpose::sequence_values);
+    answer.add_row(Purpose::sequence_values, row({"16384", "7"}), known);
+    answer.add_row(Purpose::sequence_values, row({"16390"}), known);
     assert_false(answer.take_failed());
     assert_string_equal(answer.take_value().c_str(), "16384\n7\n16390\n");
     assert_true(answer.take_value().empty());

@@ -24,26 +24,26 @@ TEST(a_slow_catalog_query_is_not_repeated_soon) {
     assert_int_equal(next_after(1000, 0), 1500); // a small catalog was slow only because the server was busy
 }
 
-using Asks = FunctionQuestion::Asks;
+using Asks = FunctionCheckQuery::Asks;
 
 constexpr int kPrimary = 0;
 constexpr int kStandby = 1;
 constexpr int64_t kStart = 1000;
 constexpr int64_t kDue = kStart + FunctionWatch::kIntervalMs;
 
-FunctionWatch::Change answer(FunctionWatch &watch, int node, const FunctionQuestion &question, const char *digest) {
-    FunctionAnswer found;
+FunctionWatch::Change answer(FunctionWatch &watch, int node, const FunctionCheckQuery &question, const char *digest) {
+    FunctionCheckResult found;
     found.digest = digest;
     return watch.take_answer(node, node == kPrimary, question, std::move(found));
 }
 
 Asks before_lease(FunctionWatch &watch, int64_t now_ms) {
-    return watch.question_before_lease(kPrimary, true, now_ms, 0).asks;
+    return watch.check_before_lease(kPrimary, true, now_ms, 0).asks;
 }
 
 FunctionWatch checked_once() {
     FunctionWatch watch;
-    answer(watch, kPrimary, watch.question_before_lease(kPrimary, true, kStart, 0), "one");
+    answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kStart, 0), "one");
     return watch;
 }
 
@@ -51,7 +51,7 @@ TEST(every_connection_asks_until_the_first_answer) {
     FunctionWatch watch;
     assert_true(before_lease(watch, kStart) == Asks::details);
     assert_true(before_lease(watch, kStart) == Asks::details);
-    assert_true(watch.question_before_lease(kStandby, false, kStart, 0).asks == Asks::digest);
+    assert_true(watch.check_before_lease(kStandby, false, kStart, 0).asks == Asks::digest);
 }
 
 TEST(one_connection_asks_when_it_is_due_and_all_when_it_is_overdue) {
@@ -59,21 +59,21 @@ TEST(one_connection_asks_when_it_is_due_and_all_when_it_is_overdue) {
     assert_true(before_lease(watch, kDue - 1) == Asks::nothing);
     assert_true(before_lease(watch, kDue) == Asks::digest);
     assert_true(before_lease(watch, kDue) == Asks::nothing);
-    assert_true(watch.question_with_probe(kPrimary, kDue, 0).asks == Asks::nothing);
+    assert_true(watch.check_with_probe(kPrimary, kDue, 0).asks == Asks::nothing);
     const int64_t overdue = kStart + FunctionWatch::kOverdueMs;
     assert_true(before_lease(watch, overdue) == Asks::digest);
     assert_true(before_lease(watch, overdue) == Asks::digest);
-    assert_true(watch.question_with_probe(kPrimary, overdue, 0).asks == Asks::digest);
+    assert_true(watch.check_with_probe(kPrimary, overdue, 0).asks == Asks::digest);
 }
 
 TEST(ddl_has_details_read_at_once_and_connections_closed_at_the_regular_check) {
     FunctionWatch watch = checked_once();
-    assert_false(answer(watch, kPrimary, watch.question_with_probe(kPrimary, kStart + 1, 1), "two").any);
-    const FunctionQuestion details = watch.question_with_probe(kPrimary, kStart + 2, 1);
+    assert_false(answer(watch, kPrimary, watch.check_with_probe(kPrimary, kStart + 1, 1), "two").any);
+    const FunctionCheckQuery details = watch.check_with_probe(kPrimary, kStart + 2, 1);
     assert_true(details.asks == Asks::details);
     assert_false(answer(watch, kPrimary, details, "two").any);
-    assert_true(watch.question_with_probe(kPrimary, kStart + 3, 1).asks == Asks::nothing);
-    const auto change = answer(watch, kPrimary, watch.question_before_lease(kPrimary, true, kDue, 1), "two");
+    assert_true(watch.check_with_probe(kPrimary, kStart + 3, 1).asks == Asks::nothing);
+    const auto change = answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kDue, 1), "two");
     assert_true(change.any);
     assert_false(change.bypassed);
 }
@@ -81,14 +81,14 @@ TEST(ddl_has_details_read_at_once_and_connections_closed_at_the_regular_check) {
 TEST(only_another_workers_ddl_is_checked_before_a_lease) {
     FunctionWatch watch = checked_once();
     watch.note_own_ddl(1);
-    assert_true(watch.question_after_ddl(kPrimary, kStart, 1).asks == Asks::nothing);
+    assert_true(watch.check_after_ddl(kPrimary, kStart, 1).asks == Asks::nothing);
     watch.note_own_ddl(3);
-    assert_true(watch.question_after_ddl(kPrimary, kStart, 3).asks == Asks::digest);
+    assert_true(watch.check_after_ddl(kPrimary, kStart, 3).asks == Asks::digest);
 }
 
 TEST(a_change_without_ddl_has_bypassed_pgbalancer) {
     FunctionWatch watch = checked_once();
-    const auto change = answer(watch, kPrimary, watch.question_before_lease(kPrimary, true, kDue, 0), "two");
+    const auto change = answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kDue, 0), "two");
     assert_true(change.any && change.bypassed);
     assert_int_equal(change.after_ms, kStart);
     assert_true(before_lease(watch, kDue) == Asks::details);
@@ -96,19 +96,19 @@ TEST(a_change_without_ddl_has_bypassed_pgbalancer) {
 
 TEST(an_old_answer_or_a_standbys_does_not_replace_the_details) {
     FunctionWatch watch;
-    const FunctionQuestion first = watch.question_before_lease(kPrimary, true, kStart, 0);
-    answer(watch, kPrimary, watch.question_before_lease(kPrimary, true, kStart, 0), "new");
+    const FunctionCheckQuery first = watch.check_before_lease(kPrimary, true, kStart, 0);
+    answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kStart, 0), "new");
     assert_false(answer(watch, kPrimary, first, "old").any);
-    assert_false(answer(watch, kStandby, watch.question_before_lease(kStandby, false, kStart, 0), "old").any);
+    assert_false(answer(watch, kStandby, watch.check_before_lease(kStandby, false, kStart, 0), "old").any);
     assert_true(watch.details().digest == "new");
     assert_true(before_lease(watch, kStart) == Asks::nothing);
 }
 
 TEST(a_refused_check_holds_up_no_lease_but_probes_ask_again) {
     FunctionWatch watch;
-    watch.take_failure(kPrimary, watch.question_before_lease(kPrimary, true, kStart, 0));
+    watch.take_failure(kPrimary, watch.check_before_lease(kPrimary, true, kStart, 0));
     assert_true(before_lease(watch, kStart) == Asks::nothing);
-    assert_true(watch.question_with_probe(kPrimary, kStart, 0).asks == Asks::details);
+    assert_true(watch.check_with_probe(kPrimary, kStart, 0).asks == Asks::details);
     assert_true(before_lease(watch, kDue) == Asks::details);
 }
 

@@ -79,8 +79,8 @@ const Case kCases[] = {
 
     {State::lost_batch, false, "SELECT 1", Answer::lost, State::none},
     {State::lost_batch, false, "ROLLBACK", Answer::rolled_back, State::none},
-    {State::doubtful_batch, false, "SELECT 1", Answer::uncertain, State::none},
-    {State::doubtful_batch, false, "COMMIT", Answer::uncertain, State::none},
+    {State::uncertain_batch, false, "SELECT 1", Answer::uncertain, State::none},
+    {State::uncertain_batch, false, "COMMIT", Answer::uncertain, State::none},
 };
 
 TEST(each_command_gets_its_answer_and_next_state) {
@@ -106,7 +106,7 @@ TEST(other_statements_are_refused_after_a_failure) {
         {State::failed_here, Loss::aborted, State::failed_here, 'E'},
         {State::lost, Loss::rolled_back, State::failed_here, 'E'},
         {State::lost_batch, Loss::rolled_back, State::none, 'I'},
-        {State::doubtful_batch, Loss::unknown, State::none, 'I'},
+        {State::uncertain_batch, Loss::unknown, State::none, 'I'},
     };
     Fixture f;
     bool right = true;

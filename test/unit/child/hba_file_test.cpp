@@ -39,7 +39,7 @@ std::string records_of(std::map<std::string, std::string> texts) {
     SomeFiles files(std::move(texts));
     std::string out;
     for (const AuthRecord &record : read_auth_records(files.read("/d/main").text, "/d/main", files)) {
-        out += record.place();
+        out += record.location();
         if (!record.error.empty()) {
             out += " ! " + record.error + ";";
             continue;

@@ -272,7 +272,7 @@ TEST(the_auth_query_result_decides_the_login) {
 
 TEST(too_many_memberships_are_refused_at_once) {
     RoleMembers members;
-    for (size_t i = 0; i <= RoleMembersShm::kMost; i++) {
+    for (size_t i = 0; i <= RoleMembersShm::kMaxGrants; i++) {
         members.add("joe", "staff");
     }
     const auto shared = std::make_unique<RoleMembersShm>();

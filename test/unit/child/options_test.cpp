@@ -29,10 +29,10 @@ TEST(the_route_is_reported) {
     report.note_statement(true);
     report.note_statement(false);
     report.note_reason("batch");
-    report.note_place("a:1", "primary", "no standby"); // the next batch has been routed already
+    report.note_executing_node("a:1", "primary", "no standby"); // the next batch has been routed already
     const std::string batch = told(report, false);
     const std::string again = told(report);
-    report.note_place("b:2", "standby", "no standby");
+    report.note_executing_node("b:2", "standby", "no standby");
     const std::string query = told(report);
     const std::string of_batch = "a:1,primary,batch,write,changed,";
     const std::string of_query = "b:2,standby,no standby,read,unchanged,";

@@ -15,7 +15,7 @@ TEST(the_primary_is_asked_unless_it_is_silent) {
     constexpr LookupNode kStandby{.index = 0};
     constexpr LookupNode kOther{.index = 2};
     const auto tried = [](LookupNode node) { return node.tried = true, node; };
-    const auto silent = [](LookupNode node) { return node.doubtful = true, node; };
+    const auto silent = [](LookupNode node) { return node.unreliable = true, node; };
     const struct {
         std::vector<LookupNode> nodes;
         int chosen;

@@ -338,10 +338,10 @@ TEST(keys_are_cached_by_password_salt_and_iterations) {
     const Key other_salt = cache.keys("pencil", "salz", kFew).stored_key;
     const Key other_count = cache.keys("pencil", "salt", kFew + 1).stored_key;
     assert_int_equal(cache.size(), 4);
-    assert_true(same_bytes(first, again));
-    assert_false(same_bytes(first, other_password));
-    assert_false(same_bytes(first, other_salt));
-    assert_false(same_bytes(first, other_count));
+    assert_true(constant_time_equal(first, again));
+    assert_false(constant_time_equal(first, other_password));
+    assert_false(constant_time_equal(first, other_salt));
+    assert_false(constant_time_equal(first, other_count));
 }
 
 TEST(the_least_recently_used_key_is_evicted) {
@@ -385,7 +385,7 @@ TEST(a_password_is_matched_and_only_the_right_one_is_kept) {
     const size_t after_right = cache.size();
     assert_true(cache.matches(verifier, "pencil"));
     const Key *remembered = cache.client_key(verifier);
-    assert_true(remembered != nullptr && same_bytes(*remembered, keys.client_key));
+    assert_true(remembered != nullptr && constant_time_equal(*remembered, keys.client_key));
     // The password was changed: what is cached for the old verifier must not let it in.
     const ScramVerifier changed = verifier_from(derive_scram_keys("crayon", "salt", kFew), "salt");
     assert_false(cache.matches(changed, "pencil"));

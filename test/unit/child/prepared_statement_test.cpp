@@ -390,17 +390,17 @@ TEST(a_statement_of_unknown_text_is_restored) {
 
 TEST(only_a_change_in_an_earlier_batch_is_in_doubt) {
     Client client;
-    assert_false(client.changes.in_doubt(1));
+    assert_false(client.changes.is_undecided_in(1));
     client.change("1", 1);
-    assert_false(client.changes.in_doubt(1));
-    assert_true(client.changes.in_doubt(2));
+    assert_false(client.changes.is_undecided_in(1));
+    assert_true(client.changes.is_undecided_in(2));
     client.change("2", 2);
-    assert_false(client.changes.in_doubt(2));
+    assert_false(client.changes.is_undecided_in(2));
     client.take_back(1);
-    assert_false(client.changes.in_doubt(2));
-    assert_true(client.changes.in_doubt(3));
+    assert_false(client.changes.is_undecided_in(2));
+    assert_true(client.changes.is_undecided_in(3));
     client.changes.confirm();
-    assert_false(client.changes.in_doubt(3));
+    assert_false(client.changes.is_undecided_in(3));
 }
 
 TEST(undo_restores_the_description) {

@@ -238,7 +238,7 @@ TEST(calls_are_asked_about_by_name) {
 
 TEST(too_many_calls_stand_for_any_function) {
     UnreadCalls many, foreign;
-    for (size_t i = 0; i < 10 * UnreadCalls::kMost; i++) {
+    for (size_t i = 0; i < 10 * UnreadCalls::kMaxEntries; i++) {
         many.add("f" + std::to_string(i));
     }
     foreign.add("one");

@@ -48,8 +48,8 @@ TEST(a_client_is_counted_until_it_leaves) {
     client.hide();
     client.hide(); // once is enough
     course += seen(shared) + "\n";
-    client.release_places();
-    client.release_places();
+    client.release_limit_slots();
+    client.release_limit_slots();
     course += seen(shared) + "\n";
     assert_string_equal(course.c_str(), "0 1 1 -\n0 1 1 1/2\n0 0 1 -\n0 0 0 -\n");
 }
@@ -65,7 +65,7 @@ TEST(limits_hold_over_all_workers) {
     assert_true(first.admit_to_slot(kAllClients, 2) && as_user(first) && in_database(first));
     assert_true(second.admit_to_slot(kAllClients, 2));
     assert_true(!as_user(second));
-    first.release_places();
+    first.release_limit_slots();
     assert_true(as_user(second) && in_database(second));
 }
 
@@ -86,7 +86,7 @@ TEST(a_moving_client_keeps_its_place) {
     there.show();
     course += seen(shared) + "\n";
     there.hide();
-    there.release_places();
+    there.release_limit_slots();
     course += seen(shared) + "\n";
     assert_string_equal(course.c_str(), "0 0 1 -\n0 1 1 1/1\n0 0 0 -\n");
 }

@@ -81,11 +81,12 @@ TEST(statements_are_routed_as_the_table_says) {
                                      session.settings ? &*session.settings : nullptr));
         }
         need.several |= row.statements.size() > 1;
-        const int64_t others_mark_us = rules.how().global ? session.others_mark_us : 0;
+        const int64_t others_mark_us = rules.balancing().global ? session.others_mark_us : 0;
         std::set<std::pair<int, RouteReason>> routes;
         RouteRandom rng(number);
         for (int i = 0; i < kRolls; i++) {
-            const Route route = decide_route(need, session.route, how.nodes, rules.how(), others_mark_us, rng.next());
+            const Route route =
+                decide_route(need, session.route, how.nodes, rules.balancing(), others_mark_us, rng.next());
             routes.emplace(route.node, route.reason);
         }
         if (!as_expected(row, routes, how.nodes)) {
@@ -220,14 +221,14 @@ TEST(a_ticket_requires_a_wal_position) {
     std::vector<RoutingNode> all = {{.id = 0, .up = true, .weight = 1},
                                     {.id = 1, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10},
                                     {.id = 2, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10}};
-    all[1].shown_lsn = 100;
-    all[2].shown_lsn = 200;
+    all[1].visible_lsn = 100;
+    all[2].visible_lsn = 200;
     const Topology nodes = Topology::of(all, 0, true);
     const LoadBalancing off{.per_statement = true, .fresh = false};
     const auto met = [&](uint64_t of_session, uint64_t of_hint, RoutingHint hint = RoutingHint::none) {
         RouteSession session;
-        session.shown_lsn = of_session;
-        const RoutingNeed need{.hint = hint, .hint_node = 1, .shown_lsn = of_hint};
+        session.visible_lsn = of_session;
+        const RoutingNeed need{.hint = hint, .hint_node = 1, .visible_lsn = of_hint};
         std::set<std::pair<int, RouteReason>> routes;
         RouteRandom rng(9);
         for (int i = 0; i < kRolls; i++) {
@@ -307,7 +308,7 @@ constexpr std::string_view kCall = "SELECT looks_up(1)";
 TEST(a_refused_statement_goes_to_the_primary_until_the_catalog_is_read_again) {
     Rules r;
     assert_true(r.need_of(kCall).standby);
-    r.rules.refuse_standbys(*r.cache.classify(kCall, {}), r.facts);
+    r.rules.mark_primary_only(*r.cache.classify(kCall, {}), r.facts);
     const RoutingNeed refused = r.need_of(kCall);
     assert_true(!refused.standby && !refused.hintable && refused.changes);
     assert_true(refused.why == RouteReason::refused);
@@ -365,7 +366,7 @@ std::string shown(const NodeChoice &destination, size_t kept) {
     std::string text = "node " + std::to_string(destination.route().node);
     text += destination.is_chosen() ? " chosen" : "";
     text += destination.is_read() ? " read" : "";
-    text += destination.is_under_way() ? " under way" : "";
+    text += destination.is_fully_sent() ? " under way" : "";
     text += destination.is_refused() ? " refused" : "";
     text += destination.is_retried() ? " retried" : "";
     text += destination.left() > 0 ? " " + std::to_string(destination.left()) + " left" : "";
@@ -375,7 +376,7 @@ std::string shown(const NodeChoice &destination, size_t kept) {
 
 TEST(a_read_may_go_elsewhere_until_it_is_answered) {
     NodeChoice choice;
-    const auto state = [&choice] { return shown(choice, choice.take_kept()); };
+    const auto state = [&choice] { return shown(choice, choice.take_retry_bytes()); };
     const auto start = [&choice](int node, size_t bytes, bool repeatable) {
         choice = {};
         choice.choose({.node = node}, kPrimary, bytes, repeatable);
@@ -427,7 +428,7 @@ TEST(a_retry_returns_the_unhandled_bytes_once) {
 TEST(a_request_is_counted_as_sent_once) {
     NodeChoice destination;
     assert_false(destination.note_sent());
-    destination.go({.node = kPrimary});
+    destination.set_route({.node = kPrimary});
     assert_false(destination.was_sent());
     assert_true(destination.note_sent());
     assert_false(destination.note_sent());

@@ -68,7 +68,7 @@ TEST(the_cheap_query_is_used_until_a_value_is_missing) {
     assert_null(sources.find("t"));
     sources.learn("t", *parse_saved_values("0 5;16390 5;1 ;"));
     assert_true(sources.find("t")->sure && sources.find("t")->sequences == std::vector<uint32_t>{16390});
-    sources.doubt("t");
+    sources.mark_unreliable("t");
     assert_false(sources.find("t")->sure);
     sources.forget();
     assert_null(sources.find("t"));
@@ -93,13 +93,13 @@ TEST(applications_that_read_sequence_values_are_remembered) {
     for (int i = 0; i < 40; i++) {
         const ParameterSetRef startup = table.intern({{"application_name", std::to_string(i)}});
         assert_true(askers.all_read() == (i >= 32));
-        assert_false(askers.has_asked(startup));
-        askers.note_question(startup);
-        assert_true(askers.has_asked(startup) || askers.all_read());
+        assert_false(askers.is_known_reader(startup));
+        askers.note_reader(startup);
+        assert_true(askers.is_known_reader(startup) || askers.all_read());
     }
 }
 
-const SequenceNumbers kKnown{.last = 5, .current = {{16390, 5}, {16391, 4}, {16392, -7}}};
+const SequenceValueSet kKnown{.last = 5, .current = {{16390, 5}, {16391, 4}, {16392, -7}}};
 
 TEST(the_sequence_of_lastval_is_restored_last) {
     const std::string sql = restore_sequences_query(kKnown, SequenceReads::any, false);
@@ -114,7 +114,7 @@ TEST(no_sequence_is_touched_for_lastval) {
 }
 
 TEST(only_the_latest_values_are_restored) {
-    SequenceNumbers many;
+    SequenceValueSet many;
     for (uint32_t sequence = 20000; sequence < 21000; sequence++) {
         many.current.push_back({.sequence = sequence, .value = 1});
     }

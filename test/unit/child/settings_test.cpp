@@ -152,7 +152,7 @@ TEST(lex_rules_follow_the_reported_settings) {
     const LexRules then = client.lex_rules();
     assert_false(client.uses_utf8());
     assert_true(at_first == LexRules());
-    assert_true(then == (LexRules{.standard_conforming_strings = false, .ascii_is_ascii = false}));
+    assert_true(then == (LexRules{.standard_conforming_strings = false, .ascii_safe_encoding = false}));
 }
 
 TEST(startup_settings_are_required_only_if_there_are_any) {

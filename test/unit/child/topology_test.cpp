@@ -151,7 +151,7 @@ TEST(nodes_and_positions_stay_readable_while_they_are_written) {
 TEST(settings_are_compared_with_the_primarys) {
     Cluster cluster;
     const auto answer = [&](int index, uint64_t digest, int64_t asked_us) {
-        cluster.shared.publish_position(index, {.settings_digest = digest, .settings_asked_us = asked_us});
+        cluster.shared.publish_position(index, {.settings_digest = digest, .settings_queried_us = asked_us});
     };
     std::string seen;
     const auto look = [&] {

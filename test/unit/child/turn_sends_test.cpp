@@ -142,7 +142,7 @@ TEST(thousands_get_an_answer_in_one_turn) {
     limit.rlim_cur = limit.rlim_max;
     setrlimit(RLIMIT_NOFILE, &limit);
     const auto count = static_cast<size_t>(std::min<rlim_t>(10000, limit.rlim_max / 2 - 100));
-    assert_true(count > SocketRing::kMost);
+    assert_true(count > SocketRing::kMaxTransfers);
     for (const bool ring : kWays) {
         const auto turn = sends_by(ring);
         Outgoing out;

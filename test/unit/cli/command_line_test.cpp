@@ -99,7 +99,7 @@ TEST(ctl_requests_get_their_operands_and_options) {
     const auto stop = parse_ctl({"stop", "fast"});
     assert_true(detach && forced && weight && any && that_one && pause && stop);
     assert_true(detach->body.kind == RequestKind::detach && detach->body.node == 3 && detach->body.seconds == 20);
-    assert_true(detach->body.patient && !forced->body.patient);
+    assert_true(detach->body.wait_until_detached && !forced->body.wait_until_detached);
     assert_false(detach->body.force);
     assert_true(forced->body.force && forced->body.node == 3);
     assert_true(weight->body.kind == RequestKind::set_weight && weight->body.weight == 2.5);

@@ -63,14 +63,14 @@ TEST(nodes_of_another_manager_are_never_promoted) {
 // A standby elsewhere would receive from itself.
 TEST(a_loopback_address_is_for_this_machine_alone) {
     ServerInfo primary = server("localhost", 5432);
-    primary.is_here = true;
+    primary.is_on_this_machine = true;
     ServerInfo standby = server("192.0.2.2", 5432, "s2");
     assert_false(has(drafted("", {primary}), "backend_replication"));
     standby.source = {.host = "db1.example.com", .port = 5434};
     const std::string text = drafted("", {primary, standby});
     assert_true(has(text, "backend_replication_hostname0 = 'db1.example.com'") &&
                 has(text, "backend_replication_port0 = 5434"));
-    standby.is_here = true;
+    standby.is_on_this_machine = true;
     assert_false(has(drafted("", {primary, standby}), "backend_replication"));
 }
 

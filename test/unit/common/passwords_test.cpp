@@ -82,11 +82,11 @@ TEST(comparison_looks_at_every_byte) {
     for (size_t i = 0; i < a.size(); i++) {
         std::string b = a;
         b[i] ^= 1;
-        all_seen = all_seen && !same_bytes(a, b);
+        all_seen = all_seen && !constant_time_equal(a, b);
     }
-    const bool same = same_bytes(a, std::string(32, 'a'));
-    const bool prefix = same_bytes(a, std::string(31, 'a'));
-    const bool empty = same_bytes("", "");
+    const bool same = constant_time_equal(a, std::string(32, 'a'));
+    const bool prefix = constant_time_equal(a, std::string(31, 'a'));
+    const bool empty = constant_time_equal("", "");
     assert_true(all_seen);
     assert_true(same);
     assert_false(prefix);

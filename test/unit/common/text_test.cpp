@@ -187,10 +187,10 @@ TEST(a_parsed_time_is_never_zero) {
 }
 
 TEST(invalid_times_are_refused) {
-    using enum TimestampFault;
+    using enum TimestampError;
     struct {
         const char *text;
-        TimestampFault fault;
+        TimestampError fault;
     } const cases[] = {
         {"2026-12-24T03:00:00", no_zone},
         {"2026-12-24T03:00", no_zone},

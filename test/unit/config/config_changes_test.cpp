@@ -70,7 +70,7 @@ TEST(a_reload_applies_only_reloadable_parameters) {
                                      "backend_weight2 = 7\n");
     const Config next = config_of("port = 1001\nbackend_hostname1 = B\nbackend_weight1 = 3\nbackend_hostname3 = d\n"
                                   "client_idle_limit = 5\n");
-    const Config merged = reloadable_part(running, next);
+    const Config merged = config_after_reload(running, next);
     assert_int_equal(merged.port, 1000);
     assert_int_equal(merged.client_idle_limit.count(), 5000);
     assert_string_equal(slots(merged).c_str(), "0:db 1:b- 2:c- 1:B 3:d");
@@ -83,8 +83,8 @@ TEST(a_node_keeps_its_slot) {
     const Config first = config_of("backend_hostname1 = b\nbackend_weight1 = 2\nbackend_hostname2 = c\n");
     const Config without = config_of("backend_hostname2 = c\n");
     const Config again = config_of("backend_hostname1 = b\nbackend_weight1 = 5\nbackend_hostname2 = c\n");
-    const Config gone = reloadable_part(first, without);
-    const Config back = reloadable_part(gone, again);
+    const Config gone = config_after_reload(first, without);
+    const Config back = config_after_reload(gone, again);
     assert_string_equal(slots(gone).c_str(), "0:db 1:b- 2:c");
     assert_string_equal(slots(back).c_str(), "0:db 1:b 2:c");
     assert_true(back.backends[1].weight == 5);
@@ -93,11 +93,11 @@ TEST(a_node_keeps_its_slot) {
 
 TEST(a_vacant_slot_is_reused) {
     const Config first = config_of("backend_hostname1 = b\nbackend_hostname2 = c\n");
-    Config gone = reloadable_part(first, config_of("backend_hostname2 = c\n"));
+    Config gone = config_after_reload(first, config_of("backend_hostname2 = c\n"));
     gone.backends[1].vacant = true;
     const Config other = config_of("backend_hostname2 = c\nbackend_hostname5 = e\nbackend_hostname6 = f\n");
-    const Config taken = reloadable_part(gone, other);
-    const Config back = reloadable_part(gone, first);
+    const Config taken = config_after_reload(gone, other);
+    const Config back = config_after_reload(gone, first);
     assert_string_equal(slots(taken).c_str(), "0:db 5:e 2:c 6:f");
     assert_string_equal(slots(back).c_str(), "0:db 1:b 2:c");
     assert_false(taken.backends[1].vacant || back.backends[1].vacant);
@@ -115,7 +115,7 @@ TEST(a_child_uses_the_supervisors_slots) {
     assert_true(load.config.has_value());
     Config running = first;
     running.backends[1].removed = true;
-    const Config found = reloadable_part(running, *load.config);
+    const Config found = config_after_reload(running, *load.config);
     assert_string_equal(slots(found).c_str(), "0:db 5:e 2:c 0:- 0:-");
     assert_true(found.backends[1].weight == 7);
     assert_true(slots_of(found) == (std::vector<int>{0, 5, 2, -1, -1}));
@@ -124,10 +124,10 @@ TEST(a_child_uses_the_supervisors_slots) {
 TEST(the_number_of_slots_is_limited) {
     Config running = config_of("backend_hostname1 = b\n");
     for (int i = 0; i < 16; i++) {
-        running = reloadable_part(running, config_of("backend_hostname1 = b" + std::to_string(i) + "\n"));
+        running = config_after_reload(running, config_of("backend_hostname1 = b" + std::to_string(i) + "\n"));
     }
     const Config next = config_of("backend_hostname1 = last\nbackend_weight1 = 7\n");
-    const Config full = reloadable_part(running, next);
+    const Config full = config_after_reload(running, next);
     assert_int_equal(running.backends.size(), 18);
     assert_string_equal(running.backends[17].hostname.c_str(), "b15");
     assert_string_equal(joined(changes_needing_restart(running, next)).c_str(), "backend_hostname1");
@@ -189,7 +189,7 @@ TEST(each_parameter_is_compared_and_merged) {
             fail_msg("%s", problems_of(next).c_str());
         }
         const std::vector<ParameterChange> found = changed_parameters(*running.config, *next.config);
-        const Config merged = reloadable_part(*running.config, *next.config);
+        const Config merged = config_after_reload(*running.config, *next.config);
         const size_t left = changed_parameters(merged, *next.config).size();
         const size_t taken = changed_parameters(*running.config, merged).size();
         assert_int_equal(found.size(), 1);

@@ -134,7 +134,7 @@ TEST(a_reload_adds_and_removes_other_peers) {
                                   "hostname3 = 'd'\n"
                                   "pgbalancer_node_id = 1\n"
                                   "wd_authkey = 'another, 0123456789abcdef01234567'\n");
-    const Config merged = reloadable_part(running, next);
+    const Config merged = config_after_reload(running, next);
     const std::vector<PeerConfig> expected = {
         {.id = 0, .hostname = "moved"}, {.id = 1, .hostname = "b", .priority = 9}, {.id = 3, .hostname = "d"}};
     const bool same = merged.peers == expected;
@@ -151,7 +151,7 @@ TEST(a_reload_leaves_the_own_number) {
     const Config running = config_of(kThree);
     Config next = running;
     next.pgbalancer_node_id = 2;
-    const Config merged = reloadable_part(running, next);
+    const Config merged = config_after_reload(running, next);
     assert_int_equal(merged.pgbalancer_node_id, 1);
 }
 

@@ -57,8 +57,8 @@ TEST(the_last_percentage_is_the_progress) {
         {"", -1},
     };
     for (const auto &c : cases) {
-        if (percent_in(c.line) != c.percent) {
-            fail_msg("%s: %d", c.line, percent_in(c.line));
+        if (parse_percent(c.line) != c.percent) {
+            fail_msg("%s: %d", c.line, parse_percent(c.line));
         }
     }
 }

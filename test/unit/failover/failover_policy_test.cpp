@@ -70,8 +70,8 @@ TEST(the_primary_is_classified_by_status_and_flags) {
          Is::down,
          true},
         {"nobody answers there", {{down, primary}, {up, standby}}, all, -1, 0, Is::down, true},
-        {"it starts up", {{starting, primary}, {up, standby}}, all, -1, 0, Is::waited_for, true},
-        {"it is a standby now", {{up, standby}, {up, standby}}, all, -1, 0, Is::waited_for, true},
+        {"it starts up", {{starting, primary}, {up, standby}}, all, -1, 0, Is::not_ready, true},
+        {"it is a standby now", {{up, standby}, {up, standby}}, all, -1, 0, Is::not_ready, true},
         {"we have made it one, and got no further", {{up, standby}, {up, standby}}, all, -1, 0, Is::down, true, true},
         {"it answers, but not what it is", {{up, unknown}, {up, standby}}, all, -1, 0, Is::no_failover, true},
         {"an operator has taken it out", {{detached, primary}, {up, standby}}, all, -1, 0, Is::no_failover, true},
@@ -92,7 +92,7 @@ TEST(the_primary_is_classified_by_status_and_flags) {
          true},
         {"ALWAYS_PRIMARY", {{down, primary}, {up, standby}}, {kAlways, kAllowed}, -1, 0, Is::no_failover, false},
         {"just started, one is down", {{down, unknown}, {up, standby}}, all, -1, -1, Is::down, true},
-        {"just started, one is unchecked", {{connecting, unknown}, {up, standby}}, all, -1, -1, Is::waited_for, true},
+        {"just started, one is unchecked", {{connecting, unknown}, {up, standby}}, all, -1, -1, Is::not_ready, true},
         {"just started, one does not say what it is",
          {{up, unknown}, {up, standby}},
          all,
@@ -100,7 +100,7 @@ TEST(the_primary_is_classified_by_status_and_flags) {
          -1,
          Is::no_failover,
          true},
-        {"just started, standbys only", {{up, standby}, {up, standby}}, all, -1, -1, Is::waited_for, true},
+        {"just started, standbys only", {{up, standby}, {up, standby}}, all, -1, -1, Is::not_ready, true},
     };
     for (const ViewCase &c : cases) {
         const PrimaryView view = view_primary(
@@ -135,7 +135,7 @@ TEST(a_failover_is_due_after_the_confirm_time) {
          true,
          {{10s, Is::present, kNever}, {11s, Is::down, 14s}, {13s, Is::down, 14s}, {14s, Is::down, 14s}}},
         {"gone, nothing to confirm", true, true, {{10s, Is::present, kNever}, {11s, Is::down, 11s}}, 0ms},
-        {"a restart", true, true, {{11s, Is::down, 14s}, {12s, Is::waited_for, 71s}, {13s, Is::present, kNever}}},
+        {"a restart", true, true, {{11s, Is::down, 14s}, {12s, Is::not_ready, 71s}, {13s, Is::present, kNever}}},
         {"it was back for a moment",
          true,
          true,
@@ -143,12 +143,12 @@ TEST(a_failover_is_due_after_the_confirm_time) {
         {"refused again while it starts",
          true,
          true,
-         {{11s, Is::down, 14s}, {12s, Is::waited_for, 71s}, {20s, Is::down, 23s}}},
-        {"it starts for too long", true, true, {{11s, Is::waited_for, 71s}, {71s, Is::waited_for, 71s}}},
+         {{11s, Is::down, 14s}, {12s, Is::not_ready, 71s}, {20s, Is::down, 23s}}},
+        {"it starts for too long", true, true, {{11s, Is::not_ready, 71s}, {71s, Is::not_ready, 71s}}},
         {"it comes and goes for too long",
          true,
          true,
-         {{11s, Is::waited_for, 71s}, {70s, Is::down, 71s}, {71s, Is::waited_for, 71s}}},
+         {{11s, Is::not_ready, 71s}, {70s, Is::down, 71s}, {71s, Is::not_ready, 71s}}},
         {"an operator's matter",
          true,
          true,
@@ -157,7 +157,7 @@ TEST(a_failover_is_due_after_the_confirm_time) {
         {"never seen: it may only be late",
          false,
          true,
-         {{1s, Is::down, 61s}, {30s, Is::waited_for, 61s}, {61s, Is::down, 61s}}},
+         {{1s, Is::down, 61s}, {30s, Is::not_ready, 61s}, {61s, Is::down, 61s}}},
         {"confirmed more slowly than anything starts",
          true,
          true,
@@ -167,8 +167,8 @@ TEST(a_failover_is_due_after_the_confirm_time) {
     for (const WatchCase &c : cases) {
         PrimaryWatch watch;
         for (const Moment &m : c.moments) {
-            const auto due = watch.look({.condition = m.condition, .known = c.known, .standby = c.standby}, m.at,
-                                        {.confirm_time = c.confirm_time, .startup_grace = 60s});
+            const auto due = watch.check({.condition = m.condition, .known = c.known, .standby = c.standby}, m.at,
+                                         {.confirm_time = c.confirm_time, .startup_grace = 60s});
             if (due != (m.due == kNever ? std::nullopt : std::optional<std::chrono::nanoseconds>(m.due))) {
                 fail_msg("%s, at %lld ms: due at %lld ms", c.what, static_cast<long long>(m.at.count()),
                          due ? static_cast<long long>(*due / 1ms) : -1);
@@ -182,8 +182,8 @@ TEST(a_late_standby_does_not_restart_the_timer) {
     const FailoverSettings settings;
     const PrimaryView alone{.condition = PrimaryCondition::down, .known = true, .standby = false};
     const PrimaryView joined{.condition = PrimaryCondition::down, .known = true, .standby = true};
-    const auto first = watch.look(alone, 10s, settings);
-    const auto second = watch.look(joined, 30s, settings);
+    const auto first = watch.check(alone, 10s, settings);
+    const auto second = watch.check(joined, 30s, settings);
     assert_true(!first && second == 13s);
 }
 
@@ -193,9 +193,9 @@ TEST(retries_become_rare) {
     std::chrono::nanoseconds now = 10s;
     std::vector<std::chrono::nanoseconds> delays;
     for (int i = 0; i < 8; i++) {
-        (void)watch.look(lost, now, {.confirm_time = 0ms});
+        (void)watch.check(lost, now, {.confirm_time = 0ms});
         watch.failed(now);
-        const auto due = watch.look(lost, now, {.confirm_time = 0ms});
+        const auto due = watch.check(lost, now, {.confirm_time = 0ms});
         delays.push_back(due.value_or(0ns) - now);
         now = due.value_or(now);
     }
@@ -205,8 +205,9 @@ TEST(retries_become_rare) {
 TEST(a_node_that_comes_back_is_asked_at_once) {
     PrimaryWatch watch;
     const auto look = [&](int answering, std::chrono::nanoseconds now) {
-        return watch.look({.condition = PrimaryCondition::down, .known = true, .standby = true, .answering = answering},
-                          now, {.confirm_time = 0ms});
+        return watch.check(
+            {.condition = PrimaryCondition::down, .known = true, .standby = true, .answering = answering}, now,
+            {.confirm_time = 0ms});
     };
     (void)look(2, 10s);
     watch.failed(10s);

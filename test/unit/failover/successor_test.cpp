@@ -294,7 +294,7 @@ TEST(a_failover_must_not_lose_acknowledged_commits) {
          "most"},
         {"nobody can tell who has what was acknowledged",
          {standby(1, kEnd, 337 * kMegabyte), synchronous(standby(2, kEnd - 100))},
-         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousDoubt::unknown_standbys; }),
+         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousWarning::unknown_standbys; }),
          1,
          "most"},
     });

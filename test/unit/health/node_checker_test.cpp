@@ -223,7 +223,7 @@ TEST(another_user_means_another_connection) {
 TEST(libpq_environment_variables_are_removed) {
     setenv("PGHOSTADDR", "192.0.2.1", 1);
     setenv("PGOPTIONS", "-c nonsense", 1);
-    forget_libpq_environment();
+    clear_libpq_environment();
     assert_null(getenv("PGHOSTADDR"));
     assert_null(getenv("PGOPTIONS"));
 }

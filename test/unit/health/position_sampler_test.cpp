@@ -1,5 +1,5 @@
-// The parser of the position query, and PositionLink against a scripted server: how soon it queries or reconnects, and
-// what is lost with a connection.
+// The parser of the position query, and PositionConnection against a scripted server: how soon it queries or
+// reconnects, and what is lost with a connection.
 #include "common/clock.h"
 #include "health/position_sampler.h"
 #include "unit/health/scripted_server.h"
@@ -143,10 +143,10 @@ const std::string kDetails = answer({"1700000000000000", "t", "1700000001000000"
                                      "10.0.0.2", "streaming", "sync", "1", "4711"});
 const std::string kForbidden = error("42501", "permission denied") + kReadyForQuery;
 
-struct Fixture : PositionLink::Owner {
+struct Fixture : PositionConnection::Owner {
     EventLoop loop;
     ScriptedServer server{loop};
-    PositionLink link{loop, 0, 0, *this};
+    PositionConnection link{loop, 0, 0, *this};
     int answers = 0;
     int losses = 0;
     PositionSample last;
@@ -192,7 +192,7 @@ TEST(queries_follow_each_other_on_one_connection) {
     assert_int_equal(f.server.connections, 1);
     assert_true(f.last.in_recovery);
     assert_int_equal(f.last.lsn, 0x5000000);
-    assert_in_range(f.last.asked_us, before, before + 200000);
+    assert_in_range(f.last.queried_us, before, before + 200000);
 }
 
 TEST(the_details_query_may_be_forbidden) {

@@ -65,12 +65,12 @@ TEST(a_day_is_remembered_with_an_error_of_a_tenth) {
     assert_in_range(history.size(), 1, PositionHistory::kMaxSamples);
 }
 
-PositionSample primary_at(uint64_t lsn, int64_t asked_us, uint32_t timeline = 1) {
-    return {.asked_us = asked_us, .lsn = lsn, .timeline = timeline, .flushed_lsn = lsn};
+PositionSample primary_at(uint64_t lsn, int64_t queried_us, uint32_t timeline = 1) {
+    return {.queried_us = queried_us, .lsn = lsn, .timeline = timeline, .flushed_lsn = lsn};
 }
 
-PositionSample standby_at(uint64_t lsn, int64_t asked_us, uint32_t timeline = 1) {
-    return {.asked_us = asked_us,
+PositionSample standby_at(uint64_t lsn, int64_t queried_us, uint32_t timeline = 1) {
+    return {.queried_us = queried_us,
             .in_recovery = true,
             .lsn = lsn,
             .timeline = timeline,
@@ -187,7 +187,7 @@ TEST(unflushed_wal_is_not_lag) {
     c.table.take(1, standby_at(8000, 21));
     const NodePosition unflushed = c.node(1);
     // The first page is flushed, and ends within a record.
-    primary.asked_us = 30;
+    primary.queried_us = 30;
     primary.flushed_lsn = 8192;
     primary.flushed_pages_only = true;
     c.table.take(0, primary);
@@ -429,15 +429,15 @@ TEST(unknown_synchronous_standbys_cause_a_doubt) {
     const struct {
         const char *what;
         PositionSample sample;
-        SynchronousDoubt doubt;
+        SynchronousWarning doubt;
     } cases[] = {
-        {"all is known", sync_primary(1, 1, {waited_for("server1", 1)}), SynchronousDoubt::none},
-        {"no standby is there", sync_primary(1, 1, {}), SynchronousDoubt::none},
+        {"all is known", sync_primary(1, 1, {waited_for("server1", 1)}), SynchronousWarning::none},
+        {"no standby is there", sync_primary(1, 1, {}), SynchronousWarning::none},
         {"other names", sync_primary(1, 1, {waited_for("pg1", 1), waited_for("pg2", 1)}),
-         SynchronousDoubt::unknown_standbys},
+         SynchronousWarning::unknown_standbys},
         {"one of two", sync_primary(1, 1, {waited_for("server1", 1), waited_for("pg2", 1)}),
-         SynchronousDoubt::unknown_standbys},
-        {"both", sync_primary(1, 2, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::none},
+         SynchronousWarning::unknown_standbys},
+        {"both", sync_primary(1, 2, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousWarning::none},
     };
     for (const auto &c : cases) {
         SynchronousSet set({});

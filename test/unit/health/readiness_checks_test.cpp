@@ -44,7 +44,7 @@ TEST(each_login_is_tried) {
     assert_true(logins.of(LoginPurpose::passwords).state == LoginVerdict::unknown); // auth_user is not set
     assert_int_equal(f.server.connections, 2); // positions are asked for as the health check's user
     assert_true(logins.status_monotonic_us > 0);
-    assert_int_equal(logins.standing.received_lsn, 1000);
+    assert_int_equal(logins.server_status.received_lsn, 1000);
 }
 
 TEST(a_refusal_ends_when_it_is_corrected) {
@@ -86,7 +86,7 @@ TEST(rights_are_needed_for_operations_only) {
         assert_true(logins.of(LoginPurpose::operations).state == LoginVerdict::powerless);
         assert_true(logins.of(LoginPurpose::positions).state == LoginVerdict::accepted);
     }
-    assert_true(first.status_monotonic_us > 0 && !first.standing.may_promote);
+    assert_true(first.status_monotonic_us > 0 && !first.server_status.may_promote);
     assert_true(second.status_monotonic_us > 0);
     assert_int_equal(third.status_monotonic_us, 0);
 }

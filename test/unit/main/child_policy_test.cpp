@@ -12,10 +12,10 @@ using namespace std::chrono_literals;
 constexpr int exited(int code) { return code << 8; } // as waitpid has it
 constexpr int kKilled = SIGKILL;
 
-ChildExit end(int status, int quick_deaths, bool service_ready, bool needed = true) {
+ChildExit end(int status, int early_exits, bool service_ready, bool needed = true) {
     return {.wait_status = status,
-            .lifetime = quick_deaths > 0 ? 0s : 1h,
-            .quick_deaths = quick_deaths,
+            .lifetime = early_exits > 0 ? 0s : 1h,
+            .early_exits = early_exits,
             .service_ready = service_ready,
             .needed_to_serve = needed};
 }
@@ -53,7 +53,7 @@ TEST(an_exited_child_is_replaced_or_not) {
 
 TEST(the_service_starts_without_a_child_that_clients_do_not_need) {
     ChildExit crashed = end(kKilled, 5, false, false);
-    crashed.clients_need_it = false;
+    crashed.needed_by_clients = false;
     const SpawnDecision decision = decide_spawn(crashed);
     assert_true(decision.action == SpawnAction::replace && decision.delay == 800ms);
     crashed.wait_status = exited(2);
@@ -62,8 +62,8 @@ TEST(the_service_starts_without_a_child_that_clients_do_not_need) {
 }
 
 TEST(a_life_of_two_seconds_is_not_quick) {
-    assert_true(is_quick_death(1999ms));
-    assert_false(is_quick_death(2000ms));
+    assert_true(is_early_exit(1999ms));
+    assert_false(is_early_exit(2000ms));
 }
 
 constexpr int kNever = 1000;

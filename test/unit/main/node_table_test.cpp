@@ -165,9 +165,9 @@ void see_later(Fixture &f, int node, const Seen &what) {
 TEST(a_second_primary_is_marked_as_diverged) {
     Fixture f;
     f.begin().see(1, {.timeline = 2});
-    const bool in_doubt = f.table.has_rival_primary();
+    const bool in_doubt = f.table.has_second_primary();
     see_later(f, 0, kPrimary);
-    const bool decided = !f.table.has_rival_primary();
+    const bool decided = !f.table.has_second_primary();
     f.see(0, kGone);
     const int without = f.shared.primary_node();
     Fixture restarted(two_nodes(), f.table.saved_nodes());
@@ -610,7 +610,7 @@ TEST(a_reload_counts_at_once) {
     assert_int_equal(f.shared.primary_node(), 1);
 }
 
-// As reloadable_part() does it: nobody's place changes.
+// As config_after_reload() does it: nobody's place changes.
 TEST(nodes_come_and_go) {
     Fixture f;
     f.begin();

@@ -8,33 +8,33 @@
 using namespace pgbalancer;
 using namespace std::chrono_literals;
 
-constexpr ReturnedNode kOldPrimary{
+constexpr RecoveryCandidate kOldPrimary{
     .status = NodeStatus::quarantined, .role = NodeRole::primary, .of_this_cluster = true, .may_be_changed = true};
 
 TEST(only_a_proven_case_is_recovered) {
     const struct {
         const char *what;
-        void (*change)(ReturnedNode &);
+        void (*change)(RecoveryCandidate &);
         bool recovered;
     } cases[] = {
-        {"an old primary", [](ReturnedNode &) {}, true},
-        {"detached", [](ReturnedNode &n) { n.status = NodeStatus::detached; }, false},
-        {"stopped", [](ReturnedNode &n) { n.status = NodeStatus::down; }, false},
-        {"in use", [](ReturnedNode &n) { n.status = NodeStatus::up; }, false},
-        {"silent", [](ReturnedNode &n) { n.role = NodeRole::unknown; }, false},
-        {"of another cluster", [](ReturnedNode &n) { n.of_this_cluster = false; }, false},
-        {"DISALLOW_TO_FAILOVER", [](ReturnedNode &n) { n.may_be_changed = false; }, false},
-        {"promoted by somebody", [](ReturnedNode &n) { n.newer_timeline = true; }, false},
-        {"a standby that receives nothing", [](ReturnedNode &n) { n.role = NodeRole::standby; }, false},
+        {"an old primary", [](RecoveryCandidate &) {}, true},
+        {"detached", [](RecoveryCandidate &n) { n.status = NodeStatus::detached; }, false},
+        {"stopped", [](RecoveryCandidate &n) { n.status = NodeStatus::down; }, false},
+        {"in use", [](RecoveryCandidate &n) { n.status = NodeStatus::up; }, false},
+        {"silent", [](RecoveryCandidate &n) { n.role = NodeRole::unknown; }, false},
+        {"of another cluster", [](RecoveryCandidate &n) { n.of_this_cluster = false; }, false},
+        {"DISALLOW_TO_FAILOVER", [](RecoveryCandidate &n) { n.may_be_changed = false; }, false},
+        {"promoted by somebody", [](RecoveryCandidate &n) { n.newer_timeline = true; }, false},
+        {"a standby that receives nothing", [](RecoveryCandidate &n) { n.role = NodeRole::standby; }, false},
         {"a diverged standby",
-         [](ReturnedNode &n) {
+         [](RecoveryCandidate &n) {
              n.role = NodeRole::standby;
              n.has_diverged = true;
          },
          true},
     };
     for (const auto &c : cases) {
-        ReturnedNode node = kOldPrimary;
+        RecoveryCandidate node = kOldPrimary;
         c.change(node);
         if (reason_to_recover(node).empty() == c.recovered) {
             fail_msg("%s", c.what);
@@ -56,17 +56,17 @@ TEST(pauses_grow_until_the_node_is_in_use) {
     for (const long pause : {2, 10, 20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 3600, 3600}) {
         assert_int_equal(next_attempt(watch, now), pause);
         now += 1h; // the attempt itself
-        const ReturnedNode stopped;
+        const RecoveryCandidate stopped;
         assert_false(watch.check({&stopped, 1}, now).check_at.has_value());
     }
-    const ReturnedNode used{.status = NodeStatus::up};
+    const RecoveryCandidate used{.status = NodeStatus::up};
     (void)watch.check({&used, 1}, now);
     assert_int_equal(next_attempt(watch, now), 2);
 }
 
 TEST(a_failing_node_does_not_hold_up_another) {
     AutoRecoveryWatch watch;
-    const std::vector<ReturnedNode> nodes{kOldPrimary, kOldPrimary};
+    const std::vector<RecoveryCandidate> nodes{kOldPrimary, kOldPrimary};
     assert_int_equal(watch.check(nodes, 0s).node, -1);
     assert_int_equal(watch.check(nodes, 2s).node, 0);
     assert_int_equal(watch.check(nodes, 3s).node, 1);

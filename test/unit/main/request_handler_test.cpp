@@ -253,7 +253,7 @@ TEST(a_patient_detach_waits_for_the_drain) {
     request.kind = RequestKind::detach;
     request.node = 1;
     request.seconds = 60;
-    request.patient = true;
+    request.wait_until_detached = true;
     f.requests.handle(request, {}, f.who);
     const Told other = f.answer(f.ask(RequestKind::detach, 1, 60)); // after half a second
     const bool waited = f.waits(77);
@@ -417,7 +417,7 @@ TEST(forwarded_requests_fail_when_the_watchdog_exits) {
 TEST(a_new_leader_may_be_asked_before_it_knows) {
     PeerFixture f;
     const PeerRequestBody question{.ticket = 9, .peer = 2, .request = weight_of(7)};
-    const bool sent = f.watchdog.send_body(ControlType::ask_leader, question);
+    const bool sent = f.watchdog.send_body(ControlType::leader_request, question);
     const bool taken = f.between.take_request(f.said());
     NodeSnapshot before;
     const bool read = f.shared.read_node(1, before);
@@ -436,9 +436,9 @@ TEST(a_malformed_forwarded_request_is_refused) {
     std::array<std::byte, sizeof question> bytes{};
     memcpy(bytes.data(), &question, sizeof question);
     bytes[offsetof(PeerRequestBody, request) + offsetof(RequestBody, force)] = std::byte{5};
-    const bool sent = f.watchdog.send(ControlType::ask_leader, bytes);
+    const bool sent = f.watchdog.send(ControlType::leader_request, bytes);
     const bool no_bool = f.between.take_request(f.said());
-    const bool short_one = f.watchdog.send(ControlType::ask_leader) && f.between.take_request(f.said());
+    const bool short_one = f.watchdog.send(ControlType::leader_request) && f.between.take_request(f.said());
     assert_true(sent);
     assert_false(no_bool || short_one);
 }

@@ -67,7 +67,7 @@ TEST(the_account_counts_on_a_unix_socket) {
     const struct {
         LocalChanges whose;
         HttpPeer peer;
-        uid_t ours;
+        uid_t own_uid;
         const char *header; // "host" is a header without effect
         Access expected;
     } cases[] = {
@@ -91,8 +91,8 @@ TEST(the_account_counts_on_a_unix_socket) {
         request.headers.push_back({.name = c.header, .value = "localhost"});
         Config open = config;
         open.rest_api_allow_unauthenticated_changes = true;
-        const Access access = unauthenticated_access(config, kMachine, c.ours, request, c.peer);
-        const bool wide = unauthenticated_access(open, kMachine, c.ours, request, c.peer) == Access::admin;
+        const Access access = unauthenticated_access(config, kMachine, c.own_uid, request, c.peer);
+        const bool wide = unauthenticated_access(open, kMachine, c.own_uid, request, c.peer) == Access::admin;
         if (access != c.expected || wide != (std::string_view(c.header) != "origin")) {
             fail_msg("case %zu", i);
         }

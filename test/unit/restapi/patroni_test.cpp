@@ -26,7 +26,7 @@ ClusterMember member_with(NodeStatus status, NodeRole role) {
 
 ClusterMember primary() {
     ClusterMember member = member_with(NodeStatus::up, NodeRole::primary);
-    member.leads = true;
+    member.is_leader = true;
     return member;
 }
 
@@ -62,7 +62,7 @@ TEST(each_member_state_passes_its_checks) {
     ClusterMember unbalanced = standby();
     unbalanced.is_balanced = false;
     ClusterMember held = primary(); // during a switchover
-    held.leads = false;
+    held.is_leader = false;
     const struct {
         const char *what;
         ClusterMember member;

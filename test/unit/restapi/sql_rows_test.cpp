@@ -77,8 +77,8 @@ TEST(a_large_row_takes_many_turns) {
         for (int i = 0; i < 2; i++) {
             for (bool whole = false; !whole; turns++) {
                 const size_t before = rows.bytes();
-                size_t room = most;
-                whole = rows.write(*row, room);
+                size_t budget = most;
+                whole = rows.write(*row, budget);
                 most_written = std::max(most_written, rows.bytes() - before);
             }
         }
@@ -95,12 +95,12 @@ TEST(a_large_row_takes_many_turns) {
 TEST(small_rows_share_a_turn) {
     const LibpqResult row = row_of({{kText, std::string(1000, 'x')}});
     SqlRows rows;
-    size_t room = 10000;
+    size_t budget = 10000;
     size_t written = 0;
-    while (rows.write(*row, room)) {
+    while (rows.write(*row, budget)) {
         written++;
     }
     assert_int_equal(written, 9);
-    assert_int_equal(room, 0);
+    assert_int_equal(budget, 0);
     assert_int_equal(rows.count(), 10);
 }

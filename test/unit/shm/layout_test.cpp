@@ -184,7 +184,7 @@ TEST(memberships_are_followed_through_other_roles) {
 TEST(too_many_memberships_publish_none) {
     const auto shared = std::make_unique<RoleMembersShm>();
     RoleMembers members;
-    for (size_t i = 0; i < RoleMembersShm::kMost; i++) {
+    for (size_t i = 0; i < RoleMembersShm::kMaxGrants; i++) {
         members.add("ann", "staff");
     }
     uint64_t version = 0;

@@ -325,7 +325,7 @@ TEST(doubtful_texts_have_no_key) {
 
 TEST(settings_change_the_rules) {
     const LexRules escapes{.standard_conforming_strings = false};
-    const LexRules embeds{.ascii_is_ascii = false};
+    const LexRules embeds{.ascii_safe_encoding = false};
     const std::string_view quoted = "select 'a\\', b, 'c'"; // one string and a half, or two strings
     const auto plain = key_of(quoted);
     const auto escaped = key_of(quoted, escapes);

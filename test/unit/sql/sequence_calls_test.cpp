@@ -7,7 +7,7 @@
 
 using namespace pgbalancer;
 
-const SequenceNumbers kKnown{.last = 5, .current = {{.sequence = 16390, .value = 4}}};
+const SequenceValueSet kKnown{.last = 5, .current = {{.sequence = 16390, .value = 4}}};
 const std::string kLast = "(SELECT 5::pg_catalog.int8 AS lastval)";
 
 std::string current(const std::string &argument) {
@@ -46,13 +46,13 @@ TEST(function_names_show_which_values_may_be_read) {
 }
 
 TEST(newer_values_replace_older_ones) {
-    SequenceNumbers numbers = kKnown;
-    numbers.add({.last = {}, .current = {{16400, 7}}});
-    assert_true(numbers.last == 5 && numbers.current.size() == 2);
-    numbers.add({.last = 8, .current = {{16390, 8}}});
-    assert_true(numbers.last == 8 && numbers.current.size() == 2 && numbers.current.back().value == 8);
-    numbers.drop({16390, 1});
-    assert_true(!numbers.last && numbers.current.size() == 1 && numbers.current.front().sequence == 16400);
+    SequenceValueSet values = kKnown;
+    values.add({.last = {}, .current = {{16400, 7}}});
+    assert_true(values.last == 5 && values.current.size() == 2);
+    values.add({.last = 8, .current = {{16390, 8}}});
+    assert_true(values.last == 8 && values.current.size() == 2 && values.current.back().value == 8);
+    values.drop({16390, 1});
+    assert_true(!values.last && values.current.size() == 1 && values.current.front().sequence == 16400);
 }
 
 TEST(names_of_sequences_are_found) {

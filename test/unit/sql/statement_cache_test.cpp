@@ -1,4 +1,4 @@
-// What the statement cache keeps and evicts, that references stay valid, and that KnownTexts matches only texts with
+// What the statement cache keeps and evicts, that references stay valid, and that RecentTexts matches only texts with
 // the same fingerprint.
 #include "sql/catalog_facts.h"
 #include "sql/statement_cache.h"
@@ -155,21 +155,21 @@ TEST(effects_follow_the_facts) {
 const FingerprintKey kKey({4711, 815});
 
 // Remembers a text at once.
-void keep(KnownTexts &known, std::string_view sql, const StatementRef &statement, LexRules rules = {}) {
+void keep(RecentTexts &known, std::string_view sql, const StatementRef &statement, LexRules rules = {}) {
     uint32_t digest = 0;
     (void)known.find(sql, rules, digest);
     known.keep(sql, rules, digest, statement);
     known.keep(sql, rules, digest, statement);
 }
 
-bool finds(const KnownTexts &known, std::string_view sql, LexRules rules = {}) {
+bool finds(const RecentTexts &known, std::string_view sql, LexRules rules = {}) {
     uint32_t digest = 0;
     return known.find(sql, rules, digest) != nullptr;
 }
 
 TEST(a_text_with_other_integers_is_known) {
     StatementCache cache(64);
-    KnownTexts known;
+    RecentTexts known;
     const std::string sql = "SELECT a FROM t WHERE id = 12 AND b > 3;";
     keep(known, sql, cache.classify(sql, {}));
     assert_true(finds(known, sql));
@@ -184,7 +184,7 @@ TEST(a_text_with_other_integers_is_known) {
 
 TEST(a_text_seen_once_evicts_nothing) {
     StatementCache cache(64);
-    KnownTexts known;
+    RecentTexts known;
     const std::string sql = "SELECT a FROM favourite WHERE id = 1";
     keep(known, sql, cache.classify(sql, {}));
     for (int i = 0; i < 5000; ++i) {
@@ -207,7 +207,7 @@ TEST(only_integers_may_differ) {
     };
     std::mt19937 dice(20);
     StatementCache cache(8192);
-    KnownTexts known;
+    RecentTexts known;
     struct Met {
         std::string sql;
         StatementRef statement;

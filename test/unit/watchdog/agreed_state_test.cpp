@@ -159,9 +159,9 @@ ClusterState example() {
     return state;
 }
 
-AgreedText read(const AgreedState &state) {
+AgreedSnapshot read(const AgreedState &state) {
     auto agreed = read_agreed(state.text());
-    return agreed ? std::move(*agreed) : AgreedText{};
+    return agreed ? std::move(*agreed) : AgreedSnapshot{};
 }
 
 TEST(the_agreed_state_is_read_back) {
@@ -172,7 +172,7 @@ TEST(the_agreed_state_is_read_back) {
     event.text.set("succeeded");
     const bool taken =
         state.apply(5, write_command(differences(example(), {}), {{"cluster", 0}}, std::span(&event, 1), 3));
-    const AgreedText agreed = read(state);
+    const AgreedSnapshot agreed = read(state);
     const SavedNode &node = agreed.state.nodes.nodes.at(1);
     assert_true(taken);
     assert_true(agreed.revision == 5 && agreed.revisions.at("paused") == 5);
@@ -194,7 +194,7 @@ TEST(only_changed_parts_are_proposed) {
     present.nodes.epoch++;
     const size_t later_epoch = differences(present, read(state)).size();
     present.paused_since_us = 0;
-    const NamedTexts one = differences(present, read(state));
+    const StateParts one = differences(present, read(state));
     assert_int_equal(same, 0);
     assert_int_equal(later_epoch, 0);
     assert_true(one.size() == 1 && one.contains("paused"));
@@ -204,7 +204,7 @@ TEST(a_command_based_on_an_old_revision_is_rejected) {
     AgreedState state;
     ClusterState present = example();
     state.apply(5, write_command(differences(present, {}), {}, {}, 3));
-    const AgreedText before = read(state);
+    const AgreedSnapshot before = read(state);
     present.maintenance_since_us = 0;
     const std::string command = write_command(differences(present, before), before.revisions, {}, 3);
     const bool first = state.apply(6, command);

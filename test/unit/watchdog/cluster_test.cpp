@@ -162,8 +162,9 @@ class Cluster {
         if (message.type == ControlType::agreed) {
             instance.agreed = *message.body_as<AgreedBody>();
             instance.state = *read_sealed_text(message.fd);
-            (void)instance.control->send_body(ControlType::in_force, InForceBody{.revision = instance.agreed.revision,
-                                                                                 .complied = instance.agreed.revision});
+            (void)instance.control->send_body(
+                ControlType::in_force,
+                AppliedRevisionBody{.revision = instance.agreed.revision, .complied = instance.agreed.revision});
         } else if (message.type == ControlType::proposed) {
             const auto body = *message.body_as<ProposedBody>();
             instance.proposed[body.tag] = body;

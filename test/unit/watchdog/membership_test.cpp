@@ -9,15 +9,15 @@
 
 using namespace pgbalancer;
 
-constexpr Founder there(int priority = 1, int chosen = -1) {
+constexpr FounderCandidate there(int priority = 1, int chosen = -1) {
     return {.present = true, .priority = priority, .chosen = chosen};
 }
-constexpr Founder kAway = {};
+constexpr FounderCandidate kAway = {};
 
 TEST(the_best_of_a_majority_founds) {
     struct {
         const char *what;
-        PerPeer<Founder> peers;
+        PerPeer<FounderCandidate> peers;
         int chosen;
     } const cases[] = {
         {"one of three", {there()}, -1},
@@ -36,14 +36,14 @@ TEST(the_best_of_a_majority_founds) {
 }
 
 TEST(of_two_clusters_one_gives_way) {
-    const Founding first = {.founded = false, .voters = 0b1, .priority = 1, .number = 0};
-    const Founding second = {.founded = false, .voters = 0b10, .priority = 1, .number = 1};
-    const Founding better = {.founded = false, .voters = 0b100, .priority = 2, .number = 2};
-    const Founding larger = {.founded = false, .voters = 0b11000, .priority = 1, .number = 3};
-    const Founding working = {.founded = true, .voters = 0b10000, .priority = 1, .number = 4};
-    const Founding all[] = {first, second, better, larger, working};
-    for (const Founding &one : all) {
-        for (const Founding &other : all) {
+    const ClusterFounding first = {.founded = false, .voters = 0b1, .priority = 1, .number = 0};
+    const ClusterFounding second = {.founded = false, .voters = 0b10, .priority = 1, .number = 1};
+    const ClusterFounding better = {.founded = false, .voters = 0b100, .priority = 2, .number = 2};
+    const ClusterFounding larger = {.founded = false, .voters = 0b11000, .priority = 1, .number = 3};
+    const ClusterFounding working = {.founded = true, .voters = 0b10000, .priority = 1, .number = 4};
+    const ClusterFounding all[] = {first, second, better, larger, working};
+    for (const ClusterFounding &one : all) {
+        for (const ClusterFounding &other : all) {
             if (one.number != other.number && yields_to(one, other) && yields_to(other, one)) {
                 fail_msg("%d and %d give way to each other", one.number, other.number);
             }

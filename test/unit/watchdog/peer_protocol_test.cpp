@@ -134,8 +134,8 @@ TEST(each_pair_and_direction_has_a_key) {
     const auto unknown = keys.secret(both.name(0, 0, 1));
     assert_int_equal(both.count(), 2);
     assert_int_equal(none.count(), 0);
-    assert_true(secret && again && same_bytes(*secret, *again));
-    assert_false(same_bytes(*secret, *back));
+    assert_true(secret && again && constant_time_equal(*secret, *again));
+    assert_false(constant_time_equal(*secret, *back));
     assert_false(unknown.has_value());
     for (const char *text : {"", "pgbalancer/1", "pgbalancer/1 12345678 1", "pgbalancer/1 1234567 1 2",
                              "pgbalancer/2 12345678 1 2", "pgbalancer/1 12345678 1 2 ", "pgbalancer/1 12345678 -1 2"}) {
@@ -237,7 +237,7 @@ TEST(requests_and_answers_arrive_as_they_were) {
         request.leader = 2;
         request.conditions = {.pending = 1, .role = NodeRole::standby, .older_than = 160002};
         request.schedule = 77;
-        request.patient = true;
+        request.wait_until_detached = true;
         PeerMessageWriter writer("ask");
         put_request(writer, request);
         const std::string text = writer.take_with("work_mem = '4MB'\n\n");
@@ -247,7 +247,7 @@ TEST(requests_and_answers_arrive_as_they_were) {
             read->node != request.node || read->seconds != request.seconds || read->weight != request.weight ||
             read->at_us != request.at_us || read->leader != request.leader ||
             !(read->conditions == request.conditions) || read->schedule != request.schedule ||
-            read->patient != request.patient || reader.enclosed() != "work_mem = '4MB'\n\n") {
+            read->wait_until_detached != request.wait_until_detached || reader.enclosed() != "work_mem = '4MB'\n\n") {
             fail_msg("request %d", kind);
         }
     }

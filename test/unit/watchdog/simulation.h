@@ -561,7 +561,7 @@ inline bool Machine::send_to_supervisor(ControlType type, std::span<const std::b
         });
     } else if (type == ControlType::proposed) {
         simulation_.after(delay, [this] { waits_until_us_ = 0; });
-    } else if (type == ControlType::ask_leader) {
+    } else if (type == ControlType::leader_request) {
         PeerRequestBody question;
         memcpy(&question, body.data(), sizeof question);
         questions++;
@@ -575,8 +575,8 @@ inline bool Machine::send_to_supervisor(ControlType type, std::span<const std::b
         PeerAnswerBody answer;
         memcpy(&answer, body.data(), sizeof answer);
         answers[answer.ticket] = answer.answer;
-    } else if (type == ControlType::distant_cancel) {
-        DistantCancelBody cancel;
+    } else if (type == ControlType::remote_cancel) {
+        RemoteCancelBody cancel;
         memcpy(&cancel, body.data(), sizeof cancel);
         cancels.push_back(cancel.key_pid);
     }
@@ -632,7 +632,7 @@ inline void Machine::adopt(const AgreedBody &body, const std::string &text) {
     std::tie(hold_, hold_revision_) = agreed_number(text, "hold");
     if (core_) {
         in_process(100, [this, revision = told_.revision] {
-            core_->on_in_force({.revision = revision, .complied = revision});
+            core_->on_applied_revision({.revision = revision, .complied = revision});
         });
     }
 }

@@ -51,7 +51,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     bool reloading = false;
     std::deque<std::string> proposals;
     uint64_t last_tag = 0; // of the latest proposal
-    InForceBody in_force{};
+    AppliedRevisionBody in_force{};
     std::string answer; // to the latest request
     AgreedState own_state;
     AgreedState &agreed;
@@ -278,7 +278,7 @@ TEST(a_restart_counts_the_proposed_primary_as_the_primary) {
     here.shared.publish_observation(0, seen);
     here.nodes.observe(0);
     here.nodes.end_first_check();
-    const auto begun = here.operations.restart({.node = 0, .force = false, .conditions = {}, .patience = 1s});
+    const auto begun = here.operations.restart({.node = 0, .force = false, .conditions = {}, .timeout = 1s});
     assert_true(begun.code == AnswerCode::begun);
     assert_int_equal(here.nodes.primary(), -1);
     assert_int_equal(here.operations.record().published.old_primary, 0);
@@ -347,7 +347,7 @@ TEST(an_earlier_hold_does_not_keep_a_failover_from_holding) {
     (void)here.operations.promote(-1, true);
     assert_true(here.run_operation());
     // The restart of a standby begins before the release of the failover's hold is agreed.
-    (void)here.operations.restart({.node = 1, .force = false, .conditions = {}, .patience = 1s});
+    (void)here.operations.restart({.node = 1, .force = false, .conditions = {}, .timeout = 1s});
     assert_true(here.run_operation());
     assert_int_equal(here.shared.hold() & kHoldReasons, 0);
     (void)here.operations.promote(-1, true);
@@ -527,7 +527,7 @@ TEST(a_follower_reports_a_revision_once_it_is_in_force) {
     const uint64_t before = other.in_force.revision;
     other.reloading = false;
     other.client.after_turn();
-    const InForceBody then = other.in_force;
+    const AppliedRevisionBody then = other.in_force;
     other.shared.worker(0).held = other.shared.hold();
     const bool turned = other.loop.turn(); // the client polls by itself
     assert_true(turned && before == 0);

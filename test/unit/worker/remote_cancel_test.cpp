@@ -26,8 +26,8 @@ std::vector<uint32_t> sent_on(WorkerHarness &harness) {
         if (!message || !*message) {
             return secrets;
         }
-        if ((*message)->type == ControlType::distant_cancel) {
-            const auto body = (*message)->body_as<DistantCancelBody>();
+        if ((*message)->type == ControlType::remote_cancel) {
+            const auto body = (*message)->body_as<RemoteCancelBody>();
             expect(body && body->key_pid == 7, "the key is whole");
             secrets.push_back(body ? body->key_secret : 0);
         }
