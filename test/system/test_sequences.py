@@ -377,6 +377,7 @@ def test_numbers_outlive_the_transaction_that_asked(one_server, cluster, tables)
 @pytest.fixture
 def foreign(cluster, tables):
     """The tables, which the role of the sessions may use, and does not own."""
+    others = cluster.primary.query("SELECT datname FROM pg_database WHERE datdba = 'app'::regrole AND datname <> %s", [tables])
     cluster.primary.query(
         "CREATE FUNCTION last() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN lastval(); END $$;"
         "CREATE FUNCTION current() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN currval('serials_id_seq'); END $$;"
@@ -384,6 +385,8 @@ def foreign(cluster, tables):
         "GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO app",
         dbname=tables,
     )
+    for (name,) in others:  # REASSIGN OWNED has also taken the databases that later tests use
+        cluster.primary.query(f'ALTER DATABASE "{name}" OWNER TO app')
     return tables
 
 
