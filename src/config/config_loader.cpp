@@ -305,7 +305,7 @@ class ConfigBuilder {
             if (global != nullptr && !origins_.contains(ref.name())) {
                 const std::string text = parameter_text(*global, {.config = config_}, Secrets::plain);
                 if (!assign_parameter(*ref.parameter, {text, base_directory_}, *find_part(config_, ref))) {
-                    abort(); // the two rows accept different values: a defect of the table
+                    abort(); // parameter_table.cpp is wrong: this parameter refuses its global parameter's value
                 }
             }
         }

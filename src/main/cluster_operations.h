@@ -141,7 +141,6 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool restarts_primary() const {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;
     }
-    // The options of an operation.
     struct Options {
         bool force = false;
         RestartOptions restart = {};

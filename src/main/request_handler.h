@@ -1,7 +1,8 @@
 // request_handler.h: carries out and answers operators' requests, from the REST API process or from `pgbalancer ctl`.
 //
 // An answer means that the change is in effect: published in shared memory and, where needed, applied by every process.
-// So some answers come later, and a requester that goes away must call forget(). Supervisor only.
+// An operation, such as a switchover, is answered once it has started or is scheduled. Some answers come later, so a
+// requester that goes away must call forget(). Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"

@@ -311,8 +311,8 @@ void StatementClassifier::note_pooler_setting() {
 
 namespace {
 
-// Statements whose node type alone decides their kind. Any other statement (CREATE, ALTER, GRANT, COMMENT …)
-// gets kAnyOther: it changes the catalog and nothing in the session.
+// Rules for statements that dispatch() does not handle itself, and whose node type alone decides their kind. A
+// statement without a rule (GRANT, COMMENT …) gets kAnyOther: it changes the catalog and nothing in the session.
 struct StatementRule {
     PgQuery__Node__NodeCase node;
     StatementKind kind;

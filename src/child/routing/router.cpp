@@ -33,12 +33,14 @@ class Choice {
         if (node.visible_lsn < shown_lsn_ || node.settings_unknown) {
             return false;
         }
+        // The standby must have replayed the role's and database's default settings that the session has.
         if (node.fresh_until_us < session_.defaults_us && node.fresh_until_us != 0) {
             return false;
         }
         if (!how_.fresh) {
             return true;
         }
+        // A session that changes to another standby must not see older data than on the previous one.
         if (index != session_.read_from && session_.read_us != 0 &&
             node.fresh_until_us <= std::min(session_.read_us, session_.changed_us)) {
             return false;

@@ -347,6 +347,7 @@ bool will_be_committed(SentKinds sent, bool in_block, bool complete) {
 }
 
 Loss decide_loss(const LossView &view) {
+    // The session ends if the lost server process held state that cannot be rebuilt, or if that is not known.
     if (view.pinned || view.several || leaves_transaction_state_unknown(view) || (view.effects & kPinSession) != 0 ||
         (view.probing && (view.sent & kSentTraces) != 0) ||
         (view.in_block && (view.effects & kOutlivesRollback) != 0)) {
@@ -359,6 +360,7 @@ Loss decide_loss(const LossView &view) {
     }
     const bool wrote = may_have_written(view.sent, view.effects);
     const bool commits = may_commit(view.sent);
+    // A ROLLBACK, or a COMMIT with nothing to commit, has the same result without the server.
     if (view.single && view.in_block && (view.effects & kChain) == 0 &&
         (has(view.sent, StatementKind::rollback) ||
          (has(view.sent, StatementKind::commit) && (view.failed || !wrote)))) {
@@ -367,6 +369,7 @@ Loss decide_loss(const LossView &view) {
     if (view.in_block && view.failed) {
         return Loss::aborted;
     }
+    // A commit without an answer may have happened, unless the server reported its termination before it completed.
     const bool may_be_done = view.in_block ? commits && wrote : commits || (wrote && !view.copying);
     const bool undone = view.termination != Termination::none && !view.completed;
     if (commits_inside || (may_be_done && !undone)) {

@@ -56,7 +56,7 @@ struct FunctionCheckResult {
     bool login_trigger_keeps_state = false;
     std::vector<std::string> custom_settings;
     CodeNames keep_state;   // functions and relations that leave state which no probe can find
-    CodeNames load_library; // code that loads a library, and so may change a setting that the probe has not listed
+    CodeNames load_library; // functions and relations that load a library, which may change any setting
 };
 // Adds one row to `answer`. Returns false if the row does not belong to a function check.
 bool read_function_row(std::string_view kind, std::string_view name, std::string_view value,

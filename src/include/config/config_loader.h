@@ -71,7 +71,7 @@ struct ParameterChange {
 };
 
 // Returns every parameter whose value differs, in the order of the manual. An added or removed node counts as a change
-// of its backend_hostnameN.
+// of its backend_hostnameN. A per-node value that is only inherited from a global parameter is left out.
 std::vector<ParameterChange> changed_parameters(const Config &running, const Config &next);
 
 // Returns the names of the changed parameters that a reload cannot apply.
