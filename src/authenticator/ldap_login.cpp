@@ -266,7 +266,7 @@ class LdapConversation {
                                            nullptr, nullptr, nullptr, LDAP_NO_LIMIT, &received);
         const LdapMessage found(received);
         const std::string searched = fmt::format("filter \"{}\" on server \"{}\"", filter, uri_);
-        if (!check(code, "could not search LDAP for " + searched)) {
+        if (!check(code, fmt::format("could not search LDAP for {}", searched))) {
             return std::nullopt;
         }
         const int count = ldap_count_entries(ldap_.get(), found.get());

@@ -356,7 +356,7 @@ ExitCode follow_events(Session &session) {
             return session.fail(why);
         }
         if (!outage) {
-            session.fail({why.code, why.message + "; trying again", why.needs_login});
+            session.fail({why.code, fmt::format("{}; trying again", why.message), why.needs_login});
             outage.emplace(kForever);
         }
         (void)outage->sleep();

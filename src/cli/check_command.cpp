@@ -416,11 +416,11 @@ bool check_configured_files(Config config) {
 std::vector<std::string> find_setup_problems(const Config &config) {
     std::vector<std::string> found;
     for (const std::string &directory : missing_directories(config)) {
-        found.push_back("pgbalancer cannot start: " + directory_problem(directory));
+        found.push_back(fmt::format("pgbalancer cannot start: {}", directory_problem(directory)));
     }
     for (const std::string &directory : config.unix_socket_directories) {
         if (may_skip_socket_directory(config, directory)) {
-            found.push_back("a Unix-domain socket will not be created: " + directory_problem(directory));
+            found.push_back(fmt::format("a Unix-domain socket will not be created: {}", directory_problem(directory)));
         }
     }
     for (const std::string &path : own_certificates(config)) {

@@ -129,7 +129,7 @@ std::string name_of(const ServerAddress &server) { return host_and_port(server.h
 // Returns advice on how to make an unreachable standby reachable.
 std::string unreachable_standby_hint(const UnreachableStandby &standby, const ServerAddress &primary) {
     if (const auto admission = hba_advice(standby.address, standby.reason)) {
-        return *admission + "\n    Then run \"pgbalancer init\" again";
+        return fmt::format("{}\n    Then run \"pgbalancer init\" again", *admission);
     }
     if (find_sqlstate(standby.reason) == "28P01") {
         return "the standby has not replayed the new roles yet. Run \"pgbalancer init\" again when it has caught up";
@@ -419,7 +419,7 @@ Status InitCommand::create_roles() {
                           may_create_superuser() ? "" : hint);
     }
     new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
-                 (needs.admin.empty() ? "" : "the superuser " + needs.admin);
+                 (needs.admin.empty() ? "" : fmt::format("the superuser {}", needs.admin));
     wait_for_standbys(cluster_.primary);
     return Ok{};
 }
@@ -513,7 +513,8 @@ void InitCommand::detect_cluster_manager() {
         discovery_ = find_patroni(hosts);
     }
     add_done("Managed by",
-             cluster_.manager + ": pgbalancer uses the primary that this tool chooses, and never promotes a standby");
+             fmt::format("{}: pgbalancer uses the primary that this tool chooses, and never promotes a standby",
+                         cluster_.manager));
     if (cluster_.manager == "Patroni" && discovery_.empty() && !existing_.sets("backend_discovery")) {
         add_to_do(
             "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "

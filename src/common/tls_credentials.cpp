@@ -119,7 +119,8 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
         return openssl_error(identity.key, "could not load the private key");
     }
     if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1 || SSL_CTX_check_private_key(&context) != 1) {
-        return openssl_error(identity.key, "the private key does not match the certificate " + identity.certificate);
+        return openssl_error(identity.key,
+                             fmt::format("the private key does not match the certificate {}", identity.certificate));
     }
     return Ok{};
 }
@@ -138,7 +139,7 @@ Result<std::vector<Handle>> read_all(const std::string &path, Read read, const s
         all.push_back(std::move(next));
     }
     if (all.empty() || !at_end()) {
-        return openssl_error(path, "could not load " + kind);
+        return openssl_error(path, fmt::format("could not load {}", kind));
     }
     ERR_clear_error();
     return all;
@@ -253,7 +254,7 @@ std::string certificate_date_problem(const std::string &path) {
     if (const int64_t ends_s = timegm(&ends); ends_s <= now_s) {
         return fmt::format("{}: the certificate expired on {}", path, utc_time(ends_s * 1000000));
     }
-    return timegm(&begins) > now_s ? path + ": the certificate is not valid yet" : std::string();
+    return timegm(&begins) > now_s ? fmt::format("{}: the certificate is not valid yet", path) : std::string();
 }
 
 } // namespace pgbalancer

@@ -179,7 +179,7 @@ std::string wrong_directory_for_restart(const CheckedNode &subject) {
 std::string would_not_start(const CheckedNode &subject) {
     const std::string mistake(subject.answer("start_mistake"));
     const bool present = subject.cluster.nodes[static_cast<size_t>(subject.node)].present;
-    return mistake.empty() || !present ? "" : "the server would not start again: " + mistake;
+    return mistake.empty() || !present ? "" : fmt::format("the server would not start again: {}", mistake);
 }
 
 // ---- pgbalancer itself ----
@@ -203,7 +203,7 @@ std::string too_few_can_store(const CheckedNode &subject) {
     }
     return unable.empty() || 2 * able > voters
                ? ""
-               : unable + "and a failover needs a majority of pgbalancers that can save their state";
+               : fmt::format("{}and a failover needs a majority of pgbalancers that can save their state", unable);
 }
 
 std::string health_stays_silent(const CheckedNode &subject) {
@@ -254,7 +254,7 @@ std::string commits_wait(const CheckedNode &subject) {
     return !subject.has_answer("receivers") ||
                    commits_can_complete(subject, lines_of_answer(subject.answer("receivers")))
                ? ""
-               : "commits wait for a standby that is not connected: " + quoted_names(subject);
+               : fmt::format("commits wait for a standby that is not connected: {}", quoted_names(subject));
 }
 
 // The names of the standbys that would receive from the subject after its promotion.
@@ -298,8 +298,9 @@ std::string commits_wait_after_switchover(const CheckedNode &subject) {
 std::string becomes_asynchronous(const CheckedNode &subject) {
     return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
                    !subject.primary().answer("synchronous_standby_names").empty()
-               ? "after a promotion of this node, replication would be asynchronous: only the primary has " +
-                     quoted_names(subject.primary())
+               ? fmt::format(
+                     "after a promotion of this node, replication would be asynchronous: only the primary has {}",
+                     quoted_names(subject.primary()))
                : "";
 }
 
@@ -323,8 +324,10 @@ std::string promotion_would_stop_standby(const CheckedNode &subject) {
     if (cause.empty() && subject.answer("paused_by_limits") == "true") {
         cause = "the primary has run with a higher max_connections or a similar setting";
     }
-    return cause.empty() ? ""
-                         : "the standby cannot replay the primary's WAL, and a promotion would shut it down: " + cause;
+    return cause.empty()
+               ? ""
+               : fmt::format("the standby cannot replay the primary's WAL, and a promotion would shut it down: {}",
+                             cause);
 }
 
 std::string others_would_stop_replaying(const CheckedNode &subject) {
@@ -355,8 +358,10 @@ std::string restart_would_stop_standbys(const CheckedNode &subject) {
 
 std::string has_recovery_target(const CheckedNode &subject) {
     const std::string target(subject.answer("recovery_target"));
-    return target.empty() ? ""
-                          : target + " is set: the standby stops replaying there, and a promotion would shut it down";
+    return target.empty()
+               ? ""
+               : fmt::format("{} is set: the standby stops replaying there, and a promotion would shut it down",
+                             target);
 }
 
 std::string would_be_read_only(const CheckedNode &subject) {
@@ -376,13 +381,15 @@ std::string lacks_logical_slots(const CheckedNode &subject) {
     }
     return lacking.empty() || !subject.has_answer("logical_slots")
                ? ""
-               : "after a promotion of this node, these logical replication slots would be missing: " + lacking;
+               : fmt::format("after a promotion of this node, these logical replication slots would be missing: {}",
+                             lacking);
 }
 
 std::string has_unlogged_tables(const CheckedNode &subject) {
     const std::string databases(subject.answer("unlogged_tables"));
-    return databases.empty() ? ""
-                             : "a switchover or failover empties the unlogged tables in these databases: " + databases;
+    return databases.empty()
+               ? ""
+               : fmt::format("a switchover or failover empties the unlogged tables in these databases: {}", databases);
 }
 
 std::string archiver_fails(const CheckedNode &subject) {

@@ -364,7 +364,7 @@ Status Demotion::start() {
 
 // pgbalancer sends no queries to a second primary, but clients that connect directly may write there.
 Error Demotion::stop_second_primary() {
-    const std::string fact = op_.name(primary_) + " has come back as a primary instead of a standby";
+    const std::string fact = fmt::format("{} has come back as a primary instead of a standby", op_.name(primary_));
     log_at(LogLevel::error, "{}: two servers accept writes", fact);
     const bool stopped = method_ == StopMethod::command && op_.run_demote_command(successor_, "stop");
     return Error{

@@ -235,7 +235,7 @@ int run_failover(RunningOperation &op) {
     if (!synchronous) {
         op.reporter.promoted(node);
     }
-    op.reporter.progress(70, "pointing the other standbys to " + op.name(node));
+    op.reporter.progress(70, fmt::format("pointing the other standbys to {}", op.name(node)));
     const std::string problems = follow(op, others, node, Cascading::kept);
     if (synchronous) {
         op.reporter.promoted(node);

@@ -163,7 +163,7 @@ Result<bool> follow_over_sql(RunningOperation &op, int node, int new_primary, Ca
     const bool recovery = op.operation.kind == OperationKind::recovery;
     if (conninfo.empty() && (*row)[2] == "t" && !(recovery && op.force)) {
         const std::string fact =
-            op.name(node) + " gets its WAL only from the archive, so its configuration is not changed";
+            fmt::format("{} gets its WAL only from the archive, so its configuration is not changed", op.name(node));
         if (recovery) {
             return Error{fact};
         }
@@ -282,7 +282,7 @@ std::string follow(RunningOperation &op, std::span<const int> nodes, int new_pri
         if (follower.restore.hangs()) {
             note_problem(follower.restore.cause());
         } else if (!follower.catching_up) {
-            note_problem(op.name(follower.node) + " is not streaming from the new primary");
+            note_problem(fmt::format("{} is not streaming from the new primary", op.name(follower.node)));
         }
     }
     return problems;

@@ -146,7 +146,7 @@ class Forecaster {
             snapshots[i].status = nodes_[i].status;
             snapshots[i].role = nodes_[i].role;
             if (backend.always_primary && !backend.removed) {
-                return nodes_[i].name + " is never replaced as the primary: its flag is ALWAYS_PRIMARY";
+                return fmt::format("{} is never replaced as the primary: its flag is ALWAYS_PRIMARY", nodes_[i].name);
             }
         }
         if (!result_.lost && result_.primary >= 0) {
@@ -160,7 +160,7 @@ class Forecaster {
         if (view.condition == PrimaryCondition::no_failover) {
             return "the primary was detached by an operator, or its role is unknown";
         }
-        return view.standby ? std::string() : "no standby is available for promotion" + rejections();
+        return view.standby ? std::string() : fmt::format("no standby is available for promotion{}", rejections());
     }
 
     // Any eligible standby is promoted if it turns out to have the most WAL, so each of them must be able to take

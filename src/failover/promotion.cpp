@@ -184,7 +184,8 @@ Status promote_within_lease(RunningOperation &op, int node) {
 Status request_promotion(RunningOperation &op, int node) {
     const Status asked =
         op.needs_permission ? promote_within_lease(op, node) : op.execute(node, "SELECT pg_catalog.pg_promote(false)");
-    return asked ? asked : Error{asked.error().message + " (see cluster_admin_user)", asked.error().sqlstate};
+    return asked ? asked
+                 : Error{fmt::format("{} (see cluster_admin_user)", asked.error().message), asked.error().sqlstate};
 }
 
 // Waits until a standby that was asked to promote has left recovery.

@@ -37,7 +37,7 @@ class Recovery {
                 return finish();
             }
             if (!op_.force) {
-                return op_.reporter.fail(problem + "; see that server's log");
+                return op_.reporter.fail(fmt::format("{}; see that server's log", problem));
             }
         }
         // Without force the standby only has to follow the primary, which it already does.

@@ -25,7 +25,9 @@ std::string unmet_condition(const RestartConditions &conditions, const RestartFa
 std::string conditions_text(const RestartConditions &conditions) {
     std::string text = conditions.pending != 0 ? ", a restart is pending" : "";
     text += conditions.role != NodeRole::unknown ? fmt::format(", the node is a {}", name_of(conditions.role)) : "";
-    text += conditions.older_than != 0 ? ", PostgreSQL is older than " + version_name(conditions.older_than) : "";
+    text += conditions.older_than != 0
+                ? fmt::format(", PostgreSQL is older than {}", version_name(conditions.older_than))
+                : "";
     return text.empty() ? "-" : text.substr(2);
 }
 
@@ -62,13 +64,13 @@ class Restart {
         op_.reporter.progress(5, "checking " + op_.name(node_));
         const Result<ServerState> before = query_state(kStatementTime);
         if (const std::string why = why_not(before); !why.empty()) {
-            return op_.reporter.fail("not restarted: " + why);
+            return op_.reporter.fail(fmt::format("not restarted: {}", why));
         }
         if (before) {
             start_time_ = before->start_time;
             op_.reporter.progress(10, "preparing " + op_.name(node_));
             if (const Status ready = prepare(); !ready) {
-                return op_.reporter.fail("not restarted: " + ready.error().message);
+                return op_.reporter.fail(fmt::format("not restarted: {}", ready.error().message));
             }
         }
         const int exit_code = hold_and_restart();
@@ -202,12 +204,12 @@ class Restart {
         const std::string name = op_.name(node_);
         if (!now || now->start_time == start_time_) {
             return op_.reporter.fail(
-                now ? name + " was not restarted, although restart_command succeeded"
+                now ? fmt::format("{} was not restarted, although restart_command succeeded", name)
                     : fmt::format("{} does not accept connections after the restart: {}", name, now.error().message));
         }
         if (is_primary_) {
             if (now->facts.role != NodeRole::primary) {
-                return op_.reporter.fail(name + " was the primary, and has come back as a standby");
+                return op_.reporter.fail(fmt::format("{} was the primary, and has come back as a standby", name));
             }
             op_.reporter.promoted(node_);
         }

@@ -59,7 +59,7 @@ void RestoreWatch::poll() {
 
 bool RestoreWatch::hangs() const { return running_for() >= kRestoreHangTime; }
 
-std::string RestoreWatch::cause() const { return op_->name(node_) + " hangs in its restore_command"; }
+std::string RestoreWatch::cause() const { return fmt::format("{} hangs in its restore_command", op_->name(node_)); }
 
 // PostgreSQL 13 reads restore_command only when the postmaster starts.
 bool RestoreWatch::can_bypass() const {

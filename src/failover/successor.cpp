@@ -352,7 +352,8 @@ bool is_candidate(const NodeFacts &node) {
 std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rules) {
     const bool wanted = node.node == rules.wanted;
     if (!is_candidate(node) || (node.status == NodeStatus::quarantined && rules.is_switchover)) {
-        return "the node is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
+        return fmt::format("the node is {}",
+                           node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
     }
     if (has_diverged(node, rules) && !(wanted && rules.force)) {
         return "the node has diverged from the cluster's history";

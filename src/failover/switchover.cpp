@@ -147,7 +147,7 @@ class Switchover {
         }
         const std::vector<int> others = followers(op_, successor_);
         op_.reporter.promoted(successor_);
-        op_.reporter.progress(80, "pointing the other standbys to " + op_.name(successor_));
+        op_.reporter.progress(80, fmt::format("pointing the other standbys to {}", op_.name(successor_)));
         problems_of_followers_ = follow(op_, others, successor_, Cascading::kept);
         return Ok{};
     }
@@ -175,9 +175,9 @@ class Switchover {
 
     int roll_back(const std::string &why) {
         if (!op_.leads()) {
-            return op_.reporter.fail(why + "; another pgbalancer decides which node is the primary");
+            return op_.reporter.fail(fmt::format("{}; another pgbalancer decides which node is the primary", why));
         }
-        op_.reporter.progress(50, "undoing the switchover: returning to " + op_.name(primary_));
+        op_.reporter.progress(50, fmt::format("undoing the switchover: returning to {}", op_.name(primary_)));
         const Status resumed = demotion_.resume();
         op_.reporter.release();
         // Wake the standbys with a reload. They may sleep before reconnecting, and synchronous commits wait for them.
@@ -190,7 +190,7 @@ class Switchover {
     }
 
     int finish() {
-        std::string outcome = op_.name(successor_) + " is the primary";
+        std::string outcome = fmt::format("{} is the primary", op_.name(successor_));
         if (demotion_.leaves_primary_running()) {
             outcome += fmt::format("; {} was left running and needs recovery", op_.name(primary_));
         } else if (Status started = demotion_.start(); !started) {

@@ -47,8 +47,8 @@ int run_locked(OperationContext context) {
     // An operation of an earlier release, which may outlast an upgrade, locks this file instead.
     const auto earlier = find_owner(context.config.work_dir + "/pgbalancer.operation");
     if (!lock || (earlier && *earlier)) {
-        context.obstacle = "an earlier operation is still running: " +
-                           (lock ? fmt::format("process {}", **earlier) : lock.error().message);
+        context.obstacle = fmt::format("an earlier operation is still running: {}",
+                                       lock ? fmt::format("process {}", **earlier) : lock.error().message);
     }
     return run_operation(std::move(context));
 }
@@ -275,14 +275,17 @@ std::string ClusterOperations::missing_settings(OperationKind kind, bool force) 
     case OperationKind::failover: return {};
     case OperationKind::switchover:
         return config.demote_command.empty() && !config.switchover_via_sql && !force
-                   ? "pgbalancer cannot stop the primary: set demote_command or switchover_via_sql" +
-                         command_hint("demote", "%a")
+                   ? fmt::format("pgbalancer cannot stop the primary: set demote_command or switchover_via_sql{}",
+                                 command_hint("demote", "%a"))
                    : "";
     case OperationKind::recovery:
-        return config.recovery_command.empty() ? "recovery_command is not set" + command_hint("recovery", "recover")
-                                               : "";
+        return config.recovery_command.empty()
+                   ? fmt::format("recovery_command is not set{}", command_hint("recovery", "recover"))
+                   : "";
     case OperationKind::restart:
-        return config.restart_command.empty() ? "restart_command is not set" + command_hint("restart", "restart") : "";
+        return config.restart_command.empty()
+                   ? fmt::format("restart_command is not set{}", command_hint("restart", "restart"))
+                   : "";
     }
     return {};
 }

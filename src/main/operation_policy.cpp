@@ -144,7 +144,7 @@ OperationTakeover decide_operation_takeover(const AgreedOperation &left, const T
         return {.step = TakeoverStep::fail, .why = cause};
     }
     if (left.published.node < 0 || now.primary < 0 || now.primary == left.published.node || left.promised >= 0) {
-        return {.step = TakeoverStep::fail, .why = cause + ", and there is no primary to recover from"};
+        return {.step = TakeoverStep::fail, .why = fmt::format("{}, and there is no primary to recover from", cause)};
     }
     if (left.attempt >= kMaxAttempts) {
         return {
@@ -153,7 +153,7 @@ OperationTakeover decide_operation_takeover(const AgreedOperation &left, const T
                 "{}, and the recovery was already started {} times; pgbalancer gives up, so request the recovery again",
                 cause, left.attempt)};
     }
-    return {.step = TakeoverStep::start_again, .why = cause + ": starting the recovery again"};
+    return {.step = TakeoverStep::start_again, .why = fmt::format("{}: starting the recovery again", cause)};
 }
 
 } // namespace pgbalancer

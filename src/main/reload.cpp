@@ -185,7 +185,7 @@ Status Supervisor::reload(const std::string &changes) {
         }
         apply_configuration(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
     }
-    notify_ready("serving on " + parts_.listeners.description());
+    notify_ready(fmt::format("serving on {}", parts_.listeners.description()));
     return reloaded ? Status(Ok{}) : Status(reloaded.error());
 }
 

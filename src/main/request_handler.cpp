@@ -461,7 +461,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     const std::string now = fmt::format("node {} is {}{}", node.id, name_of(node.status),
                                         drains_elsewhere ? "; other pgbalancers are still draining the node" : "");
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
-        return conflict(now + ", because another request interrupted the drain");
+        return conflict(fmt::format("{}, because another request interrupted the drain", now));
     }
     return with_storage_warning({.message = now});
 }
@@ -561,7 +561,7 @@ void RequestHandler::on_settled() {
             request.outcome.message += "; but not every pgbalancer has applied the change yet";
         } else if (const std::string gaps = request.configures ? watchdog_->gaps() : ""; !gaps.empty()) {
             request.outcome.code = AnswerCode::unavailable;
-            request.outcome.message = "the change was accepted, but " + gaps;
+            request.outcome.message = fmt::format("the change was accepted, but {}", gaps);
         }
         settled.push_back(request);
         return true;

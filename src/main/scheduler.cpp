@@ -139,7 +139,7 @@ void Scheduler::begin(const Schedule &schedule) {
         return;
     }
     shared_.withdraw_schedule(schedule);
-    record(schedule, "starting as scheduled: " + describe(schedule));
+    record(schedule, fmt::format("starting as scheduled: {}", describe(schedule)));
 }
 
 void Scheduler::drop(const Schedule &schedule, std::string_view why) {

@@ -201,7 +201,7 @@ void Supervisor::on_ready(ChildRecord &child) {
     }
     if (!service_ready_ && !stopping_ && children_.all_ready()) {
         service_ready_ = true;
-        const std::string where = "serving on " + parts_.listeners.description();
+        const std::string where = fmt::format("serving on {}", parts_.listeners.description());
         log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is {} with {} workers", where.c_str(),
                children_.worker_count());
         parts_.notice.report(0);

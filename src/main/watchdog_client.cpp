@@ -516,7 +516,7 @@ bool WatchdogClient::complies() const {
 void WatchdogClient::publish_gap() {
     std::string gap = parameters_.refusal();
     if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
-        gap += (gap.empty() ? "" : "; ") + ("the previous configuration is still in use in " + outdated);
+        gap += fmt::format("{}the previous configuration is still in use in {}", gap.empty() ? "" : "; ", outdated);
     }
     if (!misnumbered_.empty()) {
         gap += (gap.empty() ? "" : "; ") + misnumbered_;
@@ -553,7 +553,7 @@ std::optional<std::string> LeadershipChange::next(const WatchdogReport &report, 
         return std::nullopt;
     }
     reported_ = -1;
-    return "the watchdog has no leader: " + report.reason;
+    return fmt::format("the watchdog has no leader: {}", report.reason);
 }
 
 // ---- Parameters ----
@@ -655,7 +655,8 @@ void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Reque
                 return;
             }
             if (*node != -1 && !misnumbered_.empty()) {
-                (void)from.take_answer(refusal(request.tag, "the node number is ambiguous: " + misnumbered_), -1);
+                (void)from.take_answer(
+                    refusal(request.tag, fmt::format("the node number is ambiguous: {}", misnumbered_)), -1);
                 return;
             }
             *node = *node == -1 ? -1 : nodes_.id(*node);

@@ -466,7 +466,7 @@ class PeerAcceptor::PendingCaller final : private TlsLink::Owner {
     }
     void on_end(const Error &why) override {
         const std::string &problem = link_->session().handshake().problem;
-        leave(!problem.empty() || why.message.empty() ? problem : "the handshake failed: " + why.message);
+        leave(!problem.empty() || why.message.empty() ? problem : fmt::format("the handshake failed: {}", why.message));
     }
     void on_time_out() { leave("the caller did not identify itself in time"); }
     // Drops the caller. `why` is empty if the caller closed the connection itself, as a port check does.

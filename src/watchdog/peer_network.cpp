@@ -282,7 +282,8 @@ void TlsPeerNetwork::on_refused(const std::string &address, const std::string &w
     if (why == kSelfConnection) {
         return;
     }
-    if (const std::string text = refusals_.note(uv_now(loop_), "refused a watchdog connection from " + address, why);
+    if (const std::string text =
+            refusals_.note(uv_now(loop_), fmt::format("refused a watchdog connection from {}", address), why);
         !text.empty()) {
         log_at(LogLevel::warning, "{}", text);
     }

@@ -89,7 +89,7 @@ Status check_readable(const std::string &parameter, const std::string &path) {
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
-        return system_error((parameter + ": could not read").c_str(), path);
+        return system_error((fmt::format("{}: could not read", parameter)).c_str(), path);
     }
     return S_ISREG(status.st_mode) ? Status(Ok{}) : make_error("{}: \"{}\" is not a regular file", parameter, path);
 }

@@ -55,7 +55,7 @@ void WatchdogCore::turn() {
         leave();
     }
     update_commit_notice();
-    requests_.turn(leader(), peers_.self(), "the watchdog has no leader: " + obstacle());
+    requests_.turn(leader(), peers_.self(), fmt::format("the watchdog has no leader: {}", obstacle()));
     send_heartbeats();
     publish_status();
     send_to_supervisor(); // last: once the supervisor learns that a change is in force, all its data is published
@@ -215,38 +215,39 @@ AnswerBody WatchdogCore::execute(const RequestBody &request) {
     const std::string name = fmt::format("pgbalancer {}", request.node);
     const bool any = request.kind == RequestKind::transfer_lead && request.node < 0;
     if (!any && !knows(request.node)) {
-        return say(AnswerCode::invalid, "there is no " + name);
+        return say(AnswerCode::invalid, fmt::format("there is no {}", name));
     }
     if (request.kind == RequestKind::remove_peer && request.node == peers_.self()) {
         return say(AnswerCode::conflict,
-                   leads() ? name + " is the leader and cannot be removed: stop it first"
-                           : name + " cannot remove itself: stop it, and send the request to another pgbalancer");
+                   leads() ? fmt::format("{} is the leader and cannot be removed: stop it first", name)
+                           : fmt::format("{} cannot remove itself: stop it, and send the request to another pgbalancer",
+                                         name));
     }
     if (request.kind == RequestKind::transfer_lead && request.node == peers_.self() && leads()) {
-        return say(AnswerCode::conflict, name + " is already the leader");
+        return say(AnswerCode::conflict, fmt::format("{} is already the leader", name));
     }
     if (request.kind == RequestKind::remove_peer && peers_.is_alive(request.node, now_us_)) {
-        return say(AnswerCode::conflict, name + " is still running: stop it first");
+        return say(AnswerCode::conflict, fmt::format("{} is still running: stop it first", name));
     }
     if (!leads()) {
         const bool can_agree = std::popcount(voters() & peers_.alive(now_us_)) >= majority_of(voters());
         if (request.kind != RequestKind::remove_peer || !request.force || can_agree || !join_.can_continue_alone()) {
-            return say(AnswerCode::unavailable, "the watchdog has no leader: " + obstacle());
+            return say(AnswerCode::unavailable, fmt::format("the watchdog has no leader: {}", obstacle()));
         }
         join_.continue_alone();
         return say(AnswerCode::begun, "this pgbalancer continues without the members that it cannot reach");
     }
     if (request.kind == RequestKind::remove_peer) {
         peer_list_.dismiss(request.node);
-        return say(AnswerCode::begun, name + " is removed");
+        return say(AnswerCode::begun, fmt::format("{} is removed", name));
     }
     return step_down_.request(request.node, step_down_view())
                ? say(AnswerCode::begun,
                      shm_.hold_revision == 0
                          ? ""
                          : "the leader will change when the running operation ends, or after about 30 s")
-               : say(AnswerCode::conflict,
-                     any ? "no other pgbalancer can become the leader now" : name + " cannot become the leader now");
+               : say(AnswerCode::conflict, any ? "no other pgbalancer can become the leader now"
+                                               : fmt::format("{} cannot become the leader now", name));
 }
 
 namespace {

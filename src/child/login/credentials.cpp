@@ -40,7 +40,7 @@ CredentialProblems check_credentials(const Config &config) {
     std::string expired;
     const TlsAcceptorRef tls = TlsAcceptor::reload(config, nullptr, problems.warnings, problems.errors);
     if (tls && tls->expires_s() <= time(nullptr)) {
-        expired = config.ssl_cert + ": the certificate has expired";
+        expired = fmt::format("{}: the certificate has expired", config.ssl_cert);
     }
     if (std::string obstacle = why_no_kernel_tls(config); !obstacle.empty()) {
         problems.warnings.push_back(std::move(obstacle));

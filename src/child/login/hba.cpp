@@ -144,7 +144,8 @@ std::optional<HbaRules> HbaRules::load_rules(const Config &config, FileProblems 
     for (const HbaRule &rule : rules->rules_) {
         const bool needs_certificate = rule.method == HbaMethod::cert || rule.client_cert != HbaRule::ClientCert::off;
         if (config.ssl == ClientEncryption::off && rule.connection == HbaRule::Connection::hostssl) {
-            problems.warnings.push_back(rule.location() + ": this hostssl rule cannot match because ssl is off");
+            problems.warnings.push_back(
+                fmt::format("{}: this hostssl rule cannot match because ssl is off", rule.location()));
         } else if (config.ssl != ClientEncryption::off && config.ssl_ca_cert.empty() && needs_certificate) {
             problems.warnings.push_back(
                 rule.location() +
@@ -167,7 +168,7 @@ std::optional<HbaRules> HbaRules::parse(std::string_view text, const std::string
         }
     }
     if (problems.errors.size() == errors && out.rules_.empty()) {
-        problems.errors.push_back(name + ": contains no entries");
+        problems.errors.push_back(fmt::format("{}: contains no entries", name));
     }
     return problems.errors.size() == errors ? std::optional(std::move(out)) : std::nullopt;
 }

@@ -286,7 +286,8 @@ void check_encoding(const AuthRecord &record, FileProblems &problems) {
         });
     };
     if (has([](const std::string &text) { return !is_utf8(text); })) {
-        problems.warnings.push_back(record.location() + ": this line is not valid UTF-8; save the file as UTF-8");
+        problems.warnings.push_back(
+            fmt::format("{}: this line is not valid UTF-8; save the file as UTF-8", record.location()));
     } else if (has([](const std::string &text) { return with_plain_spaces(text, '\0') != text; })) {
         problems.warnings.push_back(
             record.location() +

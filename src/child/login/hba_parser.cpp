@@ -200,7 +200,8 @@ class OptionReader {
         if (equals == std::string::npos) {
             // Do not show the token for ldap and radius: it may be the rest of a secret that contains a blank.
             const bool may_be_secret = method_.bit == kLdap || method_.bit == kRadius;
-            return "authentication option not in name=value format" + (may_be_secret ? "" : ": " + token.text);
+            return fmt::format("authentication option not in name=value format{}",
+                               may_be_secret ? "" : ": " + token.text);
         }
         const std::string_view name = std::string_view(token.text).substr(0, equals);
         const std::string_view value = std::string_view(token.text).substr(equals + 1);

@@ -75,8 +75,8 @@ void FetchedSecrets::reset_rate_limits() {
 FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user) {
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
         const std::string message = tidy_message(PQresultErrorMessage(&answer));
-        return {.why_not = "auth_query failed: " +
-                           (message.empty() ? "the statement is not a query that returns rows" : message)};
+        return {.why_not = fmt::format("auth_query failed: {}",
+                                       message.empty() ? "the statement is not a query that returns rows" : message)};
     }
     const int columns = PQnfields(&answer);
     if (columns != 2 && columns != 3) {
@@ -93,7 +93,7 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
     }
     Result<Secret> secret = parse_secret(PQgetvalue(&answer, 0, 1));
     if (!secret) {
-        return {.why_not = "auth_query returned an unusable password: " + secret.error().message};
+        return {.why_not = fmt::format("auth_query returned an unusable password: {}", secret.error().message)};
     }
     const std::string_view may_log_in = columns == 3 ? PQgetvalue(&answer, 0, 2) : "t";
     return {.secret = std::move(*secret), .may_log_in = may_log_in == "t"};

@@ -107,7 +107,8 @@ std::optional<PasswordFile> PasswordFile::load(const std::string &path, FileProb
         return std::nullopt;
     }
     if ((mode & (S_IRWXG | S_IRWXO)) != 0) {
-        problems.warnings.push_back(path + ": password file has group or world access; set its mode to 0600");
+        problems.warnings.push_back(
+            fmt::format("{}: password file has group or world access; set its mode to 0600", path));
     }
     return parse(text->view(), path, problems);
 }

@@ -134,7 +134,8 @@ TlsContext context_with_certificate(const Config &config, const TlsAcceptor &for
     if (expires_s > now_s || former.expires_s() <= now_s) {
         return std::move(*context);
     }
-    errors.push_back(config.ssl_cert + ": the new certificate has expired; the previous certificate stays in use");
+    errors.push_back(
+        fmt::format("{}: the new certificate has expired; the previous certificate stays in use", config.ssl_cert));
     auto kept = make_tls_context();
     return kept && copy_identity(**kept, *former.context()) ? std::move(*kept) : nullptr;
 }
@@ -235,7 +236,7 @@ void TlsAcceptor::check_own_certificate(const std::string &path, std::vector<std
     if (expires_s_ <= now_s) {
         warnings.push_back(fmt::format("{}: the certificate expired on {}", path, utc_time(expires_s_ * 1000000)));
     } else if (begins_s_ > now_s) {
-        warnings.push_back(path + ": the certificate is not valid yet");
+        warnings.push_back(fmt::format("{}: the certificate is not valid yet", path));
     }
     const EVP_PKEY *key = SSL_CTX_get0_privatekey(context_.get());
     if (EVP_PKEY_is_a(key, "RSA") == 1 && EVP_PKEY_get_bits(key) > kSlowRsaBits) {

@@ -542,8 +542,9 @@ std::string why_no_kernel_tls(const Config &config) {
     const UniqueFd probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     const int refusal = setsockopt(probe.get(), SOL_TCP, TCP_ULP, "tls", sizeof "tls") == 0 ? 0 : errno;
     const std::string missing = missing_for_kernel_tls(OpenSSL_version_num(), refusal);
-    return missing.empty() ? missing
-                           : "ssl_ktls: client connections are encrypted by OpenSSL, not by the kernel: " + missing;
+    return missing.empty()
+               ? missing
+               : fmt::format("ssl_ktls: client connections are encrypted by OpenSSL, not by the kernel: {}", missing);
 }
 
 } // namespace pgbalancer

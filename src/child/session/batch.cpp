@@ -5,6 +5,8 @@
 #include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
 
+#include <fmt/core.h>
+
 #include <algorithm>
 #include <optional>
 #include <utility>
@@ -29,7 +31,7 @@ std::string close_message_error(std::string_view body) {
         return "invalid message format";
     }
     if (body[0] != 'S' && body[0] != 'P') {
-        return "invalid CLOSE message subtype " + std::to_string(static_cast<unsigned char>(body[0]));
+        return fmt::format("invalid CLOSE message subtype {}", unsigned{static_cast<unsigned char>(body[0])});
     }
     return {};
 }

@@ -9,6 +9,8 @@
 #include "common/clock.h"
 #include "shm/shared_state.h"
 
+#include <fmt/core.h>
+
 #include <numeric>
 #include <utility>
 
@@ -124,8 +126,8 @@ size_t Session::process(std::string_view data) {
 size_t Session::next_message(MessageHeader header, std::string_view data) {
     if (const FrontendCheck check = check_frontend_header(header); check != FrontendCheck::ok) {
         const bool bad_length = check == FrontendCheck::bad_length;
-        const std::string type = std::to_string(static_cast<unsigned char>(header.type));
-        end({"08P01", bad_length ? "invalid message length" : "invalid frontend message type " + type});
+        const unsigned type = static_cast<unsigned char>(header.type);
+        end({"08P01", bad_length ? "invalid message length" : fmt::format("invalid frontend message type {}", type)});
         return 0;
     }
     if (header.type == 'X') {

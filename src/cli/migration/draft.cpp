@@ -20,7 +20,7 @@ void Draft::copy(const ForeignSetting &setting) {
 
 void Draft::set(std::string name, std::string value, std::string why, const ForeignSetting *setting) {
     const std::string origin = setting == nullptr ? name : setting->name;
-    const std::string subject = setting == nullptr ? name + " is not set" : setting->describe();
+    const std::string subject = setting == nullptr ? fmt::format("{} is not set", name) : setting->describe();
     const ForeignSetting changed{.name = name, .value = value, .location = {}};
     remark(RemarkKind::changed, subject, changed.describe().substr(2) + ": " + why);
     lines_.push_back({.name = std::move(name),
@@ -31,7 +31,7 @@ void Draft::set(std::string name, std::string value, std::string why, const Fore
 }
 
 void Draft::rename(std::string name, std::string value, const ForeignSetting &setting) {
-    set(std::move(name), std::move(value), "renamed from " + setting.name, &setting);
+    set(std::move(name), std::move(value), fmt::format("renamed from {}", setting.name), &setting);
     lines_.back().is_renamed = true;
 }
 

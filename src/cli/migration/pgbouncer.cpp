@@ -234,7 +234,7 @@ class EntryTranslator {
                 translation_.in.add(*own);
             } else if (own != nullptr && known->value != own->value) {
                 out_.remark(RemarkKind::lost, own->describe(),
-                            "pgbalancer uses one value for all databases: " + known->value);
+                            fmt::format("pgbalancer uses one value for all databases: {}", known->value));
             }
         }
     }
@@ -371,7 +371,7 @@ void create_hba_rule(Translation &translation, const ForeignSetting &type, const
     }
     const std::string options = translation.in.value("auth_ldap_options");
     translation.pool_hba = std::string(rule.rules) + (options.empty() ? "" : " " + options) + "\n";
-    translation.out.set("enable_pool_hba", "on", "auth_type was " + type.value, &type);
+    translation.out.set("enable_pool_hba", "on", fmt::format("auth_type was {}", type.value), &type);
     translation.out.set("pool_hba_file", "pool_hba.conf", "created for the method in auth_type", &type);
 }
 
@@ -532,7 +532,7 @@ void convert_client_tls(Translation &translation) {
                         verifies            ? "verify-ca"
                         : word == "require" ? "require"
                                             : "on",
-                        "client_tls_sslmode was " + word, mode);
+                        fmt::format("client_tls_sslmode was {}", word), mode);
     copy_path(translation, "client_tls_cert_file", "ssl_cert");
     copy_path(translation, "client_tls_key_file", "ssl_key");
     copy_path(translation, "client_tls_ca_file", "ssl_ca_cert");

@@ -204,7 +204,7 @@ void convert_password(Translation &translation, const std::string &name, const s
                       const std::string &user) {
     const ForeignSetting *setting = translation.in.find(name);
     const std::string value = setting == nullptr ? "" : setting->value;
-    const std::string subject = setting == nullptr ? name + " is not set" : setting->describe();
+    const std::string subject = setting == nullptr ? fmt::format("{} is not set", name) : setting->describe();
     const bool is_hash = value.starts_with("md5") && value.size() == 35;
     if (value.starts_with("TEXT")) {
         translation.out.set(target, value.substr(4), "the prefix TEXT was removed", setting);
@@ -215,7 +215,7 @@ void convert_password(Translation &translation, const std::string &name, const s
     } else if (!value.empty() && name == target) {
         translation.out.copy(*setting);
     } else if (!value.empty()) {
-        translation.out.set(target, value, "taken from " + name, setting);
+        translation.out.set(target, value, fmt::format("taken from {}", name), setting);
     } else if (const auto known = translation.passwords.password_of(user)) {
         translation.out.set(target, std::string(known->view()), "taken from pool_passwd", setting);
     } else if (translation.passwords.find(user) != nullptr) {

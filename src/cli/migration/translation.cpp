@@ -272,7 +272,8 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
                                reasons +
                                    "the socket is in /tmp instead: connect with psql -h /tmp or psql -h localhost");
     } else {
-        translation.out.set("unix_socket_directories", usable, reasons + "the other directories are kept", &setting);
+        translation.out.set("unix_socket_directories", usable, fmt::format("{}the other directories are kept", reasons),
+                            &setting);
     }
 }
 

@@ -115,7 +115,8 @@ std::string report_operations(const SharedState &shared) {
 std::string report_forecast(const SharedState &shared, const Config &config) {
     const Forecast forecast = forecast_failover(shared, config);
     const std::string primary = forecast.primary < 0 ? "the primary" : "node " + number_of(shared, forecast.primary);
-    const std::string lost = forecast.lost ? primary + " is lost: " : "if " + primary + " were lost now: ";
+    const std::string lost =
+        forecast.lost ? fmt::format("{} is lost: ", primary) : fmt::format("if {} were lost now: ", primary);
     std::string text;
     if (forecast.ready()) {
         const Assessment &successor = *forecast.succession.find(forecast.succession.successor);

@@ -111,11 +111,11 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     Node &node = at(index);
     const std::string name = fmt::format("node {}", node.published.id);
     if (node.admin_state == AdminState::in_service && node.published.status == NodeStatus::up) {
-        return {.code = AnswerCode::done, .message = name + " is in service"};
+        return {.code = AnswerCode::done, .message = fmt::format("{} is in service", name)};
     }
     if (node.admin_state == AdminState::restarting) {
         return {.code = AnswerCode::conflict,
-                .message = name + " is being restarted, and returns to service afterwards"};
+                .message = fmt::format("{} is being restarted, and returns to service afterwards", name)};
     }
     const AdminState before = node.admin_state;
     node.admin_state = AdminState::in_service;
@@ -126,7 +126,7 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     const bool answers = node.server.status == NodeStatus::up;
     if (!answers && !force) {
         const std::string_view why = node.seen.last_error.view();
-        return refuse("the server does not answer" + (why.empty() ? "" : fmt::format(": {}", why)));
+        return refuse(fmt::format("the server does not answer{}", why.empty() ? "" : fmt::format(": {}", why)));
     }
     // With force, the operator asserts that the standby was rebuilt. If it still diverges, health finds that again.
     if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
@@ -166,8 +166,8 @@ NodeAnswer NodeTable::detach(int index, std::chrono::seconds drain_timeout, bool
     const std::string name = fmt::format("node {}", node.published.id);
     if (index == primary_ && !force) {
         return {.code = AnswerCode::conflict,
-                .message =
-                    name + " is the primary: promote another node first, or use --force, which stops all writes"};
+                .message = fmt::format(
+                    "{} is the primary: promote another node first, or use --force, which stops all writes", name)};
     }
     if (node.admin_state == AdminState::in_service || node.admin_state == AdminState::restarting ||
         (node.admin_state == AdminState::draining && (force || drain_timeout > 0s))) {
@@ -194,7 +194,7 @@ NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
     former = node.published.weight;
     if (!std::isfinite(weight) || weight < 0 || weight > kMaxWeight) {
         return {.code = AnswerCode::invalid,
-                .message = "the weight must be a number from 0 to " + weight_text(kMaxWeight)};
+                .message = fmt::format("the weight must be a number from 0 to {}", weight_text(kMaxWeight))};
     }
     const std::string change = fmt::format("{} -> {}", weight_text(former), weight_text(weight));
     if (weight != former) {
@@ -350,10 +350,10 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
         return fmt::format("the server is on timeline {}, but the cluster is on timeline {}; the node needs recovery",
                            node.seen.timeline, lineage_.timeline);
     case NodeFault::starved:
-        return "the standby has stopped receiving WAL, and its data is getting stale: " +
-               cause_of(history_of(node).hindrance);
+        return fmt::format("the standby has stopped receiving WAL, and its data is getting stale: {}",
+                           cause_of(history_of(node).hindrance));
     case NodeFault::not_following:
-        return "the standby does not follow the primary: " + cause_of(history_of(node).hindrance);
+        return fmt::format("the standby does not follow the primary: {}", cause_of(history_of(node).hindrance));
     case NodeFault::diverged: return "the standby has diverged from the primary's history; the node needs recovery";
     case NodeFault::once_diverged:
         return "the server has diverged from the primary's history, and has not followed the primary since; the node "

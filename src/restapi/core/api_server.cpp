@@ -240,7 +240,7 @@ Reply ApiServer::route_and_authorize(ApiCall &call) {
         return call.error(404, "not_found", fmt::format("unknown path; {}", call.definition->unknown_path_hint));
     }
     if (match.route == nullptr) {
-        return call.error(405, "method_not_allowed", "this path allows only the methods " + match.allowed)
+        return call.error(405, "method_not_allowed", fmt::format("this path allows only the methods {}", match.allowed))
             .with_header("Allow", match.allowed);
     }
     call.route = match.route;

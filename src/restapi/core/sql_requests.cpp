@@ -361,7 +361,8 @@ void SqlRequests::set_result(Task &task, PGresult &result) const {
     task.answer.kind = has_rows ? "read" : "write";
     if (command == "LISTEN" || command == "UNLISTEN") {
         task.answer.end = SqlResult::End::refused;
-        task.answer.error = command + " does not work over HTTP: notifications cannot be delivered; use a SQL session";
+        task.answer.error =
+            fmt::format("{} does not work over HTTP: notifications cannot be delivered; use a SQL session", command);
     }
 }
 
@@ -442,7 +443,7 @@ void SqlRequests::poll() {
             fail_task(*task, SqlResult::End::unavailable, std::string(kNoPrimary));
         } else if (task->connection->is_logging_in()) {
             fail_task(*task, SqlResult::End::unavailable,
-                      "rest_api_sql_user could not log in to pgbalancer within " + limit);
+                      fmt::format("rest_api_sql_user could not log in to pgbalancer within {}", limit));
         } else {
             fail_task(*task, SqlResult::End::refused,
                       fmt::format("the statement took longer than {} and was canceled", limit), "57014");

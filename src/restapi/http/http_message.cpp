@@ -232,7 +232,7 @@ std::optional<int64_t> BodyFields::time(const char *name) {
     }
     const auto time = parse_timestamp(*written);
     if (!time) {
-        reject(name, "is invalid: " + explain(time.error(), *written));
+        reject(name, fmt::format("is invalid: {}", explain(time.error(), *written)));
         return std::nullopt;
     }
     return *time;

@@ -181,7 +181,7 @@ Reply post_pool_reconnect(ApiServer &api, ApiCall &call) {
     if (id && index < 0) {
         return unknown_node(std::to_string(*id));
     }
-    call.detail = id ? "node " + std::to_string(*id) : std::string("all nodes");
+    call.detail = id ? fmt::format("node {}", *id) : std::string("all nodes");
     return api.requests().send(call, request_for(RequestKind::reconnect, index), done_reply);
 }
 
@@ -301,8 +301,9 @@ Reply patch_config(ApiServer &api, ApiCall &call) {
     const auto guarded = std::ranges::find_if(changes->names, is_guarded);
     if (call.caller.name.empty() && guarded != changes->names.end()) {
         return error_response(403, "login_needed",
-                              *guarded + " can be changed only in the configuration file or by a logged-in "
-                                         "administrator (rest_api_auth = on); nothing was changed");
+                              fmt::format("{} can be changed only in the configuration file or by a logged-in "
+                                          "administrator (rest_api_auth = on); nothing was changed",
+                                          *guarded));
     }
     const auto sealed = seal_text(changes->lines);
     if (!sealed) {

@@ -198,7 +198,7 @@ Reply post_watchdog_transfer(ApiServer &api, ApiCall &call) {
     if (auto problem = body.problem()) {
         return problem;
     }
-    call.detail = peer < 0 ? "to any" : "to " + std::to_string(peer);
+    call.detail = peer < 0 ? "to any" : fmt::format("to {}", peer);
     return api.requests().send(call, request_for(RequestKind::transfer_lead, peer), done_reply);
 }
 

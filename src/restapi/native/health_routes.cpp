@@ -48,7 +48,7 @@ std::vector<std::string> own_problems(const SharedState &shared) {
         problems.emplace_back("the servers are not being checked");
     }
     if (const std::string error = shared.storage_error(); !error.empty()) {
-        problems.push_back("the state cannot be stored in work_dir: " + error);
+        problems.push_back(fmt::format("the state cannot be stored in work_dir: {}", error));
     }
     return problems;
 }
@@ -101,7 +101,7 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
     }
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
     if (!watchdog.reason.empty()) {
-        add("the watchdog has no leader: " + watchdog.reason);
+        add(fmt::format("the watchdog has no leader: {}", watchdog.reason));
     }
     if (!watchdog.hindrance.empty()) {
         add(watchdog.hindrance);

@@ -320,7 +320,7 @@ Reply post_failover_promote(ApiServer &api, ApiCall &call) {
         return unknown_node(std::to_string(*id));
     }
     call.detail = (request.force ? "force, " : "") +
-                  (id ? "node " + std::to_string(*id) : std::string("the most advanced standby"));
+                  (id ? fmt::format("node {}", *id) : std::string("the most advanced standby"));
     request.node = index;
     return begin_operation(api, call, request, "Manual failover initiated");
 }

@@ -308,7 +308,7 @@ Reply post_patroni_reload(ApiServer &api, ApiCall &call) {
 }
 
 Reply not_implemented(ApiServer &, ApiCall &call) {
-    return text_response(501, call.request.path + " has no counterpart in pgbalancer");
+    return text_response(501, fmt::format("{} has no counterpart in pgbalancer", call.request.path));
 }
 
 } // namespace

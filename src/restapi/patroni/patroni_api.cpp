@@ -401,7 +401,7 @@ std::optional<std::string> BodyReader::text(const char *name) {
         return std::to_string(*value.integer()); // a timeout or a version may be sent as a number
     }
     if (!value.string()) {
-        problem_ = std::string(name) + " must be a string";
+        problem_ = fmt::format("{} must be a string", name);
         return std::nullopt;
     }
     return std::string(*value.string());
