@@ -1,5 +1,5 @@
-// node_report.h: everything that shared memory knows about a node, for the reports that show nodes: the REST APIs and
-// SHOW POOL_NODES. They take a node's status, role and lag from here, so that they agree.
+// node_report.h: everything that shared memory knows about a node, for the reports that show nodes: the REST APIs,
+// SHOW POOL_NODES and `pgbalancer ctl nodes`. They take a node's status, role and lag from here, so that they agree.
 //
 // Works in any process, and only reads. Nothing blocks or fails: an entry that was never written, or is being written,
 // keeps its defaults, which mean "unknown".

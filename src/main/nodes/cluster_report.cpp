@@ -5,7 +5,7 @@
 #include "failover/forecast.h"
 #include "failover/operation.h"
 #include "shm/names.h"
-#include "shm/shared_state.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -29,18 +29,25 @@ std::string time_text(int64_t wall_us) { return wall_us == 0 ? "-" : utc_time(wa
 std::string seconds_text(int64_t us) { return us == 0 ? "-" : fmt::format("{:.3f}", double(us) / 1e6); }
 
 std::string number_of(const SharedState &shared, int index) {
-    NodeSnapshot node;
-    return index >= 0 && index < shared.node_count() && shared.read_node(index, node) ? std::to_string(node.id) : "-";
+    const int id = id_of_node(shared, index);
+    return id < 0 ? "-" : std::to_string(id);
+}
+
+// Without a primary, a standby's lag behind the last primary is shown, which helps to choose a successor.
+std::string lag_text(const SharedState &shared, const NodeReport &node) {
+    if (node.snapshot.role != NodeRole::standby || node.position.lsn == 0) {
+        return "-";
+    }
+    return node.lag_bytes || shared.primary_node() < 0 ? std::to_string(node.position.lag_bytes) : "-";
 }
 
 // Returns a node's remark: why the node is not used, or a warning about a node that is in use.
-std::string remark_of(const SharedState &shared, int index, const NodeSnapshot &node) {
+std::string remark_of(const SharedState &shared, const NodeReport &report) {
+    const NodeSnapshot &node = report.snapshot;
     std::string text(!node.is_used() || node.refuses_logins ? node.last_error.view()
-                     : index == shared.primary_node()       ? warning_of(shared.synchronous_warning())
+                     : report.is_primary                    ? warning_of(shared.synchronous_warning())
                                                             : "");
-    NodeLogins logins;
-    for (const std::string &remark :
-         {shared.read_logins(index, logins) ? login_remark(logins) : "", shared.settings_remark(index)}) {
+    for (const std::string &remark : {login_remark(report.logins), shared.settings_remark(report.index)}) {
         text += (text.empty() || remark.empty() ? "" : "; ") + remark;
     }
     return text;
@@ -58,21 +65,13 @@ std::string weight_text(double weight) { return fmt::format("{:g}", weight); }
 
 std::string report_nodes(const SharedState &shared) {
     std::vector<TableRow> rows{{"node", "address", "status", "role", "weight", "timeline", "lag", "since", "remark"}};
-    for (int i = 0; i < shared.node_count(); i++) {
-        NodeSnapshot node;
-        NodeObservation seen;
-        NodePosition position;
-        if (!shared.read_node(i, node) || node.status == NodeStatus::removed) {
-            continue;
-        }
-        const bool observed = shared.read_observation(i, seen);
-        const bool lag_known = node.role == NodeRole::standby && shared.read_position(i, position) && position.lsn != 0;
+    for (const NodeReport &report : read_node_reports(shared)) {
+        const NodeSnapshot &node = report.snapshot;
         rows.push_back({std::to_string(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
                         std::string(name_of(node.status)),
-                        std::string(name_of(node.role)) + (i == shared.primary_node() ? " *" : ""),
-                        weight_text(node.weight), observed && seen.timeline != 0 ? std::to_string(seen.timeline) : "-",
-                        lag_known ? std::to_string(position.lag_bytes) : "-", time_text(node.last_status_change_us),
-                        remark_of(shared, i, node)});
+                        std::string(name_of(node.role)) + (report.is_primary ? " *" : ""), weight_text(node.weight),
+                        report.seen.timeline != 0 ? std::to_string(report.seen.timeline) : "-",
+                        lag_text(shared, report), time_text(node.last_status_change_us), remark_of(shared, report)});
     }
     return report_table(std::move(rows)) + (shared.in_maintenance() ? maintenance_text(shared) + "\n" : std::string());
 }

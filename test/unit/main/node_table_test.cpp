@@ -730,6 +730,22 @@ TEST(a_node_of_unknown_role_says_why) {
     assert_null(strstr(used.c_str(), "failed"));
 }
 
+TEST(a_lag_behind_an_earlier_primary_is_not_reported) {
+    Fixture f;
+    f.see(0, kPrimary);
+    f.see(1, kStandby);
+    NodeSnapshot primary;
+    const bool known = f.shared.read_node(0, primary);
+    f.shared.publish_position(0, {.epoch = primary.epoch, .lsn = 9000});
+    f.shared.publish_position(1, {.epoch = primary.epoch - 1, .lsn = 5, .lag_bytes = 471100});
+    const std::string earlier = report_nodes(f.shared);
+    f.shared.publish_position(1, {.epoch = primary.epoch, .lsn = 5, .lag_bytes = 471100});
+    const std::string current = report_nodes(f.shared);
+    assert_true(known);
+    assert_null(strstr(earlier.c_str(), " 471100 "));
+    assert_non_null(strstr(current.c_str(), " 471100 "));
+}
+
 Config three_nodes() {
     Config config;
     config.backends.resize(3);
