@@ -117,7 +117,7 @@ sanitize_flags := $(if $(SANITIZE),-fsanitize=$(SANITIZE) -fno-sanitize-recover=
 strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
 # Instrumented code gives g++ wrong ideas of what is uninitialised; what is to be said was said of the plain build.
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
-# g++ inlines less in a large unit: a tenth of a transaction's instructions.
+# Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
 inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
 compile_flags = -std=c++20 $(inlining) $(warnings) -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS) $(CPPFLAGS) $(CXXFLAGS) $(sanitize_flags)
 link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed

@@ -26,8 +26,8 @@ void Supervisor::on_nodes_changed() {
 
 // Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
 void Supervisor::save_soon() {
-    const bool news = shared_.last_event() != saved_event_ || nodes_.epoch() != saved_epoch_ || new_standbys_;
-    if (news && !save_timer_.pending()) {
+    const bool changed = shared_.last_event() != saved_event_ || nodes_.epoch() != saved_epoch_ || new_standbys_;
+    if (changed && !save_timer_.pending()) {
         save_timer_.arm<&Supervisor::save_state>(loop_, kSaveDelay, this);
     }
 }

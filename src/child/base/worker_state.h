@@ -2,7 +2,8 @@
 // the interning tables, the login rules and the nodes.
 //
 // One object per worker process, created after the fork and passed to every part by reference. Higher layers add their
-// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess.
+// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess. The virtual functions let
+// a lower layer call a higher one without including it.
 #pragma once
 
 #include "child/base/login_services.h"

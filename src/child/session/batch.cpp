@@ -511,7 +511,7 @@ bool on_flush(Session &session, std::string_view message) {
         session.errors.fail_message(session, "08P01", "invalid message format");
         return true;
     }
-    if (session.destination.is_read()) {
+    if (session.node_choice.is_read()) {
         flush_read(session);
     } else if (session.server() != nullptr) {
         session.server()->send(message);

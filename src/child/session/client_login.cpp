@@ -269,7 +269,7 @@ void ClientLogin::on_authenticated(Session &session) {
     }
     const auto app_name =
         std::ranges::find(startup.settings, "application_name", &std::pair<std::string, std::string>::first);
-    session.destination.memory().redirect = session.worker.preferences().target_for(
+    session.node_choice.memory().redirect = session.worker.preferences().target_for(
         startup.user, startup.database, app_name != startup.settings.end() ? app_name->second : std::string());
     if (startup.client_options != ClientOptions()) {
         const uint64_t cluster = session.worker.shared().system_identifier();

@@ -419,7 +419,7 @@ Step intercept_database_command(Session &session, const SingleStatement &single,
 
 Step intercept(Session &session, const SingleStatement &single) {
     Step step = Step::next;
-    if (!session.transaction.failed() && !session.destination.is_read() && !session.destination.is_chosen()) {
+    if (!session.transaction.failed() && !session.node_choice.is_read() && !session.node_choice.is_chosen()) {
         if (const auto signal = read_backend_signal(single.text)) {
             step = intercept_signal(session, single, *signal);
         } else if (const auto command = read_database_command(single.text)) {

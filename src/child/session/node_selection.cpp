@@ -42,7 +42,7 @@ inline void count_statements(NodeCountersShm &counters, const Classification &wh
 // Updates and returns what the router knows of the session: its settings, its ticket, and the isolation level of its
 // deferred or next transaction.
 RouteSession &update_route_state(Session &session) {
-    RouteSession &memory = session.destination.memory();
+    RouteSession &memory = session.node_choice.memory();
     memory.defaults_us = session.pool()->defaults_us();
     memory.visible_lsn = session.options.in_use() ? session.worker.required_lsn(session.options.now().ticket) : 0;
     TransactionIsolation level = session.settings.now()->default_isolation();
@@ -66,7 +66,7 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
     const Topology &nodes = session.worker.topology();
     const LoadBalancing &how = session.worker.routing().balancing();
     Route route;
-    if (session.destination.is_retried()) {
+    if (session.node_choice.is_retried()) {
         route = {.node = nodes.primary(), .reason = RouteReason::retried};
     } else if (session.statements.real_names()) {
         // The session uses the client's own statement names, which exist only on its own server connection.
@@ -82,8 +82,8 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
         }
         note_route(memory, route, nodes);
     }
-    session.destination.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
-    session.transaction.note_read(session.destination.is_chosen() && need.queries);
+    session.node_choice.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
+    session.transaction.note_read(session.node_choice.is_chosen() && need.queries);
 }
 
 StayReason stay_reason_of(const Session &session) {
@@ -180,7 +180,7 @@ bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size
 
 [[gnu::noinline]] bool route_batch(Session &session, std::string_view data) {
     if (session.server() == nullptr) {
-        session.destination.reconsider();
+        session.node_choice.reconsider();
         if (session.worker.topology().any_standby()) {
             RoutingNeed need;
             size_t bytes = 0;
@@ -222,8 +222,8 @@ bool ensure_server(Session &session) {
     if (session.server() != nullptr) {
         return true;
     }
-    session.destination.reconsider();
-    session.destination.set_route(
+    session.node_choice.reconsider();
+    session.node_choice.set_route(
         {.node = session.worker.pools().primary(),
          .reason = session.worker.topology().any_standby() ? RouteReason::unreadable : RouteReason::single});
     return session.request_server();
@@ -232,7 +232,7 @@ bool ensure_server(Session &session) {
 // Leases a connection for the batch in `data`. Returns false if the session must wait for it, or for more of the batch.
 // Only the first message of a batch is routed.
 bool ensure_server_for_batch(Session &session, std::string_view data) {
-    return (session.server() != nullptr && !session.destination.is_chosen() && !session.destination.has_retry_bytes() &&
+    return (session.server() != nullptr && !session.node_choice.is_chosen() && !session.node_choice.has_retry_bytes() &&
             !session.server()->may_time_out()) ||
            route_batch(session, data);
 }
@@ -244,28 +244,28 @@ void route_query(Session &session, const StatementRef &statement, std::string_vi
     }
     choose_route(session, need, bytes);
     // Run such a SHOW outside the deferred transaction, so that later reads can still go to standbys.
-    if (session.destination.route().reason == RouteReason::not_shown && session.transaction.deferred() &&
+    if (session.node_choice.route().reason == RouteReason::not_shown && session.transaction.deferred() &&
         shows_no_transaction_state(statement->what()) && session.worker.pools().primary() >= 0) {
-        session.destination.choose_as_read(bytes);
+        session.node_choice.choose_as_read(bytes);
     }
 }
 
 void choose_only_node(Session &session) {
-    session.destination.set_route({.node = session.worker.pools().primary(), .reason = RouteReason::single});
+    session.node_choice.set_route({.node = session.worker.pools().primary(), .reason = RouteReason::single});
 }
 
 // Sets the route of the next Query or batch, which stays on the current server connection.
 void keep_route(Session &session) {
-    if (session.server() == nullptr || session.destination.is_read() || !session.destination.was_sent()) {
+    if (session.server() == nullptr || session.node_choice.is_read() || !session.node_choice.was_sent()) {
         return;
     }
     if (session.worker.topology().any_standby()) {
         RouteSession tied;
         tied.stay_reason = stay_reason_of(session);
-        session.destination.set_route(
+        session.node_choice.set_route(
             decide_route({}, tied, session.worker.topology(), session.worker.routing().balancing(), 0, 0));
     } else {
-        session.destination.set_route(session.destination.route());
+        session.node_choice.set_route(session.node_choice.route());
     }
 }
 
@@ -289,10 +289,10 @@ CommandContext console_context(Session &session) {
 // Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
 NodeCountersShm &count_route(Session &session) {
     NodeCountersShm &counters = session.worker.shared().node_counters(session.worker.index(), session.server()->node());
-    if (session.destination.note_sent()) {
-        bump(counters.routed[static_cast<size_t>(session.destination.route().reason)]);
+    if (session.node_choice.note_sent()) {
+        bump(counters.routed[static_cast<size_t>(session.node_choice.route().reason)]);
         session.server()->note_batch_begin(session.worker.turn_ms());
-        if (const TableKey table = session.destination.route().table; table != kNoTable) {
+        if (const TableKey table = session.node_choice.route().table; table != kNoTable) {
             NamedCountsShm &held = session.worker.shared().counts_of(session.worker.index(), Counted::held_reads);
             if (!held.count(table)) {
                 held.add(table, session.pool()->database(), session.database().facts.table_name(table));
@@ -310,7 +310,7 @@ void count_statement_sent(Session &session, const StatementRef &statement, std::
 }
 
 std::string route_reason(const Session &session) {
-    return describe_reason(session.destination.route(), session.database().facts);
+    return describe_reason(session.node_choice.route(), session.database().facts);
 }
 
 } // namespace pgbalancer

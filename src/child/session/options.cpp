@@ -160,7 +160,7 @@ void PoolerOptions::reset_all(Session &session) {
 
 // Whether the stored ticket is known to cover all of the session's commits, so that the primary need not be asked.
 bool PoolerOptions::knows_ticket(const Session &session) const {
-    const RouteSession &memory = session.destination.memory();
+    const RouteSession &memory = session.node_choice.memory();
     return !memory.untracked_statement && (state_ ? state_->ticket.covers(memory.mark_us) : memory.mark_us == 0);
 }
 
@@ -207,7 +207,7 @@ void PoolerOptions::on_ticket(Session &session, const std::string *answer, const
 
 void PoolerOptions::note_ticket(Session &session, const WalTicket &ticket) {
     make_state().ticket.set(ticket);
-    session.destination.memory().untracked_statement = false;
+    session.node_choice.memory().untracked_statement = false;
 }
 
 // -- Reports.
@@ -231,7 +231,7 @@ void PoolerOptions::note_node(Session &session) {
     for (int tries = 10000; tries > 0 && !session.worker.shared().read_node(session.server()->node(), node); tries--) {
     }
     wanted->note_executing_node(address_of(node),
-                                name_of(session.destination.is_read() ? NodeRole::standby : NodeRole::primary),
+                                name_of(session.node_choice.is_read() ? NodeRole::standby : NodeRole::primary),
                                 route_reason(session));
 }
 

@@ -178,7 +178,7 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
             session.phase() == Phase::login ? LogLevel::info : LogLevel::error, "session {}: {}: {}", session.index(),
             purpose == Purpose::probe ? "could not probe the session state" : "could not apply the session's settings",
             error->message);
-        if (session.phase() == Phase::ready && session.destination.is_chosen()) {
+        if (session.phase() == Phase::ready && session.node_choice.is_chosen()) {
             leave_standby(session);
             return;
         }

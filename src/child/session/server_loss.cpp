@@ -190,7 +190,7 @@ void remember_loss(Session &session, const Interrupted &was) {
 // Clears all state and waits that belong to the lost server connection. Returns the state of the ended lease.
 Lease forget_server(Session &session) {
     session.buffer.forget_server();
-    session.destination.end();
+    session.node_choice.end();
     return std::exchange(session.this_lease, {});
 }
 
@@ -199,7 +199,7 @@ Lease forget_server(Session &session) {
 void run_again(Session &session, const std::string &batch, bool anywhere) {
     forget_server(session);
     if (!anywhere && !session.worker.pools().isolated()) {
-        (void)session.destination.retry();
+        (void)session.node_choice.retry();
     }
     session.buffer.put_back(batch);
     session.handle_input();
@@ -297,7 +297,7 @@ void on_server_lost(Session &session, const ServerConnection &server) {
     }
     if (was.loss == Loss::unknown) {
         // A later read must see the possible commit.
-        note_write(session.destination.memory(), monotonic_now_us(), was.in_block);
+        note_write(session.node_choice.memory(), monotonic_now_us(), was.in_block);
     }
     const Lease lost = forget_server(session);
     if (was.loss == Loss::unnoticed) {

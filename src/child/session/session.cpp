@@ -204,7 +204,7 @@ void Session::resume(Wait reason) {
 
 // Handles the buffered input if nothing holds it up, or ends the session if its client has hung up.
 void Session::handle_input() {
-    if (buffer.ended() && !(destination.is_retried() && server_ == nullptr)) {
+    if (buffer.ended() && !(node_choice.is_retried() && server_ == nullptr)) {
         if (!must_finish_first(*this)) {
             on_client_gone();
         }
@@ -246,8 +246,8 @@ void Session::on_replies_drained() {
 // -- Waiting for a server connection.
 
 int Session::wanted_node() const {
-    if (destination.is_chosen()) {
-        return destination.route().node;
+    if (node_choice.is_chosen()) {
+        return node_choice.route().node;
     }
     const int standby = phase_ == Phase::login && pins_ == kNotPinned ? worker.pools().node_for_logins() : -1;
     return standby >= 0 ? standby : worker.pools().primary();

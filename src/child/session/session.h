@@ -63,7 +63,7 @@ class Session final : public Endpoint {
     ClientSettings settings;
     ClientStatements statements; // as they will be once the server has run all messages sent so far
     DeferredTransaction transaction;
-    NodeChoice destination;
+    NodeChoice node_choice;
     Lease this_lease; // has its default values between leases
     SessionSequences sequences;
     LocalErrors errors;
@@ -202,7 +202,7 @@ class Session final : public Endpoint {
 
 // Sends the deferred BEGIN, if there is one and the next statement is not a read on a standby.
 inline void open_deferred_transaction(Session &session) {
-    if (session.transaction.deferred() && !session.destination.is_read()) {
+    if (session.transaction.deferred() && !session.node_choice.is_read()) {
         session.transaction.send_begin(session);
     }
 }

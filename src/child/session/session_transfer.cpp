@@ -143,7 +143,7 @@ bool SessionTransfer::may_leave(Session &session) {
                       !session.waits_to_send() &&
                       (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) &&
                       !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
-                      session.buffer.rest() == 0 && !session.destination.is_retried();
+                      session.buffer.rest() == 0 && !session.node_choice.is_retried();
     return idle && (session.tls_ == nullptr || session.tls_->kernel_description() != nullptr) &&
            session.pins() == kNotPinned && !session.sequences.any_on_servers() && !session.statements.real_names() &&
            !session.settings.requires_startup_settings() && !session.settings.chose_role() &&
@@ -155,12 +155,12 @@ std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
     StateWriter out(max_bytes);
     const PeerSocket *proxied = session.worker.proxied().find(session.index());
     const PoolerOptions::State *own = session.options.state();
-    const bool chosen = session.destination.memory().chosen_version == session.worker.topology().version();
+    const bool chosen = session.node_choice.memory().chosen_version == session.worker.topology().version();
     out.plain(PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
                          .proxied = proxied != nullptr,
                          .activity_ms = session.activity_ms(),
                          .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
-                         .route = session.destination.memory(),
+                         .route = session.node_choice.memory(),
                          .registration = session.registration.transferred(),
                          .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
                          .reads_sequence_values =
@@ -255,15 +255,15 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     if (plain.proxied) {
         session.worker.proxied().add(session.index(), plain.client);
     }
-    session.destination.memory() = plain.route;
+    session.node_choice.memory() = plain.route;
     if (plain.has_own) {
         session.options.adopt(session, plain.settings, plain.ticket);
     }
     session.worker.catch_up();
     if (plain.nodes != 0 && plain.nodes == session.worker.topology().nodes_generation()) {
-        session.destination.memory().chosen_version = session.worker.topology().version();
+        session.node_choice.memory().chosen_version = session.worker.topology().version();
     } else {
-        session.destination.memory().chosen = -1;
+        session.node_choice.memory().chosen = -1;
     }
     session.pool_ = &session.worker.pools().find_or_make(database_name, user);
     publish_client(session, session.worker.now_ms() * 1000);

@@ -58,7 +58,7 @@ std::string in_ascii(std::string_view name, int version) {
     session.settings.follow_login_trigger(server.connection_settings().login_settings());
     if (server.inspection().login_left_state) {
         server.mark_stale();
-        session.set_pins(session.pins() | (session.destination.is_read() ? kNotPinned : kPinnedByUnknown));
+        session.set_pins(session.pins() | (session.node_choice.is_read() ? kNotPinned : kPinnedByUnknown));
     }
 }
 
@@ -81,7 +81,7 @@ std::string in_ascii(std::string_view name, int version) {
 bool send_settings_ahead(Session &session) {
     ServerConnection &server = *session.server();
     const ParameterSet &from = *server.settings();
-    if (session.phase() != Phase::ready || session.destination.is_chosen() ||
+    if (session.phase() != Phase::ready || session.node_choice.is_chosen() ||
         !settings_statements(from, *session.settings.now(), SettingsPart::reading).empty()) {
         return false;
     }

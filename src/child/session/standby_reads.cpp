@@ -30,11 +30,11 @@ constexpr uint32_t kLeavesNoState =
 
 // Records which standby the session read from, and when. The standby can only have shown data written before now.
 void note_standby_read(Session &session, const ServerConnection &server) {
-    session.destination.memory().read_from = static_cast<int16_t>(server.node());
+    session.node_choice.memory().read_from = static_cast<int16_t>(server.node());
     if (session.worker.topology().size() > 2) {
         using std::chrono::microseconds;
         constexpr microseconds kLongestTick{10000};
-        session.destination.memory().read_us =
+        session.node_choice.memory().read_us =
             (std::chrono::duration_cast<microseconds>(coarse_monotonic_now()) + kLongestTick).count();
     }
 }
@@ -173,18 +173,18 @@ bool ReadGuard::hold(std::string_view message) {
 
 // Saves the client's statement `name` before the current message defines, describes or closes it. A retry restores it.
 void keep_for_rerun(Session &session, std::string_view name) {
-    ReadGuard *guard = session.destination.is_read() ? session.server()->read_guard() : nullptr;
+    ReadGuard *guard = session.node_choice.is_read() ? session.server()->read_guard() : nullptr;
     if (guard == nullptr) {
         return;
     }
     guard->before().push_back(
-        {.at = guard->batch().size() - session.destination.left(), .named = session.statements.copy(name)});
+        {.at = guard->batch().size() - session.node_choice.left(), .named = session.statements.copy(name)});
 }
 
 // Ends a read at the standby's ReadyForQuery. Returns whether that ReadyForQuery is passed on to the client.
 bool end_read(Session &session) {
     Lease &lease = session.this_lease;
-    session.destination.end();
+    session.node_choice.end();
     note_standby_read(session, *session.server());
     session.buffer.statement_ended(); // the next message is handled when the lease has ended
     if ((lease.traces.forget_effects() & ~kLeavesNoState) != 0 || may_have_run_new_code(session)) {
@@ -224,14 +224,14 @@ void flush_read(Session &session) {
 
 // Called when a standby has refused a read, and the client has received no part of the reply.
 void on_read_refused(Session &session) {
-    session.destination.refuse();
+    session.node_choice.refuse();
     session.this_lease.ends = true;
 }
 
 // Whether a lost standby's read can be retried: nothing was sent to the standby, or none of its answer was passed on.
 bool read_can_go_elsewhere(const Session &session, ServerConnection &server) {
     const ReadGuard *guard = server.read_guard();
-    return session.destination.is_read() ? guard != nullptr && guard->may_run_again() : session.destination.is_chosen();
+    return session.node_choice.is_read() ? guard != nullptr && guard->may_run_again() : session.node_choice.is_chosen();
 }
 
 // Moves the read to the primary, because the standby has refused the session's settings.
@@ -246,8 +246,8 @@ void leave_standby(Session &session) {
 void run_on_primary(Session &session, ServerConnection &server) {
     session.buffer.forget_server();
     session.buffer.forget_classified(); // the retried messages come before the Query that waited
-    const bool was_sent = session.destination.is_read();
-    const uint32_t left = session.destination.retry();
+    const bool was_sent = session.node_choice.is_read();
+    const uint32_t left = session.node_choice.retry();
     session.this_lease = {};
     if (!was_sent) {
         return; // the read's messages are still in the input

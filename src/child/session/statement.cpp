@@ -102,7 +102,7 @@ size_t Session::process(std::string_view data) {
         }
         pos += taken;
         buffer.forget_classified(); // the Query that waited was skipped or refused
-        destination.handled(taken);
+        node_choice.handled(taken);
         if (blocked()) {
             buffer.await(Wait::client); // stop reading, so that pgbalancer's own answers do not pile up
         }
@@ -186,7 +186,7 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
 
 // Makes the next message wait for the previous answer, or for the end of a hold. Returns true if it must wait.
 bool Session::must_wait(char type) {
-    if (destination.is_fully_sent() || must_yield(*this, type)) {
+    if (node_choice.is_fully_sent() || must_yield(*this, type)) {
         buffer.await(Wait::ready);
         return true;
     }
@@ -280,7 +280,7 @@ inline Step Session::answer_here(const StatementRef &statement, std::string_view
 
 // Chooses the primary or a standby for a Query of `bytes` bytes (node_selection.cpp).
 inline void Session::choose_node(const StatementRef &statement, std::string_view text, size_t bytes) {
-    destination.reconsider();
+    node_choice.reconsider();
     if (worker.topology().any_standby()) {
         route_query(*this, statement, text, bytes);
     } else {
@@ -296,16 +296,16 @@ bool Session::lease(std::string_view data) {
     if (server_ == nullptr && !request_server()) {
         return false;
     }
-    if (destination.is_chosen()) {
-        server_->begin_read(data.substr(0, destination.left()));
-        destination.begin_read();
+    if (node_choice.is_chosen()) {
+        server_->begin_read(data.substr(0, node_choice.left()));
+        node_choice.begin_read();
         return true;
     }
-    const size_t kept = destination.take_retry_bytes();
+    const size_t kept = node_choice.take_retry_bytes();
     if (kept > 0) {
         server_->keep_read(data.substr(0, kept));
     }
-    if (server_->may_time_out() && !destination.is_read()) {
+    if (server_->may_time_out() && !node_choice.is_read()) {
         server_->begin_input_copy(data.data(), transaction, kept > 0);
     }
     return true;
@@ -349,7 +349,7 @@ void Session::attach(ServerConnection &server) {
         return false;
     }
     // Send nothing after this Query yet: if the deferred BEGIN fails, the server skips everything up to a Sync.
-    this_lease.barrier = this_lease.barrier || (transaction.deferred() && !destination.is_read());
+    this_lease.barrier = this_lease.barrier || (transaction.deferred() && !node_choice.is_read());
     open_deferred_transaction(*this);
     return true;
 }
@@ -446,7 +446,7 @@ bool Session::on_ready(char status) {
 // Acts on a server's ReadyForQuery. Returns whether the message may be passed on to the client at once.
 bool Session::relay(char status) {
     activity_ms_ = worker.now_ms(); // the client's idle time starts now
-    if (destination.is_read()) {
+    if (node_choice.is_read()) {
         return end_read(*this);
     }
     if (this_lease.settings_ahead && !this_lease.traces.may(kResets)) { // after a RESET, changes are reported later
@@ -499,10 +499,10 @@ void Session::finish_lease() {
     if (server == nullptr) {
         return;
     }
-    if (destination.is_refused()) {
+    if (node_choice.is_refused()) {
         run_on_primary(*this, *server);
     } else {
-        destination.end();
+        node_choice.end();
         this_lease.reset();
     }
     worker.pools().take_back(*server);
@@ -517,7 +517,7 @@ void Session::finish_lease() {
 }
 
 void end_transaction(Session &session, bool committed) {
-    note_transaction_end(session.destination.memory(), session.worker.routing().balancing());
+    note_transaction_end(session.node_choice.memory(), session.worker.routing().balancing());
     if (session.options.in_use()) {
         session.options.end_transaction(session, committed);
     }

@@ -41,10 +41,10 @@ void TableChanges::note_statement(Session &session, const StatementRef &statemen
         note_ddl(session, what, (effects & ~what.effects & kDdl) != 0);
     }
     if (!session.worker.tracks_changes()) {
-        session.destination.memory().untracked_statement = unnoted_ = true;
+        session.node_choice.memory().untracked_statement = unnoted_ = true;
         return;
     }
-    if (session.destination.is_read()) {
+    if (session.node_choice.is_read()) {
         return;
     }
     if (!by_words) {
@@ -192,7 +192,7 @@ void TableChanges::on_ready(Session &session, char status, bool quiet) {
             session.database().version.facts.fetch_add(1, std::memory_order_acq_rel);
         }
         const int64_t now_us = monotonic_now_us();
-        note_write(session.destination.memory(), now_us, in_block_);
+        note_write(session.node_choice.memory(), now_us, in_block_);
         session.worker.shared().note_write(now_us);
         raise_table_marks(session, *session.server(), now_us);
         if (RouteReport *report = session.options.report()) {

@@ -362,14 +362,14 @@ TEST(a_cached_need_equals_the_computed_one) {
 constexpr int kPrimary = 0;
 constexpr int kStandby = 1;
 
-std::string shown(const NodeChoice &destination, size_t kept) {
-    std::string text = "node " + std::to_string(destination.route().node);
-    text += destination.is_chosen() ? " chosen" : "";
-    text += destination.is_read() ? " read" : "";
-    text += destination.is_fully_sent() ? " under way" : "";
-    text += destination.is_refused() ? " refused" : "";
-    text += destination.is_retried() ? " retried" : "";
-    text += destination.left() > 0 ? " " + std::to_string(destination.left()) + " left" : "";
+std::string shown(const NodeChoice &node_choice, size_t kept) {
+    std::string text = "node " + std::to_string(node_choice.route().node);
+    text += node_choice.is_chosen() ? " chosen" : "";
+    text += node_choice.is_read() ? " read" : "";
+    text += node_choice.is_fully_sent() ? " under way" : "";
+    text += node_choice.is_refused() ? " refused" : "";
+    text += node_choice.is_retried() ? " retried" : "";
+    text += node_choice.left() > 0 ? " " + std::to_string(node_choice.left()) + " left" : "";
     text += kept > 0 ? " " + std::to_string(kept) + " kept" : "";
     return text;
 }
@@ -417,22 +417,22 @@ TEST(a_read_may_go_elsewhere_until_it_is_answered) {
 }
 
 TEST(a_retry_returns_the_unhandled_bytes_once) {
-    NodeChoice destination;
-    destination.choose({.node = kStandby}, kPrimary, 50, true);
-    destination.begin_read();
-    destination.handled(20);
-    assert_int_equal(destination.retry(), 30);
-    assert_int_equal(destination.retry(), 0);
+    NodeChoice node_choice;
+    node_choice.choose({.node = kStandby}, kPrimary, 50, true);
+    node_choice.begin_read();
+    node_choice.handled(20);
+    assert_int_equal(node_choice.retry(), 30);
+    assert_int_equal(node_choice.retry(), 0);
 }
 
 TEST(a_request_is_counted_as_sent_once) {
-    NodeChoice destination;
-    assert_false(destination.note_sent());
-    destination.set_route({.node = kPrimary});
-    assert_false(destination.was_sent());
-    assert_true(destination.note_sent());
-    assert_false(destination.note_sent());
-    assert_true(destination.was_sent());
+    NodeChoice node_choice;
+    assert_false(node_choice.note_sent());
+    node_choice.set_route({.node = kPrimary});
+    assert_false(node_choice.was_sent());
+    assert_true(node_choice.note_sent());
+    assert_false(node_choice.note_sent());
+    assert_true(node_choice.was_sent());
 }
 
 // -- Redirect preference lists.

@@ -37,7 +37,7 @@ struct Message {
 struct Instance {
     int64_t clock = 0; // ahead of the world's
     uint64_t process = 1;
-    CommitNotice silence;
+    CommitNotice notice;
     PerPeer<int64_t> heard_stamp{};
     PerPeer<int64_t> heard{};
     PerPeer<uint64_t> heard_process{};
@@ -45,7 +45,7 @@ struct Instance {
     PerPeer<int64_t> granted{}; // of the leader
     Voters answers_due = 0;
     int64_t granted_us = 0;
-    int64_t pulsed = 0;
+    int64_t last_heartbeat = 0;
     bool spoke = false;
     int64_t stands_still_until = 0;
     // Shared memory
@@ -148,13 +148,13 @@ class World {
         self.heard_stamp[from] = m.sent;
         self.heard[from] = now;
         self.answered[from] = m.to_process == self.process ? m.echo : 0;
-        if (self.silence.on_heartbeat(m.from,
-                                      {.sent_us = m.sent, .silence_us = m.silence, .answered_us = self.answered[from]},
-                                      m.to == 0, clock)) {
+        if (self.notice.on_heartbeat(m.from,
+                                     {.sent_us = m.sent, .silence_us = m.silence, .answered_us = self.answered[from]},
+                                     m.to == 0, clock)) {
             self.answers_due |= voter(m.from);
         }
         if (m.from == 0) {
-            self.silence.on_leader_report(m.unable & ~voter(m.to), self.answered[from], kPromise, clock);
+            self.notice.on_leader_report(m.unable & ~voter(m.to), self.answered[from], kPromise, clock);
             self.granted_us = m.to_process == self.process ? std::max(self.granted_us, m.granted) : self.granted_us;
         }
         if (m.to == 0) {
@@ -177,7 +177,7 @@ class World {
         const int64_t clock = now + self.clock;
         self.writes_until = number == 0 ? clock + kWriteLeaseUs : writes_until(self.granted_us, 0);
         if (number == 0) {
-            self.silence.set_unable(unable(), kPromise, clock);
+            self.notice.set_unable(unable(), kPromise, clock);
         }
         CommitNotice::Input need{.others = (voter(size()) - 1) & ~voter(number),
                                  .global = true,
@@ -186,10 +186,10 @@ class World {
                                  .promise_us = kPromise,
                                  .may_acknowledge_until_us = self.speaks_until,
                                  .answered_us = self.answered};
-        self.silence.turn(need, clock);
-        self.quiet = self.silence.quiet();
-        self.speaks_until = self.silence.may_acknowledge_until_us();
-        const bool all = self.silence.speaks() != self.spoke || now - self.pulsed >= kPeriod;
+        self.notice.turn(need, clock);
+        self.quiet = self.notice.quiet();
+        self.speaks_until = self.notice.may_acknowledge_until_us();
+        const bool all = self.notice.speaks() != self.spoke || now - self.last_heartbeat >= kPeriod;
         for (int i = 0; i < size(); i++) {
             if (i == number || (!all && (self.answers_due & voter(i)) == 0)) {
                 continue;
@@ -205,8 +205,8 @@ class World {
                             .to_process = self.heard_process[to],
                             .sent = clock,
                             .echo = self.heard_stamp[to],
-                            .speaks = self.silence.speaks(),
-                            .silence = alive ? self.silence.promise_to(i, clock) : 0,
+                            .speaks = self.notice.speaks(),
+                            .silence = alive ? self.notice.promise_to(i, clock) : 0,
                             .granted = number == 0 ? grants_[to].first : 0,
                             .unable = number == 0 ? unable() : 0};
             last_arrival_[static_cast<size_t>(number)][to] = m.arrives;
@@ -215,8 +215,8 @@ class World {
             }
         }
         self.answers_due = 0;
-        self.spoke = self.silence.speaks();
-        self.pulsed = all ? now : self.pulsed;
+        self.spoke = self.notice.speaks();
+        self.last_heartbeat = all ? now : self.last_heartbeat;
     }
 
     // Workers do not stand still with their watchdog process.

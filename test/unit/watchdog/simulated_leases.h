@@ -16,9 +16,9 @@ class SimulatedLeases {
 
     // To be called after each event. False: two have a lease.
     bool turn() {
-        while (!pulses_.empty() && pulses_.top().arrives <= cluster_.time) {
-            const PeerHeartbeat heartbeat = pulses_.top();
-            pulses_.pop();
+        while (!heartbeats_.empty() && heartbeats_.top().arrives <= cluster_.time) {
+            const PeerHeartbeat heartbeat = heartbeats_.top();
+            heartbeats_.pop();
             on_heartbeat(heartbeat);
         }
         size_t leases = 0;
@@ -30,8 +30,8 @@ class SimulatedLeases {
             }
             leases += lease.until > now() ? 1 : 0;
         }
-        if (cluster_.time >= next_pulse_) {
-            next_pulse_ = cluster_.time + 100;
+        if (cluster_.time >= next_heartbeat_) {
+            next_heartbeat_ = cluster_.time + 100;
             for (unsigned i = 0; i < peers_.size(); i++) {
                 send_heartbeats(i);
             }
@@ -63,7 +63,7 @@ class SimulatedLeases {
     void send(PeerHeartbeat heartbeat) {
         if (peers_[heartbeat.from]->alive() && random_() % 5 != 0) {
             heartbeat.arrives = cluster_.time + 1 + random_() % 100;
-            pulses_.push(heartbeat);
+            heartbeats_.push(heartbeat);
         }
     }
     void send_heartbeats(unsigned leader) {
@@ -109,9 +109,9 @@ class SimulatedLeases {
     raft_fixture &cluster_;
     std::vector<std::unique_ptr<SimulatedPeer>> &peers_;
     std::mt19937 &random_;
-    std::priority_queue<PeerHeartbeat> pulses_;
+    std::priority_queue<PeerHeartbeat> heartbeats_;
     PerPeer<Lease> leases_{};
-    raft_time next_pulse_ = 0;
+    raft_time next_heartbeat_ = 0;
     size_t renewals_ = 0;
 };
 
