@@ -17,7 +17,7 @@ constexpr char kRows[] = R"([
 
 // Formats the JSON with rows_text() or record_text().
 std::string text_of(decltype(rows_text) format, const char *json, OutputStyle style) {
-    const auto text = format(*pgbalancer::Json::parse(json), kFields, style);
+    const auto text = format(*pgbalancer::Json::parse(json), std::span(kFields), style);
     return text ? *text : "failed: " + text.error().message;
 }
 
