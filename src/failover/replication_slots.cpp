@@ -121,7 +121,7 @@ struct SlotUser {
 // Returns the slot of each server that answers and has the primary's system identifier.
 std::vector<SlotUser> slot_users(RunningOperation &op, int primary) {
     const ServerAddress address = op.address(primary);
-    const std::string statement =
+    std::string statement =
         fmt::format("SELECT s.system_identifier, pg_catalog.pg_is_in_recovery(), CASE WHEN "
                     "pg_catalog.pg_is_in_recovery() THEN (SELECT slot_name FROM pg_catalog.pg_stat_wal_receiver WHERE "
                     "status = 'streaming' AND sender_host = {} AND sender_port = {}) ELSE "

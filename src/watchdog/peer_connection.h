@@ -52,7 +52,8 @@ template <auto Written, class Owner> bool start_write(uv_stream_t *stream, std::
         uv_write_t request{};
         std::string bytes;
     };
-    auto write = std::make_unique<Write>(Write{.bytes = std::move(bytes)});
+    auto write = std::make_unique<Write>();
+    write->bytes = std::move(bytes);
     write->request.data = write.get();
     const uv_buf_t buffer = uv_buf_init(write->bytes.data(), static_cast<unsigned>(write->bytes.size()));
     const auto on_end = [](uv_write_t *request, int status) noexcept {
