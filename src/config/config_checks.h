@@ -22,7 +22,7 @@ struct SettingOrigin {
 };
 using SettingOrigins = std::map<std::string, SettingOrigin, std::less<>>;
 
-// A configuration whose settings have all been read, and the list that receives its problems.
+// A configuration after parsing, and the list that receives its problems.
 struct ConfigCheck {
     const Config &config;
     const SettingOrigins &origins;

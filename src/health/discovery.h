@@ -75,7 +75,7 @@ class Discovery {
     bool early_round_scheduled_ = false; // the next round is already scheduled early
     size_t pending_urls_ = 0;
     size_t failed_urls_ = 0;
-    std::optional<PatroniCluster> best_; // the best answer of this round
+    std::optional<PatroniCluster> best_; // this round's best answer: a complete one, then the newest timeline
     std::string last_error_;             // why a URL gave no usable answer in this round
     int64_t timeline_ = 0;               // the timeline of the last accepted answer
     std::chrono::nanoseconds answered_at_{0};

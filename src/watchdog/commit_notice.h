@@ -48,7 +48,7 @@ class CommitNotice {
         bool global = false;   // read_your_writes is global; otherwise no silence is promised
         int64_t wanted_us = 0; // when a worker last had something to acknowledge
         int64_t writes_until_us = 0;
-        int64_t promise_us = 0;               // the duration of a promise
+        int64_t promise_us = 0;               // how long a promise to acknowledge no write lasts
         int64_t may_acknowledge_until_us = 0; // as published to the workers, perhaps by the previous process
         PerPeer<int64_t> answered_us{};       // our latest time stamp that each peer has echoed
     };

@@ -147,7 +147,7 @@ struct Route {
 [[nodiscard]] Route decide_route(const RoutingNeed &need, const RouteSession &session, const Topology &nodes,
                                  const LoadBalancing &how, int64_t global_mark_us, uint64_t random);
 
-// Records in the session the node that `route` has chosen, and how fresh the standby is that serves the statement.
+// Remembers route.chosen for the session's later reads. If a standby runs the statement, also remembers its freshness.
 void note_route(RouteSession &session, const Route &route, const Topology &nodes);
 // Call when a real or deferred transaction ends. With statement_level_load_balance, this drops the chosen node.
 void note_transaction_end(RouteSession &session, const LoadBalancing &how);
@@ -193,7 +193,7 @@ class NodeChoice {
     void reconsider();
 
     // -- The state of the request.
-    // A standby was chosen, but nothing has been sent to it yet.
+    // A node was chosen for a read, but nothing has been sent to it yet.
     bool is_chosen() const { return state_ == State::chosen; }
     // The request, or a part of it, has been sent to a standby.
     bool is_read() const { return state_ == State::sent || state_ == State::refused; }

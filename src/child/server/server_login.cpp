@@ -358,7 +358,7 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
         on_connected();
         return;
     }
-    // A Unix-domain socket with a full listen queue returns EAGAIN. The pool retries such a login.
+    // A Unix-domain socket with a full listen queue returns EAGAIN, which counts as an unreachable server.
     if (errno != EINPROGRESS) {
         fail_login(fmt::format("could not connect to server: {}", strerror(errno)), "08001");
         return;

@@ -116,7 +116,7 @@ class ParameterSetTable {
 // -- Settings as SQL.
 
 // Returns the isolation level named in a value of default_transaction_isolation, or in a statement that sets it.
-// Returns serializable if the level is not clear.
+// Searches for "repeatable", then for "committed" without "serial". Any other text counts as serializable.
 TransactionIsolation isolation_named(std::string_view text);
 
 std::string quote_literal(std::string_view text);

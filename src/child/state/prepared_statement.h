@@ -399,7 +399,8 @@ class LeaseStatements {
   private:
     static constexpr char kPrivateMark = '\0'; // begins a private key; no setting's name begins with a NUL
 
-    std::unique_ptr<std::string> private_context_; // the private key, a random string; null if there is none
+    // A random parse context that keeps this lease's statements from being shared; null while they may be shared.
+    std::unique_ptr<std::string> private_context_;
     const PreparedStatement *compared_ = nullptr;
 };
 

@@ -71,7 +71,8 @@ template <class Visit> void for_each_source(std::string_view sources, Visit visi
     }
 }
 
-// Returns the sources of a statement with any of kMayMoveSequences, or "" if the statement does not show them.
+// Returns the sources of a statement with any of kMayMoveSequences: the relations and functions through which it may
+// advance a sequence. Returns "" if the statement does not show them.
 std::string sources_of(const Classification &what, uint32_t effects, std::string_view text, LexRules rules);
 // Adds the sources in `more` that `to` lacks. Returns false if they do not all fit.
 bool add_sources(std::string &to, std::string_view more);

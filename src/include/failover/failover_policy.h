@@ -21,7 +21,9 @@ struct FailoverSettings {
 
 enum class PrimaryCondition : uint8_t {
     present,
-    down,      // the server does not answer, is quarantined, or is a standby after an interrupted switchover
+    // The server does not answer, is quarantined, or is a standby after an interrupted switchover. Or no primary has
+    // been seen yet, and a node is down.
+    down,
     not_ready, // the server answers, but is starting up or is now a standby
     // No standby may be promoted: an operator has taken the primary out of use, or its flags forbid a failover, or the
     // server answers without showing its role.

@@ -39,8 +39,8 @@ std::string cause_of(StreamingProblem hindrance) {
 
 // ---- Operations ----
 //
-// An operation of another pgbalancer may concern a node that this configuration lacks. Its index is -1, and nothing
-// changes here.
+// An operation of another pgbalancer may concern a node that this configuration lacks. Its index is then -1, which
+// promote(), recovered(), begin_restart() and end_restart() ignore.
 
 // Sets a node's status and role, and discards the health checks that began before now.
 void NodeTable::set_view(int index, NodeView view) {

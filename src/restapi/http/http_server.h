@@ -80,7 +80,7 @@ class HttpServer {
     // Serves a connection that has already been accepted, by this server or by the caller.
     void serve(UniqueFd fd, const HttpPeer &peer);
     size_t connection_count() const { return connections_.size(); }
-    // Streams never end, so they may use at most half of the connections.
+    // Streams never end, so they may use at most half of the connections, rounded up.
     size_t max_streams() const { return (options_.connections + 1) / 2; }
     // Whether any connection has unsent output.
     bool has_unsent() const;
