@@ -47,7 +47,7 @@ UvHandle<T> open_handle(int (*init)(uv_loop_t *, T *, Args...), uv_loop_t *loop,
 
 // Starts to write `bytes`, and calls owner->*Written(status) afterwards. The owner is the stream's `data`, and is not
 // called if it has released the stream. Returns false if the write could not be started.
-template <auto Written, class Owner> bool start_write(uv_stream_t *stream, std::string bytes) {
+template <auto Written, class Owner> bool start_write(uv_stream_t *stream, std::string &&bytes) {
     struct Write {
         uv_write_t request{};
         std::string bytes;
