@@ -200,7 +200,7 @@ bool Session::must_wait(char type) {
     return false;
 }
 
-// Takes a Query through steps 3 to 8. batch.cpp takes Parse and Bind through the same steps.
+// Takes a Query through steps 3 to 8. Parse and Bind have their own form of these steps in batch.cpp.
 bool Session::on_query(std::string_view message) {
     const std::string_view text = until_nul(message.substr(kHeaderBytes));
     if (may_be_pooler_command(text) && !transaction.failed() && may_answer_here(*this) &&

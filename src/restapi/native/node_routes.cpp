@@ -40,7 +40,7 @@ struct NodeField {
     Json (*value)(const ApiServer &api, const NodeReport &node);
 };
 
-// The fields of a node. Both the responses and the OpenAPI schema are made from this table.
+// The fields of a node, for the responses and the OpenAPI schema. get_node() adds a few details by hand.
 std::span<const NodeField> node_fields() {
     using Server = const ApiServer &;
     using Node = const NodeReport &;
