@@ -1,12 +1,12 @@
 # Makefile: builds pgbalancer and runs everything that checks it. `make help` lists the targets.
 #
-# Non-recursive and written by hand: sources are found by their place (src/,  test/unit/*_test.cpp,
+# Non-recursive and written by hand: sources are found by their place (src/, test/unit/*/*_test.cpp,
 # test/fuzz/*_fuzz.cpp), everything generated lies in build/. make calls itself only to order the steps of a check and
 # to build a variant (sanitizers, fuzzing) with the same rules in a directory of its own (BUILD=).
 #
-# Compiling is mostly reading headers. So up to UNIT_FILES sources of a folder are compiled as one, and what a source keeps
-# to itself has a name of its own within the folder. Who edits one source over and over is better off with UNIT_FILES=1,
-# given to make or exported.
+# Each top folder of src is compiled as one unit, so file-local names must be unique within it. This saves reading the same headers
+# again and again, and lets g++ inline calls between the files of src/child (3 % of a transaction's instructions). While you edit a
+# few sources repeatedly, compile them separately: SEPARATE="src/child/session/batch.cpp src/sql/%", given to make or exported.
 
 .DEFAULT_GOAL := all
 .DELETE_ON_ERROR:
@@ -41,7 +41,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make clean distclean
 
 BUILD ?= build
-UNIT_FILES ?= 32
+SEPARATE ?=
 FUZZ_SECONDS ?= 10
 # Added to every pytest command, such as PYTEST_ARGS="-k cancel -x"
 PYTEST_ARGS ?=
@@ -68,6 +68,10 @@ endif
 
 # The steps of check and demo use all cores, unless the caller's make has its own idea of -j.
 submake = $(MAKE) $(if $(filter -j% --jobserver%,$(MAKEFLAGS)),,-j$(shell nproc))
+# So does a plain `make`. A -j on the command line takes precedence.
+ifeq ($(MAKELEVEL)$(MAKECMDGOALS),0)
+MAKEFLAGS += -j$(shell nproc)
+endif
 
 # --- Configuration ---
 
@@ -90,20 +94,20 @@ endif
 
 # --- Programs ---
 
-MAINS := src/main/main.cpp src/bctl/main.cpp
-# Without C-Raft there is no src/watchdog, nor are there the tests whose names begin like that.
-left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog_% test/fuzz/watchdog_%)
+MAINS := src/cli/main.cpp src/bctl/main.cpp
+# Without C-Raft there is no src/watchdog, and its tests are left out too.
+left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog/% test/fuzz/watchdog_%)
 present = $(sort $(filter-out $(left_out),$(wildcard $(1))))
 SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
-UNITS := $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(BUILD)/units $(UNIT_FILES) $(filter-out $(MAINS),$(SOURCES))))
+UNITS := $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(BUILD)/units $(filter-out $(MAINS) $(SEPARATE),$(SOURCES))))
+SEPARATE_SOURCES := $(filter $(SEPARATE),$(filter-out $(MAINS),$(SOURCES)))
 # What the REST API serves as it is becomes part of the program.
 STATIC_FILES := $(sort $(wildcard src/restapi/static/*))
-LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
+LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(SEPARATE_SOURCES:%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
 PROGRAMS := $(BUILD)/bin/pgbalancer $(if $(wildcard src/bctl/main.cpp),$(BUILD)/bin/bctl)
-# The tests whose names begin with the same word are one program. So who replaces functions of libc has a word of its own. Each of
-# them is a program, too: build/test/unit/sql_fingerprint_test.
-UNIT_TESTS := $(sort $(foreach test,$(notdir $(call present,test/unit/*_test.cpp)),$(BUILD)/test/unit/$(firstword $(subst _, ,$(test)))))
+# The tests of one folder are one program, such as build/test/unit/sql/all. Each file is also a program: build/test/unit/sql/fingerprint_test.
+UNIT_TESTS := $(sort $(patsubst %,$(BUILD)/%all,$(dir $(call present,test/unit/*/*_test.cpp))))
 FUZZERS := $(patsubst test/fuzz/%.cpp,$(BUILD)/test/fuzz/%,$(call present,test/fuzz/*_fuzz.cpp))
 
 # SANITIZE names what -fsanitize takes; a fuzzer's main() comes from the compiler, at link time only.
@@ -113,7 +117,7 @@ sanitize_flags := $(if $(SANITIZE),-fsanitize=$(SANITIZE) -fno-sanitize-recover=
 strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
 # Instrumented code gives g++ wrong ideas of what is uninitialised; what is to be said was said of the plain build.
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
-# g++ inlines less in a large unit: a tenth of a transaction's instructions.
+# Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
 inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
 compile_flags = -std=c++20 $(inlining) $(warnings) -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS) $(CPPFLAGS) $(CXXFLAGS) $(sanitize_flags)
 link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
@@ -130,7 +134,7 @@ $(BUILD)/bin/pgbalancer: | $(SERVER_COMMAND)
 $(SERVER_COMMAND): scripts/server_command
 	$(call say,COPY,$@)install -D -m 755 $< $@
 
-$(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/main/main.o
+$(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/cli/main.o
 $(BUILD)/bin/bctl: $(BUILD)/obj/src/bctl/main.o
 $(PROGRAMS): $(LIBRARY)
 	@mkdir -p $(@D)
@@ -139,7 +143,7 @@ $(PROGRAMS): $(LIBRARY)
 # The list of objects is a file, so that a source that goes takes its object out of the archive; so does a static file.
 $(LIBRARY): $(LIBRARY_OBJECTS) $(BUILD)/objects.list
 	@rm -f $@
-	$(call say,AR,$@)ar rcs $@ $(LIBRARY_OBJECTS)
+	$(call say,AR,$@)ar qcs $@ $(LIBRARY_OBJECTS)
 $(BUILD)/objects.list: FORCE
 	@mkdir -p $(@D)
 	@echo '$(LIBRARY_OBJECTS) $(STATIC_FILES)' | cmp -s - $@ || echo '$(LIBRARY_OBJECTS) $(STATIC_FILES)' > $@
@@ -159,7 +163,7 @@ $(BUILD)/obj/units/test/%.o: $(BUILD)/units/test/%.cpp build/config.mk
 	@mkdir -p $(@D)
 	$(call say,CXX,$<)$(CXX) $(compile_flags) $(test_flags) -iquote . -Itest $(CMOCKA_CFLAGS) $(dependency_flags) -c -o $@ $<
 .SECONDEXPANSION:
-$(BUILD)/units/test/%.cpp: scripts/test-program test/unit $$(wildcard test/unit/$$*_*_test.cpp)
+$(BUILD)/units/test/%.cpp: scripts/test-program test/unit/% $$(wildcard test/unit/$$*/*_test.cpp)
 	@mkdir -p $(@D)
 	@scripts/test-program $@ $(filter %.cpp,$^)
 # A unit test runs once each time it is built: optimising it, and a copy of all symbols in each program, cost more than they give.
@@ -172,7 +176,7 @@ gold := $(if $(SANITIZE),,$(if $(shell command -v ld.gold),-fuse-ld=gold))
 # --enable-optimizations: what a transaction runs through is compiled twice. A program that does nothing but transactions counts how often
 # each branch is taken; then what is taken lies together. In builds of their own, for tests, this would cost more than it gives.
 ifeq ($(BUILD)$(OPTIMIZATIONS),build1)
-trained := $(patsubst build/units/%.cpp,%,$(filter build/units/child-% build/units/sql-%,$(UNITS)))
+trained := child sql
 trained_objects := $(trained:%=build/obj/units/%.o)
 # g++ looks for a profile beside the object that it writes.
 $(trained_objects): profile_use = -w -fprofile-use -fprofile-partial-training
@@ -195,16 +199,16 @@ $(BUILD)/obj/static_files.o: $(BUILD)/static_files.cpp build/config.mk
 	$(call say,CXX,$<)$(CXX) $(compile_flags) -c -o $@ $<
 
 link_test = $(call say,LINK,$@)mkdir -p $(@D) && $(link) $(gold) $(TEST_LDFLAGS) -o $@ $^ $(PACKAGE_LIBS) $(CMOCKA_LIBS)
-$(BUILD)/test/unit/%: $(BUILD)/obj/units/test/%.o $(LIBRARY)
+$(BUILD)/test/unit/%/all: $(BUILD)/obj/units/test/%.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)
 	$(link_test)
-$(BUILD)/test/unit/%_test: $(BUILD)/obj/test/unit/%_test.o $(LIBRARY)
+$(BUILD)/test/unit/%_test: $(BUILD)/obj/test/unit/%_test.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)
 	$(link_test)
 $(BUILD)/test/fuzz/%: $(BUILD)/obj/test/fuzz/%.o $(LIBRARY)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)$(link) -fsanitize=fuzzer -o $@ $^ $(PACKAGE_LIBS)
 
 .SECONDARY:
--include $(wildcard $(BUILD)/obj/units/*.d $(BUILD)/obj/*/*/*.d)
+-include $(wildcard $(BUILD)/obj/units/*.d $(BUILD)/obj/*/*/*.d $(BUILD)/obj/*/*/*/*.d)
 
 # --- Checks of the source ---
 
@@ -224,7 +228,7 @@ check-layers:
 huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 # One run of clang-tidy per translation unit that changed, or includes what changed.
 tidy = $(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -std=c++20 -iquote . -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS) && touch $@
-tidy: $(UNITS:$(BUILD)/%.cpp=$(BUILD)/tidy/%.ok) $(MAINS:%.cpp=$(BUILD)/tidy/%.ok)
+tidy: $(UNITS:$(BUILD)/%.cpp=$(BUILD)/tidy/%.ok) $(patsubst %.cpp,$(BUILD)/tidy/%.ok,$(MAINS) $(SEPARATE_SOURCES))
 $(BUILD)/tidy/units/%.ok: $(BUILD)/units/%.cpp .clang-tidy build/config.mk
 	$(tidy)
 $(BUILD)/tidy/src/%.ok: src/%.cpp .clang-tidy build/config.mk
@@ -257,8 +261,8 @@ check-unit: $(UNIT_TESTS)
 
 # Clusters of pgbalancers whose disks, network and time are simulated, each from a number: a cluster in 10 ms
 SIMULATION_SCHEDULES ?= 20000
-check-simulation: $(filter %/watchdog,$(UNIT_TESTS))
-	$(if $^,SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $^ watchdog_simulation_test,@echo "built without libraft-dev: nothing to simulate")
+check-simulation: $(filter %/watchdog/all,$(UNIT_TESTS))
+	$(if $^,SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $^ simulation_test,@echo "built without libraft-dev: nothing to simulate")
 
 # A test that fails is run once more and reported as such: the machine may have had too much to do for its deadlines.
 check-system: $(PROGRAMS)
@@ -325,14 +329,14 @@ FUZZ_OPTIMISATION ?= -O1
 # With "address,undefined" integers that overflow are found, too, at half the speed.
 FUZZ_SANITIZERS ?= address
 fuzz_directory = build/fuzz$(FUZZ_OPTIMISATION)$(FUZZ_SANITIZERS:address%=%)
-# What takes input from strangers: the children. src/cluster says what the REST API tells of failovers.
-fuzzed_sources = $(filter-out src/bctl/% src/main/%,$(SOURCES)) src/main/process/control_channel.cpp src/main/process/handed_configuration.cpp
+# What takes input from strangers: the children. src/failover says what the REST API tells of failovers.
+fuzzed_sources = $(filter-out src/bctl/% src/cli/% src/main/%,$(SOURCES))
 fuzz: fuzz-build
 	@scripts/run-fuzzers $(FUZZ_SECONDS) $(fuzz_directory)
 .PHONY: fuzz-build
 fuzz-build:
 	@test -n "$(CLANGXX)" || { echo "clang is missing: make deps"; exit 1; }
-	+@$(huge_pages) $(submake) BUILD=$(fuzz_directory) UNIT_FILES=all CXX=$(CLANGXX) CXXFLAGS="$(FUZZ_OPTIMISATION) -gline-tables-only" SANITIZE=$(FUZZ_SANITIZERS),fuzzer-no-link \
+	+@$(huge_pages) $(submake) BUILD=$(fuzz_directory) CXX=$(CLANGXX) CXXFLAGS="$(FUZZ_OPTIMISATION) -gline-tables-only" SANITIZE=$(FUZZ_SANITIZERS),fuzzer-no-link \
 	SOURCES="$(fuzzed_sources)" fuzzers
 
 bench:
@@ -346,23 +350,16 @@ bench:
 deps:
 	@scripts/install-dependencies all
 
-step = @printf '\n== %s\n' "$(1)"
+# Usage: $(call timed,TITLE,COMMAND)
+timed = @printf '\n== %s\n' "$(1)"; began=$$(date +%s); $(2) && echo "== $(1): $$(($$(date +%s) - began)) s"
 
 check: deps
-	$(call step,build)
-	+@$(submake) all unit-tests
-	+@$(submake) fuzz-build FUZZ_OPTIMISATION=-O0
-	$(call step,format; linters; layers; generated files; clang-tidy)
-	+@$(submake) format-check check-layers check-generated tidy
-	$(call step,fuzzing; a few seconds each)
-	@FUZZ_SEED=1 $(MAKE) fuzz FUZZ_SECONDS=1 FUZZ_OPTIMISATION=-O0
-	$(call step,PostgreSQL's own tests; a selection)
-	@$(MAKE) check-postgres POSTGRES_ARGS=--quick
-	$(call step,unit tests)
-	@$(MAKE) check-unit
-	@$(python) test/bench/figures_test.py
-	$(call step,system tests)
-	@$(MAKE) check-system
+	+$(call timed,build,$(submake) all unit-tests)
+	+$(call timed,unit tests,$(MAKE) check-unit && $(python) test/bench/figures_test.py)
+	+$(call timed,format; linters; layers; generated files; clang-tidy,$(submake) format-check check-layers check-generated tidy)
+	+$(call timed,fuzzing,FUZZ_SEED=1 $(MAKE) fuzz FUZZ_SECONDS=1 FUZZ_OPTIMISATION=-O0)
+	+$(call timed,a selection of PostgreSQL's own tests,$(MAKE) check-postgres POSTGRES_ARGS=--quick)
+	+$(call timed,system tests,$(MAKE) check-system)
 	@cat $(BUILD)/unit-tests.summary
 
 check-long: deps
@@ -380,7 +377,7 @@ check-long: deps
 
 # Who has built nothing yet is to see something soon: without optimisation the compiler takes half the time, and apt brings PostgreSQL
 # meanwhile.
-quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick UNIT_FILES=all CXXFLAGS=-O0)
+quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick CXXFLAGS=-O0)
 demo_programs := $(abspath $(if $(quick),build/quick,$(BUILD)))/bin
 
 demo:

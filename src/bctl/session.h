@@ -1,4 +1,4 @@
-// session.h: one run of bctl: its API client and its output.
+// session.h: one run of bctl: its API client, its output, and its waiting for long operations. Blocks.
 //
 // Standard output gets only the requested data, so that it can be piped; messages go to standard error. A response is
 // printed completely or, if it has an unexpected form, not at all.
@@ -6,8 +6,10 @@
 
 #include "bctl/api_client.h"
 #include "bctl/command_line.h"
-#include "bctl/fields.h"
+#include "bctl/output.h"
 
+#include <chrono>
+#include <cstdint>
 #include <span>
 #include <string>
 
@@ -19,16 +21,16 @@ class Session {
 
     ApiClient &api() { return api_; }
     bool prints_json() const { return format_ == Format::json; }
-    Look look() const;
+    OutputStyle style() const;
 
     // Prints the array `member` of a response, one line per element. With the format json, prints the whole response.
-    ExitCode show_rows(const Attempt<JsonDocument> &answer, const char *member, std::span<const Field> fields);
-    ExitCode show_record(const Attempt<JsonDocument> &answer, std::span<const Field> fields);
-    // Prints the `message` of the response to a change.
-    ExitCode show_outcome(const Attempt<JsonDocument> &answer);
+    ExitCode show_rows(const CommandResult<Json> &response, const char *member, std::span<const Field> fields);
+    ExitCode show_record(const CommandResult<Json> &response, std::span<const Field> fields);
+    // Prints the text `member` of the response to a change.
+    ExitCode show_outcome(const CommandResult<Json> &response, const char *member = "message");
 
     ExitCode print(const std::string &text);
-    ExitCode print(const Attempt<std::string> &text) { return text ? print(*text) : fail(text.error()); }
+    ExitCode print(const CommandResult<std::string> &text) { return text ? print(*text) : fail(text.error()); }
     ExitCode fail(const Failure &failure);
 
   private:
@@ -36,5 +38,26 @@ class Session {
     Format format_;
     bool colour_;
 };
+
+// Paces polling. The interval starts short, because a switchover takes a fraction of a second, and then grows.
+class PollTimer {
+  public:
+    explicit PollTimer(std::chrono::seconds limit);
+
+    // Sleeps until the next poll. Returns false if the time limit has passed.
+    [[nodiscard]] bool sleep();
+
+  private:
+    std::chrono::nanoseconds end_;
+    std::chrono::milliseconds interval_{50};
+};
+
+// Waits for the operation in the response `started`, at most for --wait, and prints its outcome. With --wait=0, or if
+// the operation was only scheduled, prints the message of `started` at once.
+ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started);
+
+// Waits until `node` is no longer draining, and meanwhile shows how many of its connections are in use.
+ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
+                      const std::string &node);
 
 } // namespace pgbalancer::bctl

@@ -1,23 +1,21 @@
 #include "common/log.h"
 
 #include "common/clock.h"
+#include "common/text.h"
 #include "common/unique_fd.h"
-#include "common/words.h"
 
 #include <algorithm>
-#include <cstdarg>
 #include <cstdio>
 #include <cstring>
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <span>
 #include <syslog.h>
 #include <unistd.h>
 
 namespace pgbalancer {
 
-namespace log_detail {
-LogLevel threshold = LogLevel::notice;
-}
+LogLevel log_detail::threshold = LogLevel::notice;
 
 namespace {
 
@@ -48,31 +46,10 @@ bool use_file(LogDestination destination, const char *path) {
     return true;
 }
 
-const char *level_name(LogLevel level) {
-    switch (level) {
-    case LogLevel::debug: return "DEBUG";
-    case LogLevel::info: return "INFO";
-    case LogLevel::notice: return "NOTICE";
-    case LogLevel::warning: return "WARNING";
-    case LogLevel::error: return "ERROR";
-    case LogLevel::log: return "LOG";
-    case LogLevel::fatal: return "FATAL";
-    }
-    return "?";
-}
-
-int syslog_priority(LogLevel level) {
-    switch (level) {
-    case LogLevel::debug: return LOG_DEBUG;
-    case LogLevel::info: return LOG_INFO;
-    case LogLevel::notice: return LOG_NOTICE;
-    case LogLevel::warning: return LOG_WARNING;
-    case LogLevel::error: return LOG_ERR;
-    case LogLevel::log: return LOG_INFO;
-    case LogLevel::fatal: return LOG_CRIT;
-    }
-    return LOG_ERR;
-}
+// Indexed by LogLevel.
+constexpr const char *kLevelNames[] = {"DEBUG", "INFO", "NOTICE", "WARNING", "ERROR", "LOG", "FATAL"};
+constexpr int kSyslogPriorities[] = {LOG_DEBUG, LOG_INFO, LOG_NOTICE, LOG_WARNING, LOG_ERR, LOG_INFO, LOG_CRIT};
+static_assert(std::size(kLevelNames) == static_cast<size_t>(LogLevel::fatal) + 1);
 
 } // namespace
 
@@ -121,18 +98,13 @@ void log_set_role(std::string_view role, int number) {
 int log_descriptor() { return sink.destination == LogDestination::syslog ? -1 : sink.fd; }
 
 // Each message becomes one line: text from a peer must not forge a second line, or control the reader's terminal.
-void log_write(LogLevel level, const char *format, ...) {
+void log_detail::write_line(LogLevel level, fmt::string_view format, fmt::format_args args) {
     char message[4000];
-    va_list args;
-    va_start(args, format);
-    const int size = vsnprintf(message, sizeof message, format, args);
-    va_end(args);
-    const std::string_view text(message,
-                                std::clamp<size_t>(size < 0 ? 0 : static_cast<size_t>(size), 0, sizeof message - 1));
+    const std::string_view text(message, fmt::vformat_to_n(message, sizeof message - 1, format, args).out);
     char line[4096];
     if (sink.destination == LogDestination::syslog) {
         const size_t used = copy_visible(text, line);
-        syslog(syslog_priority(level), "%s: %.*s", sink.role, static_cast<int>(used), line);
+        syslog(kSyslogPriorities[static_cast<size_t>(level)], "%s: %.*s", sink.role, static_cast<int>(used), line);
         return;
     }
     const int64_t now = wall_now_us();
@@ -140,24 +112,23 @@ void log_write(LogLevel level, const char *format, ...) {
     tm parts{};
     gmtime_r(&seconds, &parts);
     size_t used = strftime(line, sizeof line, "%Y-%m-%dT%H:%M:%S", &parts);
-    used += static_cast<size_t>(snprintf(line + used, sizeof line - used, ".%03dZ [%d] %s %s: ",
-                                         static_cast<int>(now / 1000 % 1000), getpid(), sink.role, level_name(level)));
+    used += static_cast<size_t>(snprintf(line + used, sizeof line - used,
+                                         ".%03dZ [%d] %s %s: ", static_cast<int>(now / 1000 % 1000), getpid(),
+                                         sink.role, kLevelNames[static_cast<size_t>(level)]));
     used += copy_visible(text, std::span(line).subspan(used, sizeof line - used - 1));
     line[used++] = '\n';
-    if (write(sink.fd, line, used) < 0) {
-        return; // a failure to log cannot be reported
-    }
+    (void)!write(sink.fd, line, used); // a failure to log cannot be reported
 }
 
 bool LogThrottle::allow() {
     const int64_t now = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now()).count();
     if (now < next_ms_) {
-        swallowed_++;
+        dropped_++;
         return false;
     }
     next_ms_ = now + interval_ms_;
-    reported_ = swallowed_;
-    swallowed_ = 0;
+    reported_ = dropped_;
+    dropped_ = 0;
     return true;
 }
 

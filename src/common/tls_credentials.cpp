@@ -1,10 +1,12 @@
 #include "common/tls_credentials.h"
 
-#include "common/edited_file.h"
-#include "common/private_keys.h"
+#include "common/files.h"
+#include "common/privileges.h"
+#include "common/text.h"
 
 #include <cstdlib>
 #include <cstring>
+#include <ctime>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
@@ -20,14 +22,17 @@ using Certificate = CHandle<X509, X509_free>;
 using RevocationList = CHandle<X509_CRL, X509_CRL_free>;
 using PrivateKey = CHandle<EVP_PKEY, EVP_PKEY_free>;
 
-constexpr size_t kMostFileBytes = 16 << 20; // lists of authorities may be long
+constexpr size_t kMaxFileBytes = 16 << 20; // lists of authorities may be long
 
-Error file_error(const std::string &path, const std::string &what) {
-    return Error{.message = path + ": " + what, .sqlstate = {}};
+Error file_error(const std::string &path, const std::string &what) { return make_error("{}: {}", path, what); }
+
+// Like file_error(), with OpenSSL's reason added.
+Error openssl_error(const std::string &path, const std::string &what) {
+    return make_error("{}: {} ({})", path, what, last_tls_error());
 }
 
 Result<EditedFile> read_pem(const std::string &path) {
-    auto file = read_edited_file(path, kMostFileBytes);
+    auto file = read_edited_file(path, kMaxFileBytes);
     return file ? std::move(file) : file_error(path, file.error().message);
 }
 
@@ -46,7 +51,7 @@ struct Passphrase {
 };
 
 // OpenSSL's passphrase callback. Without a callback, OpenSSL would prompt on the terminal.
-int tell_passphrase(char *room, int size, int, void *given) noexcept {
+int supply_passphrase(char *room, int size, int, void *given) noexcept {
     auto &passphrase = *static_cast<Passphrase *>(given);
     passphrase.wanted = true;
     if (passphrase.text.empty() || passphrase.text.size() > static_cast<size_t>(size)) {
@@ -57,7 +62,7 @@ int tell_passphrase(char *room, int size, int, void *given) noexcept {
 }
 
 // The same checks as PostgreSQL's check_ssl_key_file_permissions().
-Status check_secrecy(const std::string &path, const EditedFile &file) {
+Status check_key_file_permissions(const std::string &path, const EditedFile &file) {
     if (file.owner != 0 && file.owner != geteuid()) {
         return file_error(path, "private key file must be owned by the user that pgbalancer runs as, or root");
     }
@@ -76,20 +81,16 @@ Status use_chain(SSL_CTX &context, const std::string &path) {
     const Bio reader = reader_of(*file);
     const Certificate own(PEM_read_bio_X509_AUX(reader.get(), nullptr, nullptr, nullptr));
     if (!own || SSL_CTX_use_certificate(&context, own.get()) != 1) {
-        return file_error(path, "could not load the certificate (" + tls_problem() + ")");
+        return openssl_error(path, "could not load the certificate");
     }
     SSL_CTX_clear_chain_certs(&context);
-    for (;;) {
-        const Certificate next(PEM_read_bio_X509(reader.get(), nullptr, nullptr, nullptr));
-        if (!next) {
-            break;
-        }
+    while (const Certificate next{PEM_read_bio_X509(reader.get(), nullptr, nullptr, nullptr)}) {
         if (SSL_CTX_add1_chain_cert(&context, next.get()) != 1) {
-            return file_error(path, "could not load the certificate chain (" + tls_problem() + ")");
+            return openssl_error(path, "could not load the certificate chain");
         }
     }
     if (!at_end()) {
-        return file_error(path, "could not load the certificate chain (" + tls_problem() + ")");
+        return openssl_error(path, "could not load the certificate chain");
     }
     ERR_clear_error();
     return Ok{};
@@ -100,31 +101,31 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     if (!file) {
         return file_error(identity.key, file.error().message);
     }
-    if (identity.secret_key) {
-        if (Status secret = check_secrecy(identity.key, *file); !secret) {
+    if (identity.check_permissions) {
+        if (Status secret = check_key_file_permissions(identity.key, *file); !secret) {
             return secret;
         }
     }
     Passphrase passphrase{.text = identity.passphrase};
     const Bio reader = reader_of(*file);
-    const PrivateKey key(PEM_read_bio_PrivateKey(reader.get(), nullptr, tell_passphrase, &passphrase));
+    const PrivateKey key(PEM_read_bio_PrivateKey(reader.get(), nullptr, supply_passphrase, &passphrase));
     if (!key && passphrase.wanted) {
-        const std::string why = tls_problem();
+        const std::string why = last_tls_error();
         return file_error(identity.key, identity.passphrase.empty()
                                             ? "the private key is encrypted, but no passphrase was given"
-                                            : "the passphrase is wrong (" + why + ")");
+                                            : fmt::format("the passphrase is wrong ({})", why));
     }
     if (!key) {
-        return file_error(identity.key, "could not load the private key (" + tls_problem() + ")");
+        return openssl_error(identity.key, "could not load the private key");
     }
     if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1 || SSL_CTX_check_private_key(&context) != 1) {
-        return file_error(identity.key, "the private key does not match the certificate " + identity.certificate +
-                                            " (" + tls_problem() + ")");
+        return openssl_error(identity.key,
+                             fmt::format("the private key does not match the certificate {}", identity.certificate));
     }
     return Ok{};
 }
 
-// All objects of one kind in a file, or an error: half of a file is of no use. `read` is one of OpenSSL's
+// Returns all objects of one kind in a file, or an error if any is unreadable. `read` is one of OpenSSL's
 // PEM_read_bio_….
 template <class Handle, class Read>
 Result<std::vector<Handle>> read_all(const std::string &path, Read read, const std::string &kind) {
@@ -138,7 +139,7 @@ Result<std::vector<Handle>> read_all(const std::string &path, Read read, const s
         all.push_back(std::move(next));
     }
     if (all.empty() || !at_end()) {
-        return file_error(path, "could not load " + kind + " (" + tls_problem() + ")");
+        return openssl_error(path, fmt::format("could not load {}", kind));
     }
     ERR_clear_error();
     return all;
@@ -184,7 +185,7 @@ bool add_or_keep(SSL_CTX &context, const Result<std::vector<Handle>> &read, SSL_
 
 } // namespace
 
-std::string tls_problem() {
+std::string last_tls_error() {
     const unsigned long code = ERR_peek_last_error();
     const char *why = ERR_reason_error_string(code);
     ERR_clear_error();
@@ -195,7 +196,7 @@ Result<TlsContext> make_tls_context() {
     ERR_clear_error();
     TlsContext context(SSL_CTX_new(TLS_method()));
     if (!context || SSL_CTX_set_min_proto_version(context.get(), TLS1_2_VERSION) != 1) {
-        return Error{.message = "could not set up TLS (" + tls_problem() + ")", .sqlstate = {}};
+        return make_error("could not set up TLS ({})", last_tls_error());
     }
     SSL_CTX_set_options(context.get(), SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     return context;
@@ -213,8 +214,8 @@ bool copy_identity(SSL_CTX &context, SSL_CTX &from) {
            SSL_CTX_use_cert_and_key(&context, certificate, SSL_CTX_get0_privatekey(&from), chain, 1) == 1;
 }
 
-bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
-                            std::vector<std::string> &errors) {
+bool use_identity_or_previous(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
+                              std::vector<std::string> &errors) {
     // A context cannot forget a certificate whose key turns out to be bad, so the files are tried on another one.
     const auto trial = make_tls_context();
     const Status loaded = trial ? use_identity(**trial, identity) : Status(trial.error());
@@ -234,6 +235,26 @@ bool trust_authorities(SSL_CTX &context, const std::string &authorities, const s
                     X509_OBJECT_get0_X509_CRL, errors);
     }
     return any;
+}
+
+std::string certificate_date_problem(const std::string &path) {
+    const auto file = read_pem(path);
+    if (!file) {
+        return {};
+    }
+    const Certificate certificate(PEM_read_bio_X509_AUX(reader_of(*file).get(), nullptr, nullptr, nullptr));
+    ERR_clear_error();
+    tm begins{};
+    tm ends{};
+    if (!certificate || ASN1_TIME_to_tm(X509_get0_notBefore(certificate.get()), &begins) != 1 ||
+        ASN1_TIME_to_tm(X509_get0_notAfter(certificate.get()), &ends) != 1) {
+        return {};
+    }
+    const int64_t now_s = time(nullptr);
+    if (const int64_t ends_s = timegm(&ends); ends_s <= now_s) {
+        return fmt::format("{}: the certificate expired on {}", path, utc_time(ends_s * 1000000));
+    }
+    return timegm(&begins) > now_s ? fmt::format("{}: the certificate is not valid yet", path) : std::string();
 }
 
 } // namespace pgbalancer

@@ -1,11 +1,12 @@
-// config_changes.cpp: compares and merges two configurations for a reload, using the parameter table.
+// config_changes.cpp: changes to a running configuration. Decides what a reload applies, and edits the text of the
+// overrides file.
+#include "common/text.h"
 #include "config/config_loader.h"
-
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
+#include "config/config_reader.h"
+#include "config/parameters.h"
 
 #include <algorithm>
+#include <map>
 #include <optional>
 
 namespace pgbalancer {
@@ -20,60 +21,65 @@ bool is_address(const Parameter &parameter) {
     return parameter.name == kBackendHostname || parameter.name == kBackendPort;
 }
 
-// Puts the nodes at the indexes that the supervisor has assigned (`next.places`).
-std::vector<BackendConfig> follow_places(const Config &running, const Config &next) {
-    std::vector<BackendConfig> places = running.backends;
-    places.resize(next.places.size());
-    for (size_t i = 0; i < places.size(); i++) {
-        const bool there = i < running.backends.size() && !places[i].removed && places[i].id == next.places[i];
-        const BackendConfig *node = there ? &running.backends[i] : find_backend(next, next.places[i]);
+const BackendConfig *find_backend(const Config &config, int node) {
+    const auto found = std::ranges::find_if(
+        config.backends, [node](const BackendConfig &backend) { return backend.id == node && !backend.removed; });
+    return found == config.backends.end() ? nullptr : &*found;
+}
+
+// Puts the nodes at the indexes that the supervisor has assigned (`next.slots`).
+std::vector<BackendConfig> use_assigned_slots(const Config &running, const Config &next) {
+    std::vector<BackendConfig> slots = running.backends;
+    slots.resize(next.slots.size());
+    for (size_t i = 0; i < slots.size(); i++) {
+        const bool unchanged = i < running.backends.size() && !slots[i].removed && slots[i].id == next.slots[i];
+        const BackendConfig *node = unchanged ? &running.backends[i] : find_backend(next, next.slots[i]);
         if (node != nullptr) {
-            places[i] = *node;
+            slots[i] = *node;
         }
-        places[i].removed = node == nullptr;
+        slots[i].removed = node == nullptr;
     }
-    return places;
+    return slots;
 }
 
 // Assigns an index to each node. A removed node keeps its index while any process may still use it. A new node takes a
 // vacant index, or is appended.
-std::vector<BackendConfig> place_backends(const Config &running, const Config &next) {
-    if (!next.places.empty()) {
-        return follow_places(running, next);
+std::vector<BackendConfig> assign_slots(const Config &running, const Config &next) {
+    if (!next.slots.empty()) {
+        return use_assigned_slots(running, next);
     }
-    std::vector<BackendConfig> places = running.backends;
-    for (BackendConfig &place : places) {
-        place.removed = std::ranges::none_of(
-            next.backends, [&place](const BackendConfig &backend) { return is_same_node(backend, place); });
-        place.vacant = place.vacant && place.removed;
+    std::vector<BackendConfig> slots = running.backends;
+    for (BackendConfig &slot : slots) {
+        slot.removed = std::ranges::none_of(
+            next.backends, [&slot](const BackendConfig &backend) { return is_same_node(backend, slot); });
+        slot.vacant = slot.vacant && slot.removed;
     }
     for (const BackendConfig &backend : next.backends) {
-        if (std::ranges::any_of(places,
-                                [&backend](const BackendConfig &place) { return is_same_node(backend, place); })) {
+        if (std::ranges::any_of(slots, [&backend](const BackendConfig &slot) { return is_same_node(backend, slot); })) {
             continue;
         }
-        if (const auto vacant = std::ranges::find_if(places, &BackendConfig::vacant); vacant != places.end()) {
+        if (const auto vacant = std::ranges::find_if(slots, &BackendConfig::vacant); vacant != slots.end()) {
             *vacant = backend;
         } else {
-            places.push_back(backend);
+            slots.push_back(backend);
         }
     }
-    return places;
+    return slots;
 }
 
-bool have_places(const Config &running, const Config &next) {
-    return place_backends(running, next).size() <= running.backend_places;
+bool slots_suffice(const Config &running, const Config &next) {
+    return assign_slots(running, next).size() <= running.backend_slots;
 }
 
-bool follows_common(const Parameter &parameter, const ConstPart &part) {
-    const Parameter *common = common_parameter(parameter);
-    return common != nullptr && parameter_text(parameter, part, Secrets::plain) ==
-                                    parameter_text(*common, {.config = part.config}, Secrets::plain);
+bool inherits_global(const Parameter &parameter, const ConstConfigPart &part) {
+    const Parameter *global = global_parameter(parameter);
+    return global != nullptr && parameter_text(parameter, part, Secrets::plain) ==
+                                    parameter_text(*global, {.config = part.config}, Secrets::plain);
 }
 
 // Returns true for this pgbalancer's own peer parameters, which are fixed at the start, except wd_priorityN. Other
 // peers can be added, removed and moved by a reload.
-bool is_settled(const ParameterRef &ref, const Config &running) {
+bool is_fixed_at_start(const ParameterRef &ref, const Config &running) {
     return ref.parameter->numbered() == Numbered::peer && ref.number == running.pgbalancer_node_id &&
            ref.parameter->name != "wd_priority";
 }
@@ -82,18 +88,18 @@ bool is_settled(const ParameterRef &ref, const Config &running) {
 std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
     std::vector<PeerConfig> peers = next.peers;
     for (const PeerConfig &known : running.peers) {
-        const auto place = std::ranges::lower_bound(peers, known.id, {}, &PeerConfig::id);
-        if (place != peers.end() && place->id == known.id) {
-            *place = known;
+        const auto slot = std::ranges::lower_bound(peers, known.id, {}, &PeerConfig::id);
+        if (slot != peers.end() && slot->id == known.id) {
+            *slot = known;
         } else if (known.id == running.pgbalancer_node_id) {
-            peers.insert(place, known);
+            peers.insert(slot, known);
         }
     }
     return peers;
 }
 
 // Returns the host name of an added or removed node or peer, or an empty string if `part` is absent.
-std::string hostname_in(const std::optional<ConstPart> &part) {
+std::string hostname_in(const std::optional<ConstConfigPart> &part) {
     return !part ? std::string() : part->backend != nullptr ? part->backend->hostname : part->peer->hostname;
 }
 
@@ -101,12 +107,12 @@ std::string hostname_in(const std::optional<ConstPart> &part) {
 
 std::vector<ParameterChange> changed_parameters(const Config &running, const Config &next) {
     std::vector<ParameterChange> changes;
-    const bool nodes_may_change = have_places(running, next);
+    const bool nodes_may_change = slots_suffice(running, next);
     for (const ParameterRef &ref : parameters_of({&running, &next})) {
         const Parameter &parameter = *ref.parameter;
         const auto from = find_part(running, ref), to = find_part(next, ref);
-        const bool reloadable =
-            parameter.change.reloadable && !is_settled(ref, running) && (!is_address(parameter) || nodes_may_change);
+        const bool reloadable = parameter.change.reloadable && !is_fixed_at_start(ref, running) &&
+                                (!is_address(parameter) || nodes_may_change);
         if (!from || !to) {
             if (parameter.name == kBackendHostname || parameter.name == kPeerHostname) {
                 changes.push_back(
@@ -115,7 +121,7 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
             continue;
         }
         // A value that is inherited from the global parameter is reported only for that parameter.
-        if (follows_common(parameter, *from) && follows_common(parameter, *to)) {
+        if (inherits_global(parameter, *from) && inherits_global(parameter, *to)) {
             continue;
         }
         if (!parameter_equal(parameter, *from, *to)) {
@@ -138,21 +144,82 @@ std::vector<std::string> changes_needing_restart(const Config &running, const Co
     return names;
 }
 
-Config reloadable_part(const Config &running, const Config &next) {
+Config config_after_reload(const Config &running, const Config &next) {
     Config merged = running;
     merged.members = next.members;
-    if (have_places(running, next)) {
-        merged.backends = place_backends(running, next);
+    if (slots_suffice(running, next)) {
+        merged.backends = assign_slots(running, next);
     }
     merged.peers = merge_peers(running, next);
     for (const ParameterRef &ref : parameters_of({&merged})) {
         const auto to = find_part(merged, ref);
         const auto from = find_part(next, ref);
-        if (ref.parameter->change.reloadable && from && !is_address(*ref.parameter) && !is_settled(ref, running)) {
+        if (ref.parameter->change.reloadable && from && !is_address(*ref.parameter) &&
+            !is_fixed_at_start(ref, running)) {
             copy_parameter(*ref.parameter, *from, *to);
         }
     }
     return merged;
+}
+
+namespace {
+
+constexpr std::string_view kHeader =
+    "# Written by pgbalancer: parameters changed by request. Do not edit while it runs.\n";
+
+// The line for each parameter name; nullopt if the line has the name alone. A later line replaces an earlier one.
+using OverrideLines = std::map<std::string, std::optional<std::string>, std::less<>>;
+
+OverrideLines read_override_lines(std::string_view text, OverrideLines lines = {}) {
+    while (!text.empty()) {
+        const std::string_view line = trimmed(take_until(text, '\n'));
+        const size_t end_of_name = std::min(line.find_first_of(" \t='"), line.size());
+        if (!line.empty() && !line.starts_with('#')) {
+            lines[lower_case(line.substr(0, end_of_name))] =
+                end_of_name < line.size() ? std::optional(std::string(line)) : std::nullopt;
+        }
+    }
+    return lines;
+}
+
+} // namespace
+
+std::string merge_overrides(std::string_view present, std::string_view changes) {
+    std::string text(kHeader);
+    for (const auto &[name, line] : read_override_lines(changes, read_override_lines(present))) {
+        text += line ? *line + "\n" : "";
+    }
+    return text;
+}
+
+std::string changes_between(std::string_view present, std::string_view wanted) {
+    OverrideLines before = read_override_lines(present);
+    OverrideLines after = read_override_lines(wanted);
+    std::string changes;
+    for (const auto &[name, line] : after) {
+        changes += line && line != before[name] ? *line + "\n" : "";
+    }
+    for (const auto &[name, line] : before) {
+        changes += line && !after[name] ? name + "\n" : "";
+    }
+    return changes;
+}
+
+bool is_changed(std::string_view changes, std::string_view name) { return read_override_lines(changes).contains(name); }
+
+Result<std::string> configuration_line(std::string_view name, const std::optional<std::string> &value) {
+    const auto ref = find_parameter(name);
+    if (!ref) {
+        return Error{unknown_parameter_message(name)};
+    }
+    if (!value) {
+        return ref->name() + "\n";
+    }
+    if (has_control_character(*value)) {
+        return make_error("{}: the value has a control character", ref->name());
+    }
+    const Backslashes backslashes = ref->parameter->info().keeps_backslashes ? Backslashes::keep : Backslashes::escape;
+    return fmt::format("{} = {}\n", ref->name(), conf_quoted(*value, backslashes));
 }
 
 } // namespace pgbalancer

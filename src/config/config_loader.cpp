@@ -1,29 +1,18 @@
 #include "config/config_loader.h"
 
-#include "common/edited_file.h"
+#include "common/files.h"
 #include "common/result.h"
-#include "common/words.h"
-#include "config/conf_reader.h"
+#include "common/text.h"
+#include "config/config.h"
 #include "config/config_checks.h"
-#include "config/config_text.h"
-#include "config/config_variables.h"
+#include "config/config_reader.h"
+#include "config/discovery.h"
 #include "config/foreign_parameters.h"
-#include "config/members.h"
-#include "config/overrides.h"
-#include "config/own_number.h"
-#include "config/parameter_assign.h"
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
-#include "config/problem_list.h"
-#include "config/written_form.h"
-#include "config/yaml_reader.h"
+#include "config/parameters.h"
 
 #include <algorithm>
 #include <cerrno>
 #include <cstdlib>
-#include <cstring>
-#include <fcntl.h>
 #include <filesystem>
 #include <iterator>
 #include <map>
@@ -35,10 +24,12 @@ namespace pgbalancer {
 
 namespace {
 
+constexpr char kPartSeparator = '\0'; // separates the parts of a ConfigText
+// Slots for nodes that are added after the start: without discovery, and with it.
 constexpr size_t kSpareBackends = 16;
 constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet at the start
 
-bool says_where_it_runs(std::string_view parameter) { return parameter == "work_dir" || parameter == "pid_file_name"; }
+bool identifies_instance(std::string_view parameter) { return parameter == "work_dir" || parameter == "pid_file_name"; }
 
 bool exists(const std::string &path) {
     struct stat status {};
@@ -48,7 +39,7 @@ bool exists(const std::string &path) {
 bool is_yaml(std::string_view path) {
     const size_t dot = path.rfind('.');
     return dot != std::string_view::npos &&
-           (same_word(path.substr(dot), ".yaml") || same_word(path.substr(dot), ".yml"));
+           (equals_ignoring_case(path.substr(dot), ".yaml") || equals_ignoring_case(path.substr(dot), ".yml"));
 }
 
 std::string absolute(const std::string &path) {
@@ -59,25 +50,19 @@ std::string absolute(const std::string &path) {
 
 Result<std::string> read_file(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
-    return file ? Result(std::string(file->text.view()))
-                : Error{.message = "cannot read the file: " + file.error().message, .sqlstate = {}};
+    return file ? Result(std::string(file->text.view())) : make_error("cannot read the file: {}", file.error().message);
 }
 
-// A default that its own row refuses is a defect of the table, found by the first test that loads anything.
-void assign_default(const Parameter &parameter, const Part &part) {
-    if (assign_parameter(parameter, parameter.default_text, "/", part)) {
-        abort();
-    }
-}
-
+// Builds one Config from its sources, each of which overrides the earlier ones, and collects the problems.
 class ConfigBuilder {
   public:
     explicit ConfigBuilder(const std::string &path) : problems_(path) {
         config_.source_path = absolute(path);
         base_directory_ = std::filesystem::path(config_.source_path).parent_path().string();
         for (const Parameter &row : parameter_table()) {
-            if (row.numbered() == Numbered::no) {
-                assign_default(row, {.config = config_});
+            if (!row.written_default.empty() &&
+                !assign_parameter(row, {row.written_default, "/"}, {.config = config_})) {
+                abort(); // a defect of the table, found by the first test that loads anything
             }
         }
     }
@@ -91,7 +76,7 @@ class ConfigBuilder {
             return;
         }
         if (is_pgbouncer_text(text)) { // skip the whole file
-            problems_.headline(made_for(ForeignProgram::pgbouncer));
+            problems_.headline(foreign_file_message(ForeignProgram::pgbouncer));
             return;
         }
         const Settings settings =
@@ -100,14 +85,14 @@ class ConfigBuilder {
             apply(setting, problems_);
         }
         if (std::ranges::any_of(settings.list, is_pgpool_only)) {
-            problems_.headline(made_for(ForeignProgram::pgpool));
+            problems_.headline(foreign_file_message(ForeignProgram::pgpool));
         }
         complete_ = settings.complete;
     }
 
     // Applies environment variables, which override the main file. `unreadable` lists the variables that had errors.
     void read_variables(const std::vector<ConfigVariable> &variables, std::vector<ConfigProblem> unreadable = {}) {
-        SettingPlaces of_main = std::exchange(places_, {});
+        SettingOrigins of_main = std::exchange(origins_, {});
         has_errors_ = has_errors_ || !unreadable.empty();
         std::ranges::move(unreadable, std::back_inserter(other_problems_));
         for (const ConfigVariable &variable : variables) {
@@ -115,7 +100,7 @@ class ConfigBuilder {
             const auto ref = find_parameter(variable.parameter);
             const auto before = ref ? variables_.find(ref->name()) : variables_.end();
             if (before != variables_.end()) {
-                problems.error(0, before->second + " already sets this parameter");
+                problems.error(0, "{} already sets this parameter", before->second);
             } else {
                 apply({.name = lower_case(variable.parameter),
                        .value = variable.value,
@@ -128,7 +113,7 @@ class ConfigBuilder {
             }
             take_problems(problems);
         }
-        add_places_to(std::move(of_main));
+        add_origins_to(std::move(of_main));
     }
 
     void read_overrides(std::string_view text) {
@@ -136,7 +121,7 @@ class ConfigBuilder {
         if (!is_too_large(text, problems)) {
             const std::string work_dir = config_.work_dir;
             const int own_number = config_.pgbalancer_node_id;
-            SettingPlaces of_main = std::exchange(places_, {});
+            SettingOrigins of_main = std::exchange(origins_, {});
             for (const Setting &setting : read_conf(text, problems).list) {
                 apply(setting, problems);
             }
@@ -146,10 +131,10 @@ class ConfigBuilder {
             if (config_.pgbalancer_node_id != own_number) { // run-time changes apply to all machines
                 problems.error(0, "pgbalancer_node_id can only be changed in the configuration file");
             }
-            for (const auto &[name, place] : places_) {
+            for (const auto &[name, origin] : origins_) {
                 variables_.erase(name);
             }
-            add_places_to(std::move(of_main));
+            add_origins_to(std::move(of_main));
         }
         take_problems(problems);
     }
@@ -163,12 +148,12 @@ class ConfigBuilder {
         number_members(config_.members, config_.backends);
         for (const DiscoveredNode &member : config_.members) {
             if (!member.host.empty()) {
-                BackendConfig &backend = backend_with_id(member.number);
+                BackendConfig &backend = with_id(config_.backends, member.number);
                 backend.hostname = member.host;
                 backend.port = member.port;
                 backend.application_name = member.name;
                 const auto tags = NodeTags::parse(member.tags);
-                if (tags && !places_.contains("backend_tags" + std::to_string(member.number))) {
+                if (tags && !origins_.contains(numbered_name("backend_tags", member.number))) {
                     backend.tags = *tags;
                 }
             }
@@ -188,33 +173,31 @@ class ConfigBuilder {
         }
         const std::string path = own_number_path(config_);
         const auto file = pgbalancer::read_own_number(path);
-        const int said = config_.pgbalancer_node_id;
+        const int configured = config_.pgbalancer_node_id;
         if (!file) {
-            problems_.error(0, file.error().message);
+            problems_.error(0, "{}", file.error().message);
             return -1;
         }
-        if (said >= 0 && file->value_or(said) != said) {
-            const auto place = places_.find("pgbalancer_node_id");
-            problems_.error(place == places_.end() ? 0 : place->second.line,
-                            "pgbalancer_node_id is " + std::to_string(said) + " here, but " + std::to_string(**file) +
-                                " in \"" + path + "\"");
+        if (configured >= 0 && file->value_or(configured) != configured) {
+            checker().error("pgbalancer_node_id", "pgbalancer_node_id is {} here, but {} in \"{}\"", configured, **file,
+                            path);
         }
-        if (said < 0) {
-            read_own_number(*file ? **file : recognise_own_number(config_.peers));
+        if (configured < 0) {
+            read_own_number(*file ? **file : detect_own_number(config_.peers));
         }
-        return said < 0 ? config_.pgbalancer_node_id : -1;
+        return configured < 0 ? config_.pgbalancer_node_id : -1;
     }
 
     void check() {
-        follow_common();
+        inherit_globals();
         if (config_.use_watchdog && config_.read_your_writes == ReadYourWrites::global &&
-            !places_.contains("no_quorum_reads")) {
+            !origins_.contains("no_quorum_reads")) {
             config_.no_quorum_reads = false;
         }
-        check_consistency(config_, places_, complete_, problems_);
+        check_consistency(checker());
     }
 
-    void check_named_files() { check_files(config_, places_, problems_); }
+    void check_named_files() { check_files(checker()); }
 
     ConfigLoad finish(std::string text) {
         ConfigLoad load;
@@ -225,17 +208,17 @@ class ConfigBuilder {
             for (BackendConfig &backend : config_.backends) {
                 backend.application_name = name_of_node(backend);
             }
-            for (const auto &[name, place] : places_) {
+            for (const auto &[name, origin] : origins_) {
                 const auto variable = variables_.find(name);
                 load.sources.emplace(name, variable != variables_.end() ? variable->second
-                                           : place.line == 0            ? "API"
-                                                             : config_.source_path + ":" + std::to_string(place.line));
+                                           : origin.line == 0           ? "API"
+                                                              : fmt::format("{}:{}", config_.source_path, origin.line));
             }
-            config_.backend_places =
+            config_.backend_slots =
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
             load.config = std::move(config_);
-        } else if (complete_ && tells_instance_) {
-            load.flawed = std::move(config_);
+        } else if (complete_ && instance_is_known_) {
+            load.partial_config = std::move(config_);
         }
         load.problems = problems_.take();
         std::ranges::move(other_problems_, std::back_inserter(load.problems));
@@ -243,9 +226,11 @@ class ConfigBuilder {
     }
 
   private:
-    static std::string made_for(ForeignProgram program) {
-        return "this looks like a configuration file of " + std::string(name_of(program)) +
-               ": convert it with \"pgbalancer import FILE\"";
+    ConfigCheck checker() { return {config_, origins_, complete_, problems_}; }
+
+    static std::string foreign_file_message(ForeignProgram program) {
+        return fmt::format("this looks like a configuration file of {}: convert it with \"pgbalancer import FILE\"",
+                           name_of(program));
     }
 
     static bool is_pgpool_only(const Setting &setting) {
@@ -254,7 +239,7 @@ class ConfigBuilder {
 
     static bool is_too_large(std::string_view text, ProblemList &problems) {
         if (text.size() > kMaxConfigBytes) {
-            problems.error(0, "the file is larger than " + std::to_string(kMaxConfigBytes) + " bytes");
+            problems.error(0, "the file is larger than {} bytes", kMaxConfigBytes);
         }
         return text.size() > kMaxConfigBytes;
     }
@@ -264,122 +249,91 @@ class ConfigBuilder {
         std::ranges::move(problems.take(), std::back_inserter(other_problems_));
     }
 
-    // Merges places_ into `of_main`. Only lines of the main file are used in messages, so other settings get line 0.
-    void add_places_to(SettingPlaces of_main) {
-        for (const auto &[name, place] : places_) {
-            of_main.insert_or_assign(name, SettingPlace{.line = 0, .accepted = place.accepted});
+    // Merges origins_ into `of_main`. Only lines of the main file are used in messages, so other settings get line 0.
+    void add_origins_to(SettingOrigins of_main) {
+        for (const auto &[name, origin] : origins_) {
+            of_main.insert_or_assign(name, SettingOrigin{.line = 0, .accepted = origin.accepted});
         }
-        places_ = std::move(of_main);
+        origins_ = std::move(of_main);
     }
 
     void apply(const Setting &setting, ProblemList &problems) {
         const auto ref = find_parameter(setting.name);
         if (!ref) {
-            problems.error(setting.line, unknown_parameter_message(setting.name));
-            tells_instance_ = tells_instance_ && !says_where_it_runs(nearest_name(setting.name));
+            problems.error(setting.line, "{}", unknown_parameter_message(setting.name));
+            instance_is_known_ = instance_is_known_ && !identifies_instance(nearest_name(setting.name));
             return;
         }
         const std::string name = ref->name();
-        const auto before = places_.find(name);
-        if (before != places_.end()) {
-            problems.warning(setting.line,
-                             name + " is set again; line " + std::to_string(before->second.line) + " has no effect");
+        const auto before = origins_.find(name);
+        if (before != origins_.end()) {
+            problems.warning(setting.line, "{} is set again; line {} has no effect", name, before->second.line);
         }
-        const Part part = part_about(*ref);
+        const ConfigPart part = part_for(*ref);
         const bool accepted = setting.shape != ValueShape::unreadable && assign(*ref, setting, part, problems);
-        places_.insert_or_assign(name, SettingPlace{.line = setting.line, .accepted = accepted});
-        tells_instance_ = tells_instance_ && (accepted || !says_where_it_runs(name));
+        origins_.insert_or_assign(name, SettingOrigin{.line = setting.line, .accepted = accepted});
+        instance_is_known_ = instance_is_known_ && (accepted || !identifies_instance(name));
     }
 
-    bool assign(const ParameterRef &ref, const Setting &setting, const Part &part, ProblemList &problems) {
-        const auto form = find_form_problem(setting, *ref.parameter);
-        if (form) {
-            form->severity == ConfigSeverity::error ? problems.error(setting.line, ref.name() + ": " + form->message)
-                                                    : problems.warning(setting.line, ref.name() + ": " + form->message);
+    bool assign(const ParameterRef &ref, const Setting &setting, const ConfigPart &part, ProblemList &problems) {
+        const Parameter &parameter = *ref.parameter;
+        if (const auto form = find_form_problem(setting, parameter)) {
+            problems.add(setting.line, fmt::format("{}: {}", ref.name(), form->message), form->severity);
+            if (form->severity == ConfigSeverity::error) {
+                return false;
+            }
         }
-        if (form && form->severity == ConfigSeverity::error) {
+        const TypeInfo type = parameter.info();
+        if ((setting.shape == ValueShape::list && !type.yaml_sequence) ||
+            (setting.shape == ValueShape::named_words && !type.yaml_mapping)) {
+            problems.error(setting.line, "{} takes a single value", ref.name());
             return false;
         }
-        if (!takes_shape(*ref.parameter, setting.shape)) {
-            problems.error(setting.line, ref.name() + " takes a single value");
-            return false;
+        const std::string &text = setting.verbatim && type.keeps_backslashes ? *setting.verbatim : setting.value;
+        const Status assigned = assign_parameter(parameter, {text, base_directory_}, part);
+        if (!assigned) {
+            const std::string value = parameter.is_text(TextKind::secret) ? "the value" : "\"" + printable(text) + "\"";
+            problems.error(setting.line, "{}: {} {}", ref.name(), value, assigned.error().message);
         }
-        const std::string &text =
-            setting.verbatim && keeps_backslashes(*ref.parameter) ? *setting.verbatim : setting.value;
-        const auto complaint = assign_parameter(*ref.parameter, text, base_directory_, part);
-        if (complaint) {
-            const std::string value = is_secret(*ref.parameter) ? "the value" : "\"" + printable(text) + "\"";
-            problems.error(setting.line, ref.name() + ": " + value + " " + *complaint);
-        }
-        return !complaint;
+        return static_cast<bool>(assigned);
     }
 
     // A per-node or per-peer parameter that is not set inherits the value of the global parameter.
-    void follow_common() {
+    void inherit_globals() {
         for (const ParameterRef &ref : parameters_of({&config_})) {
-            const Parameter *common = common_parameter(*ref.parameter);
-            if (common != nullptr && !places_.contains(ref.name())) {
-                const std::string text = parameter_text(*common, {.config = config_}, Secrets::plain);
-                if (assign_parameter(*ref.parameter, text, base_directory_, *find_part(config_, ref))) {
-                    abort(); // the two rows accept different values: a defect of the table
+            const Parameter *global = global_parameter(*ref.parameter);
+            if (global != nullptr && !origins_.contains(ref.name())) {
+                const std::string text = parameter_text(*global, {.config = config_}, Secrets::plain);
+                if (!assign_parameter(*ref.parameter, {text, base_directory_}, *find_part(config_, ref))) {
+                    abort(); // parameter_table.cpp is wrong: this parameter refuses its global parameter's value
                 }
             }
         }
     }
 
-    static bool takes_shape(const Parameter &parameter, ValueShape shape) {
-        switch (shape) {
-        case ValueShape::list: {
-            const auto *patterns = std::get_if<PatternsType>(&parameter.type);
-            return std::holds_alternative<ListType>(parameter.type) ||
-                   std::holds_alternative<TagsType>(parameter.type) ||
-                   (patterns != nullptr && patterns->kind == PatternKind::names);
-        }
-        case ValueShape::named_words:
-            return std::holds_alternative<PoolModesType>(parameter.type) ||
-                   std::holds_alternative<TagsType>(parameter.type) ||
-                   std::holds_alternative<ServerUsersType>(parameter.type) ||
-                   std::holds_alternative<RedirectsType>(parameter.type);
-        default: return true;
-        }
+    ConfigPart part_for(const ParameterRef &ref) {
+        const Numbered kind = ref.parameter->numbered();
+        return {.config = config_,
+                .backend = kind == Numbered::node ? &with_id(config_.backends, ref.number) : nullptr,
+                .peer = kind == Numbered::peer ? &with_id(config_.peers, ref.number) : nullptr};
     }
-
-    Part part_of(BackendConfig &backend) { return {.config = config_, .backend = &backend}; }
-    Part part_of(PeerConfig &peer) { return {.config = config_, .peer = &peer}; }
-
-    Part part_about(const ParameterRef &ref) {
-        switch (ref.parameter->numbered()) {
-        case Numbered::node: return part_of(backend_with_id(ref.number));
-        case Numbered::peer: return part_of(with_id(config_.peers, Numbered::peer, ref.number));
-        case Numbered::no: break;
-        }
-        return {.config = config_};
-    }
-
-    BackendConfig &backend_with_id(int id) { return with_id(config_.backends, Numbered::node, id); }
 
     // Returns the node or peer with this id. Creates it with default values when it is first mentioned.
-    template <class One> One &with_id(std::vector<One> &all, Numbered kind, int id) {
-        const auto place = std::ranges::lower_bound(all, id, {}, &One::id);
-        if (place != all.end() && place->id == id) {
-            return *place;
+    template <class Entry> static Entry &with_id(std::vector<Entry> &all, int id) {
+        auto found = std::ranges::lower_bound(all, id, {}, &Entry::id);
+        if (found == all.end() || found->id != id) {
+            found = all.emplace(found);
+            found->id = id;
         }
-        One &made = *all.emplace(place);
-        made.id = id;
-        for (const Parameter &row : parameter_table()) {
-            if (row.numbered() == kind) {
-                assign_default(row, part_of(made));
-            }
-        }
-        return made;
+        return *found;
     }
 
     ProblemList problems_;
     Config config_;
     std::string base_directory_;
-    SettingPlaces places_;
+    SettingOrigins origins_;
     bool complete_ = false;
-    bool tells_instance_ = true; // false if a faulty setting may have been meant as work_dir or pid_file_name
+    bool instance_is_known_ = true; // false if a faulty setting may have been meant as work_dir or pid_file_name
     std::map<std::string, std::string, std::less<>> variables_; // variable names, by the parameter that they set
     bool has_errors_ = false;                                   // errors outside the main file
     std::vector<ConfigProblem> other_problems_;
@@ -400,7 +354,7 @@ ConfigLoad load_config_text(std::string_view text, const std::string &path) {
     builder.check();
     ConfigLoad load = builder.finish(std::string(text));
     if (load.config) {
-        load.config->places = parts.places;
+        load.config->slots = parts.slots;
     }
     return load;
 }
@@ -409,7 +363,7 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
     ConfigBuilder builder(path);
     Result<std::string> text = read_file(path);
     if (!text || text->find('\0') != std::string::npos) {
-        builder.problems().error(0, text ? "the file contains a zero byte" : text.error().message);
+        builder.problems().error(0, "{}", text ? "the file contains a zero byte" : text.error().message);
         return builder.finish({});
     }
     builder.read(*text);
@@ -421,8 +375,8 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
                                   : exists(second)     ? read_file(second)
                                                        : Result<std::string>(std::string());
     if (!changed) {
-        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"" + second +
-                                          "\": " + changed.error().message);
+        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"{}\": {}", second,
+                                   changed.error().message);
     } else if (!changed->empty()) {
         builder.read_overrides(*changed);
     }
@@ -435,10 +389,47 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
     const ConfigText parts{.file = std::move(*text),
                            .overrides = changed ? *changed : "",
                            .members = members_text(builder.config().members),
-                           .places = {},
+                           .slots = {},
                            .own_number = own_number,
                            .variables = config_variables_text(variables)};
     return builder.finish(parts.joined());
+}
+
+std::string ConfigText::joined() const {
+    std::string text = file + kPartSeparator + overrides + kPartSeparator + members + kPartSeparator;
+    for (const int number : slots) {
+        text += std::to_string(number) + " ";
+    }
+    text += kPartSeparator + (own_number < 0 ? std::string() : std::to_string(own_number)) + kPartSeparator +
+            variables + kPartSeparator + keys;
+    // Omit empty parts at the end.
+    while (!text.empty() && text.back() == kPartSeparator) {
+        text.pop_back();
+    }
+    return text;
+}
+
+ConfigText ConfigText::split(std::string_view text) {
+    ConfigText parts;
+    parts.file = take_until(text, kPartSeparator);
+    parts.overrides = take_until(text, kPartSeparator);
+    parts.members = take_until(text, kPartSeparator);
+    std::string_view slots = take_until(text, kPartSeparator);
+    parts.own_number = parse_number<int>(take_until(text, kPartSeparator)).value_or(-1);
+    parts.variables = take_until(text, kPartSeparator);
+    parts.keys = text;
+    while (const auto number = parse_number<int>(take_until(slots, ' '))) {
+        parts.slots.push_back(*number);
+    }
+    return parts;
+}
+
+std::vector<int> slots_of(const Config &config) {
+    std::vector<int> numbers;
+    for (const BackendConfig &backend : config.backends) {
+        numbers.push_back(backend.removed ? -1 : backend.id);
+    }
+    return numbers;
 }
 
 } // namespace pgbalancer

@@ -1,11 +1,11 @@
-// config_manual.cpp: generates the sample file and the manual from the parameter table.
+// config_manual.cpp: generates the sample file, the manual and the man page from the parameter table.
+#include "common/text.h"
 #include "config/config_loader.h"
+#include "config/config_reader.h"
+#include "config/parameters.h"
 
-#include "config/conf_reader.h"
-#include "config/man_page.h"
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
+#include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -101,125 +101,223 @@ pgbalancer.conf \- configuration of pgbalancer
 .SH DESCRIPTION
 )";
 
-// Prints the text in lines of at most 100 characters, each preceded by `prefix`.
-void print_wrapped(std::FILE *out, const char *prefix, std::string_view text) {
+// Returns the text in lines of at most 100 characters, each preceded by `prefix`.
+std::string wrapped(std::string_view prefix, std::string_view text) {
     constexpr size_t kWidth = 100;
+    std::string lines;
     while (!text.empty()) {
         size_t length = text.size();
         if (length > kWidth) {
             const size_t space = text.rfind(' ', kWidth);
-            length = space == std::string_view::npos ? text.find(' ') : space;
-            length = std::min(length, text.size());
+            length = std::min(space == std::string_view::npos ? text.find(' ') : space, text.size());
         }
-        std::fprintf(out, "%s%.*s\n", prefix, static_cast<int>(length), text.data());
+        lines += fmt::format("{}{}\n", prefix, text.substr(0, length));
         text.remove_prefix(std::min(length + 1, text.size()));
     }
+    return lines;
 }
 
 const char *when_changed(const Parameter &parameter) { return parameter.change.reloadable ? "reload" : "restart"; }
 
 std::string default_as_written(const Parameter &parameter) {
-    return is_quoted(parameter) ? conf_quoted(parameter.default_text) : std::string(parameter.default_text);
+    return parameter.info().form == TypeInfo::bare ? default_text(parameter) : conf_quoted(default_text(parameter));
 }
 
-// "boolean: on, off; a change needs a reload"
-std::string sample_facts(const Parameter &parameter) {
-    const std::string range = range_text(parameter);
-    return type_text(parameter) + (range.empty() ? "" : ": " + range) + "; a change needs a " + when_changed(parameter);
+std::string sample_entry(const Parameter &parameter) {
+    std::string text = wrapped("# ", parameter.help) + wrapped("# ", parameter.note);
+    if (const Parameter *global = global_parameter(parameter)) {
+        text += wrapped("# ", fmt::format("While the line below is commented out, the value of {0} applies. If you "
+                                          "remove the #, the value shown overrides {0}.",
+                                          global->name));
+    }
+    const TypeInfo type = parameter.info();
+    text += wrapped("# ", fmt::format("({}{}{}; a change needs a {})", type.name, type.range.empty() ? "" : ": ",
+                                      type.range, when_changed(parameter)));
+    if (parameter.name == kBackendHostname) { // the only setting that is required
+        return fmt::format("\n{}{}0 = 'localhost'\n", text, parameter.name);
+    }
+    return fmt::format("\n{}#{}{} = {}\n", text, parameter.name, parameter.numbered() != Numbered::no ? "0" : "",
+                       default_as_written(parameter));
 }
 
 // "integer: 1..65535". The introduction lists the values of a boolean and the units of a size.
 std::string manual_type(const Parameter &parameter) {
-    std::string range = range_text(parameter);
-    if (range.empty() || std::holds_alternative<BoolType>(parameter.type) ||
+    TypeInfo type = parameter.info();
+    if (type.range.empty() || std::holds_alternative<BoolType>(parameter.type) ||
         std::holds_alternative<BytesType>(parameter.type)) {
-        return type_text(parameter);
+        return std::string(type.name);
     }
-    if (std::holds_alternative<ChoiceType>(parameter.type)) {
-        return range;
+    if (const size_t dots = type.range.find(" .. "); dots != std::string::npos) {
+        type.range.replace(dots, 4, "..");
     }
-    if (const size_t dots = range.find(" .. "); dots != std::string::npos) {
-        range.replace(dots, 4, "..");
-    }
-    return type_text(parameter) + ": " + range;
+    return std::holds_alternative<ChoiceType>(parameter.type) ? type.range
+                                                              : fmt::format("{}: {}", type.name, type.range);
 }
 
 // The default, which for a numbered parameter may be the value of another parameter.
 std::string manual_default(const Parameter &parameter) {
-    if (const Parameter *common = common_parameter(parameter)) {
-        return "; default as `" + std::string(common->name) + "`";
+    if (const Parameter *global = global_parameter(parameter)) {
+        return fmt::format("; default as `{}`", global->name);
     }
-    return parameter.default_text.empty() ? "" : "; default `" + default_as_written(parameter) + "`";
+    return default_text(parameter).empty() ? "" : fmt::format("; default `{}`", default_as_written(parameter));
 }
 
-void print_sample_parameter(std::FILE *out, const Parameter &parameter) {
-    std::fputc('\n', out);
-    print_wrapped(out, "# ", parameter.help);
-    print_wrapped(out, "# ", parameter.note);
-    if (const Parameter *common = common_parameter(parameter)) {
-        const std::string name{common->name};
-        print_wrapped(out, "# ",
-                      "While the line below is commented out, the value of " + name +
-                          " applies. If you remove the #, the value shown overrides " + name + ".");
-    }
-    print_wrapped(out, "# ", "(" + sample_facts(parameter) + ")");
-    const bool first_node = parameter.name == kBackendHostname;
-    const std::string value = first_node ? conf_quoted("localhost") : default_as_written(parameter);
-    std::fprintf(out, "%s%s%s = %s\n", first_node ? "" : "#", std::string(parameter.name).c_str(),
-                 parameter.numbered() != Numbered::no ? "0" : "", value.c_str());
+std::string manual_entry(const Parameter &parameter) {
+    const std::string help = fmt::format("{}{}{}", parameter.help, parameter.note.empty() ? "" : " ", parameter.note);
+    return fmt::format("\n### `{}{}`\n\n*{}; {}{}*{}\n\n{}", parameter.name,
+                       parameter.numbered() != Numbered::no ? "N" : "", manual_type(parameter), when_changed(parameter),
+                       parameter.change.guarded ? "; guarded" : "", manual_default(parameter), wrapped("", help));
 }
 
-void print_manual_parameter(std::FILE *out, const Parameter &parameter) {
-    const std::string name{parameter.name};
-    std::fprintf(out, "\n### `%s%s`\n\n", name.c_str(), parameter.numbered() != Numbered::no ? "N" : "");
-    std::fprintf(out, "*%s; %s%s*%s\n\n", manual_type(parameter).c_str(), when_changed(parameter),
-                 parameter.change.guarded ? "; guarded" : "", manual_default(parameter).c_str());
-    std::string text{parameter.help};
-    if (!parameter.note.empty()) {
-        text += " " + std::string(parameter.note);
+// Returns the entries of all parameters, with a heading before each section.
+std::string all_entries(fmt::format_string<std::string_view> heading, std::string (*entry)(const Parameter &)) {
+    std::string text;
+    std::optional<Section> section;
+    for (const Parameter &parameter : parameter_table()) {
+        if (std::exchange(section, parameter.section) != parameter.section) {
+            text += fmt::format(heading, section_title(parameter.section));
+        }
+        text += entry(parameter);
     }
-    print_wrapped(out, "", text);
+    return text;
 }
+
+std::string manual_text() { return kManualHead + all_entries("\n## {}\n", manual_entry); }
+
+// -- From Markdown to roff.
+
+// Appends a character, escaped for roff.
+void append_character(std::string &out, char c) {
+    switch (c) {
+    case '\\': out += "\\e"; break;
+    case '-': out += "\\-"; break;
+    case '\'': out += "\\(aq"; break;
+    case '`': out += "\\(ga"; break;
+    case '^': out += "\\(ha"; break;
+    case '~': out += "\\(ti"; break;
+    default: out += c;
+    }
+}
+
+std::string literal(std::string_view text) {
+    std::string out = text.starts_with('.') ? "\\&" : "";
+    for (const char c : text) {
+        append_character(out, c);
+    }
+    return out;
+}
+
+// Takes the text up to the closing mark; the opening mark is already consumed. Returns an empty text if there is none.
+std::string_view marked(std::string_view &text, char mark) {
+    const size_t end = text.find(mark);
+    const std::string_view inside = end == std::string_view::npos ? std::string_view() : text.substr(0, end);
+    text.remove_prefix(inside.empty() ? 0 : end + 1);
+    return inside;
+}
+
+// Converts `code` and *emphasis* to fonts, and replaces a link with its text.
+std::string running_text(std::string_view text) {
+    std::string out = text.starts_with('.') ? "\\&" : "";
+    while (!text.empty()) {
+        const char c = text.front();
+        text.remove_prefix(1);
+        if (c == '`' || c == '*') {
+            if (const std::string_view inside = marked(text, c); !inside.empty()) {
+                out += (c == '`' ? "\\fB" : "\\fI") + literal(inside) + "\\fP";
+                continue;
+            }
+        }
+        if (c == ']' && text.starts_with('(')) {
+            text.remove_prefix(std::min(text.find(')'), text.size() - 1) + 1);
+            continue;
+        }
+        if (c != '[') {
+            append_character(out, c);
+        }
+    }
+    return out;
+}
+
+class ManPage {
+  public:
+    void add(std::string_view line) {
+        if (line.starts_with("```")) {
+            in_code_ = !in_code_;
+            text_ += in_code_ ? ".PP\n.nf\n" : ".fi\n";
+        } else if (in_code_) {
+            text_ += literal(line) + "\n";
+        } else if (line.starts_with("### ")) {
+            in_item_ = true;
+            text_ += ".TP\n" + running_text(line.substr(4)) + "\n";
+            after_heading_ = true;
+        } else if (line.starts_with("## ")) {
+            in_item_ = false;
+            text_ += ".SH " + literal(line.substr(3)) + "\n";
+            after_heading_ = true;
+        } else if (line.starts_with("|")) {
+            add_row(line);
+        } else if (line.empty()) {
+            after_blank_ = true;
+        } else {
+            add_paragraph_line(line);
+        }
+    }
+
+    std::string take() { return std::move(text_); }
+
+  private:
+    // The row above the line of dashes is a heading, which a list does not need.
+    void add_row(std::string_view line) {
+        if (line.starts_with("|-")) {
+            in_table_ = true;
+        } else if (in_table_) {
+            line.remove_prefix(1);
+            const size_t border = line.find(" | ");
+            text_ += ".TP\n" + running_text(trimmed(line.substr(0, border))) + "\n" +
+                     running_text(trimmed(line.substr(border + 3, line.rfind('|') - border - 3))) + "\n";
+        }
+    }
+
+    void add_paragraph_line(std::string_view line) {
+        if (line.starts_with("- ")) {
+            text_ += ".IP \\(bu 2\n";
+            line.remove_prefix(2);
+        } else if (after_blank_ && !after_heading_) {
+            text_ += in_item_ ? ".IP\n" : ".PP\n";
+        }
+        in_table_ = after_blank_ = after_heading_ = false;
+        text_ += running_text(line) + "\n";
+    }
+
+    std::string text_;
+    bool in_code_ = false;
+    bool in_table_ = false;
+    bool in_item_ = false; // below a heading of the third level
+    bool after_blank_ = false;
+    bool after_heading_ = false;
+};
 
 } // namespace
 
 void print_sample(std::FILE *out) {
-    std::fputs(kSampleHead, out);
-    const Parameter *previous = nullptr;
-    for (const Parameter &parameter : parameter_table()) {
-        if (previous == nullptr || previous->section != parameter.section) {
-            const std::string title{section_title(parameter.section)};
-            std::fprintf(out, "\n\n# --- %s ---\n", title.c_str());
-        }
-        print_sample_parameter(out, parameter);
-        previous = &parameter;
-    }
+    std::fputs((kSampleHead + all_entries("\n\n# --- {} ---\n", sample_entry)).c_str(), out);
 }
 
-void print_manual(std::FILE *out) {
-    std::fputs(kManualHead, out);
-    const Parameter *previous = nullptr;
-    for (const Parameter &parameter : parameter_table()) {
-        if (previous == nullptr || previous->section != parameter.section) {
-            const std::string title{section_title(parameter.section)};
-            std::fprintf(out, "\n## %s\n", title.c_str());
-        }
-        print_manual_parameter(out, parameter);
-        previous = &parameter;
-    }
-}
+void print_manual(std::FILE *out) { std::fputs(manual_text().c_str(), out); }
 
-void print_man_page(std::FILE *out) {
-    char *text = nullptr;
-    size_t size = 0;
-    std::FILE *manual = open_memstream(&text, &size);
-    if (manual == nullptr) {
-        return;
+void print_man_page(std::FILE *out) { std::fputs((kManPageHead + man_page_text(manual_text())).c_str(), out); }
+
+std::string man_page_text(std::string_view markdown) {
+    ManPage page;
+    bool begun = false;
+    while (!markdown.empty()) {
+        const std::string_view line = take_until(markdown, '\n');
+        begun = begun || (!line.empty() && line.front() != '#' && line.front() != '*');
+        if (begun) {
+            page.add(line);
+        }
     }
-    print_manual(manual);
-    std::fclose(manual);
-    std::fprintf(out, "%s%s", kManPageHead, man_page_text({text, size}).c_str());
-    std::free(text);
+    return page.take();
 }
 
 } // namespace pgbalancer

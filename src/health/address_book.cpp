@@ -2,12 +2,15 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <arpa/inet.h>
-#include <event2/dns.h>
-#include <event2/util.h>
+#include <fmt/format.h>
+#include <iterator>
+#include <string_view>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -18,30 +21,26 @@ namespace {
 constexpr auto kPeriod = 10s;
 constexpr auto kSpacing = 1s; // least time between lookups; also the retry interval for an unresolved name
 
-bool needs_looking_up(const std::string &host) {
+bool needs_lookup(const std::string &host) {
     unsigned char address[sizeof(in6_addr)];
     const std::string plain = host.substr(0, host.find('%')); // an IPv6 address may name its interface
     return !host.empty() && host[0] != '/' && inet_pton(AF_INET, host.c_str(), address) != 1 &&
            inet_pton(AF_INET6, plain.c_str(), address) != 1;
 }
 
-std::string text_of(const evutil_addrinfo &info) {
+std::string text_of(const ResolvedAddress &resolved) {
     char text[INET6_ADDRSTRLEN] = {};
     const void *address =
-        info.ai_family == AF_INET6
-            ? static_cast<const void *>(&reinterpret_cast<const sockaddr_in6 *>(info.ai_addr)->sin6_addr)
-            : &reinterpret_cast<const sockaddr_in *>(info.ai_addr)->sin_addr;
-    return inet_ntop(info.ai_family, address, text, sizeof text) != nullptr ? text : "";
+        resolved.family() == AF_INET6
+            ? static_cast<const void *>(&reinterpret_cast<const sockaddr_in6 *>(&resolved.storage)->sin6_addr)
+            : &reinterpret_cast<const sockaddr_in *>(&resolved.storage)->sin_addr;
+    return inet_ntop(resolved.family(), address, text, sizeof text) != nullptr ? text : "";
 }
 
 // Joins the addresses with commas, `first` in front. The rest are sorted, because name servers vary the order.
 std::string list_of(std::vector<std::string> addresses, const std::string &first) {
     std::ranges::sort(addresses, {}, [&first](const std::string &one) { return std::pair(one != first, one); });
-    std::string list;
-    for (const std::string &address : addresses) {
-        list += (list.empty() ? "" : ",") + address;
-    }
-    return list;
+    return fmt::format("{}", fmt::join(addresses, ","));
 }
 
 } // namespace
@@ -49,12 +48,11 @@ std::string list_of(std::vector<std::string> addresses, const std::string &first
 void AddressBook::configure(const Config &config) {
     while (entries_.size() < config.backends.size()) {
         auto &entry = *entries_.emplace_back(std::make_unique<Entry>());
-        entry.book = this;
         entry.node = static_cast<int>(entries_.size()) - 1;
     }
     for (size_t i = 0; i < entries_.size(); i++) {
         Entry &entry = *entries_[i];
-        const bool wanted = !config.backends[i].removed && needs_looking_up(config.backends[i].hostname);
+        const bool wanted = !config.backends[i].removed && needs_lookup(config.backends[i].hostname);
         const bool is_new = wanted && (!entry.is_name || entry.host != config.backends[i].hostname);
         entry.host = config.backends[i].hostname;
         entry.is_name = wanted;
@@ -63,7 +61,7 @@ void AddressBook::configure(const Config &config) {
             entry.addresses.clear();
         }
         if (is_new) {
-            ask(entry);
+            resolve(entry);
         }
     }
     if (std::ranges::any_of(entries_, &Entry::is_name) && !period_.pending()) {
@@ -71,10 +69,10 @@ void AddressBook::configure(const Config &config) {
     }
 }
 
-void AddressBook::look_again(int node) {
+void AddressBook::resolve_again(int node) {
     Entry &entry = *entries_[static_cast<size_t>(node)];
-    if (entry.is_name && monotonic_now() - entry.asked_at >= kSpacing) {
-        ask(entry);
+    if (entry.is_name && monotonic_now() - entry.resolve_started_at >= kSpacing) {
+        resolve(entry);
     }
 }
 
@@ -86,83 +84,116 @@ void AddressBook::prefer(int node, const std::string &address) {
     }
     entry.preferred = address;
     if (std::string list = list_of(std::move(all), address); list != entry.addresses) {
-        log_at(LogLevel::warning, "host name %s: the server answers at %s, which is tried first from now on",
-               entry.host.c_str(), address.c_str());
+        log_at(LogLevel::warning, "host name {}: the server answers at {}, which is tried first from now on",
+               entry.host, address);
         entry.addresses = std::move(list);
-        owner_.on_addresses_changed(node);
+        on_change_(node);
     }
 }
 
 void AddressBook::on_period() {
     for (const auto &entry : entries_) {
-        if (entry->is_name && (entry->addresses.empty() || monotonic_now() - entry->asked_at >= kPeriod)) {
-            ask(*entry);
+        if (entry->is_name && (entry->addresses.empty() || monotonic_now() - entry->resolve_started_at >= kPeriod)) {
+            resolve(*entry);
         }
     }
 }
 
-void AddressBook::ask(Entry &entry) {
-    evdns_base *dns = names_.current(); // called even during a lookup, whose name servers may have been replaced
-    if (dns == nullptr) {
-        abort();
-    }
-    if (entry.asking) {
+void AddressBook::resolve(Entry &entry) {
+    if (entry.resolving) {
+        dns_.refresh(); // the name servers of the pending lookup may have been replaced
         return;
     }
-    evutil_addrinfo hints{};
-    hints.ai_socktype = SOCK_STREAM;
-    hints.ai_family = AF_UNSPEC;
-    entry.asking = true;
-    entry.asked = entry.host;
-    entry.asked_at = monotonic_now();
-    evdns_getaddrinfo(dns, entry.host.c_str(), nullptr, &hints, &on_answer, &entry);
+    entry.resolving = true;
+    entry.resolve_started_at = monotonic_now();
+    const auto done = [this, &entry, host = entry.host](const DnsClient::Addresses &answer) {
+        on_answer(entry, host, answer);
+    };
+    if (!dns_.resolve(entry.host, 0, AF_UNSPEC, done)) {
+        abort();
+    }
 }
 
-void AddressBook::on_answer(int result, evutil_addrinfo *list, void *opaque) noexcept {
-    Entry &entry = *static_cast<Entry *>(opaque);
+void AddressBook::on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer) {
     std::vector<std::string> found;
-    for (const evutil_addrinfo *info = list; result == 0 && info != nullptr; info = info->ai_next) {
-        if (std::string text = text_of(*info); !text.empty()) {
-            found.push_back(std::move(text));
-        }
+    if (answer) {
+        std::ranges::transform(*answer, std::back_inserter(found), [](const auto &one) { return text_of(one); });
+        std::erase(found, "");
+    } else {
+        log_at(LogLevel::debug, "could not resolve host name {}: {}", entry.host, answer.error().message);
     }
-    if (list != nullptr) {
-        evutil_freeaddrinfo(list);
-    }
-    if (result != 0) {
-        log_at(LogLevel::debug, "could not resolve host name %s: %s", entry.host.c_str(), evutil_gai_strerror(result));
-    }
-    entry.asking = false;
-    if (entry.asked != entry.host) {
+    entry.resolving = false;
+    if (host != entry.host) {
         return; // the entry's host changed during the lookup; on_period() resolves the new host
     }
-    entry.book->take(entry, std::move(found));
-}
-
-void AddressBook::take(Entry &entry, std::vector<std::string> found) {
     const std::string addresses = list_of(std::move(found), entry.preferred);
     const bool first = !entry.answered;
     entry.answered = true;
     if (first || (!addresses.empty() && addresses != entry.addresses)) {
         if (!first) {
-            log_at(LogLevel::notice, "host name %s now resolves to %s", entry.host.c_str(), addresses.c_str());
+            log_at(LogLevel::notice, "host name {} now resolves to {}", entry.host, addresses);
         }
         entry.addresses = addresses;
-        owner_.on_addresses_changed(entry.node);
+        on_change_(entry.node);
     }
 }
 
 NodeTarget AddressBook::target(int node, const BackendConfig &backend, const ServerLogin &login) const {
-    return {.host = backend.hostname,
-            .port = backend.port,
-            .user = login.user,
-            .password = login.password,
-            .database = login.database,
-            .tls = tls_to(backend),
-            .lookup = lookup(node),
-            .addresses = addresses(node),
-            .password_socket = login.password_socket,
-            .password_patience = {backend.health_check_timeout / 2}};
+    NodeTarget target = node_target(backend, login);
+    target.lookup = lookup(node);
+    target.addresses = addresses(node);
+    target.password_timeout = {backend.health_check_timeout / 2};
+    return target;
+}
+
+std::optional<NodeTarget> AddressBook::monitoring_target(int node, const Config &config) const {
+    const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
+    if (backend.removed || lookup(node) == NodeTarget::Lookup::pending ||
+        (config.sr_check_user.empty() && backend.health_check_user.empty())) {
+        return std::nullopt;
+    }
+    return target(node, backend, login_for(LoginPurpose::positions, config, backend));
+}
+
+// ---- AddressSearch ----
+
+void AddressSearch::start(const NodeTarget &target, std::chrono::milliseconds delay) {
+    stop();
+    if (target.addresses.find(',') != std::string::npos) {
+        target_ = target;
+        delay_.arm<&AddressSearch::begin>(loop_, delay, this);
+    }
+}
+
+void AddressSearch::stop() {
+    delay_.disarm();
+    attempts_.clear();
+    found_.clear();
+}
+
+void AddressSearch::begin() {
+    for (std::string_view rest = target_.addresses; !rest.empty();) {
+        NodeTarget single = target_;
+        single.addresses = take_until(rest, ',');
+        const auto on_failure = [this, address = single.addresses](const NodeConnection::Failure &failure) {
+            if (failure.answered || !find_sqlstate(failure.message).empty()) {
+                take(address);
+            }
+        };
+        NodeConnection &attempt =
+            *attempts_.emplace_back(std::make_unique<NodeConnection>(loop_, "pgbalancer health", on_failure));
+        attempt.open(single, NodeConnection::kNoDeadline, [this, &attempt, address = single.addresses] {
+            attempt.close();
+            take(address);
+        });
+    }
+}
+
+void AddressSearch::take(const std::string &address) {
+    if (found_.empty()) {
+        found_ = address;
+        on_found_();
+    }
 }
 
 } // namespace pgbalancer

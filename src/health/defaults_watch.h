@@ -2,44 +2,84 @@
 // ALTER ROLE or DATABASE … SET, a recreated or renamed role or database, a granted or revoked role, or a configuration
 // reload. Also publishes the role memberships.
 //
-// Queries the primary twice a second, or less often if there are very many roles (defaults_policy.h). It has its own
-// connection, so it never delays position samples. Changes made while no server answered, or before this health process
-// started, are found at the next comparison. Health process only.
+// Queries the primary twice a second, or less often if there are very many roles. It has its own connection, so it
+// never delays position samples. Changes made while no server answered, or before this health process started, are
+// found at the next comparison.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/defaults_question.h"
-#include "server/node_connection.h"
-#include "shm/role_members.h"
+#include "pgclient/node_connection.h"
+#include "shm/catalog_layout.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
+#include <cstdint>
+#include <libpq-fe.h>
 #include <optional>
 #include <string>
+#include <unordered_map>
+#include <vector>
 
 namespace pgbalancer {
 
-class DefaultsWatch final : private NodeConnection::Owner {
+// What the server has stored for one role or database name.
+struct Defaults {
+    uint32_t role = 0;           // OID of the role with this name; 0 if there is none
+    uint64_t digest = 0;         // hash of the defaults that sessions start with; 0 for a database without settings
+    uint32_t database = 0;       // OID of the database with this name; 0 if there is none
+    uint64_t memberships = 0;    // only in the entry with the empty name: hash of all role memberships
+    bool role_is_closed = false; // CONNECTION LIMIT 0
+    bool database_is_closed = false;
+    bool operator==(const Defaults &) const = default;
+};
+// Keyed by role or database name; a role and a database of one name share an entry. The key "" is for all sessions.
+using DefaultsByName = std::unordered_map<std::string, Defaults>;
+
+// The result of the frequent query that only detects a change.
+struct DefaultsSummary {
+    std::string snapshot;      // the query's transaction snapshot, as text
+    std::string configuration; // the time at which the server last read its configuration
+    std::string digest;        // hash of all rows; empty if no transaction has ended since the given snapshot
+    uint64_t rows = 0;         // number of rows read for the digest
+};
+
+struct ChangedDefaults {
+    std::string name;        // a role or database name; empty if the change applies to all sessions
+    bool other_role = false; // the name belonged to a different role before
+    bool is_new = false;     // no role or database had this name before
+    bool operator==(const ChangedDefaults &) const = default;
+};
+
+// Returns the roles and databases whose default settings differ between two answers of the primary.
+std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, const DefaultsByName &now);
+// Returns true if any role membership has been granted or revoked.
+bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now);
+
+// Returns a hash of all defaults, which is never 0. Hashes are comparable only within one build of pgbalancer.
+uint64_t digest_of(const DefaultsByName &defaults);
+
+class DefaultsWatch {
   public:
     // Keeps references to all arguments and reads them repeatedly, so `config` must stay the active configuration.
     DefaultsWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config);
 
   private:
-    enum class Asked : uint8_t { preparation, look, rows, members };
-
     void on_period();
-    int whom_to_ask() const;
+    int node_to_query() const;
     void follow_primary();
-    void ask(Asked what);
-    void take(DefaultsLook look);
+    void on_open();
+    void prepare();
+    void check_for_changes();
+    void fetch_defaults();
+    template <class Value> void query(const std::string &text, std::optional<Value> (*parse)(const PGresult &));
+    void reject(const PGresult &result);
+    void take(DefaultsSummary summary);
     void take(DefaultsByName now);
     void take(const RoleMembers &members);
-    void complain(const std::string &why);
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
+    void log_error_once(const std::string &why);
+    void on_failure(const NodeConnection::Failure &failure);
 
     EventLoop &loop_;
     SharedState &shared_;
@@ -47,14 +87,13 @@ class DefaultsWatch final : private NodeConnection::Owner {
     const Config &config_;
     std::optional<NodeTarget> target_; // the server to query, normally the primary; nullopt if there is none
     std::chrono::milliseconds timeout_{0};
-    std::chrono::nanoseconds began_{0};      // when the current login or query began
     std::chrono::nanoseconds not_before_{0}; // earliest time for the next login or query
-    Asked asked_ = Asked::preparation;
-    bool prepared_ = false; // the statement is prepared on this connection
-    int attempts_ = 0;      // number of failed or timed-out attempts; selects the next node while there is no primary
-    DefaultsLook last_;
-    std::optional<DefaultsByName> known_;
-    std::string complaint_; // the last logged error, which is not logged again
+    bool fetching_ = false;                  // the last query was for the defaults or the memberships
+    bool prepared_ = false;                  // the statement is prepared on this connection
+    int attempts_ = 0; // number of failed or timed-out attempts; selects the next node while there is no primary
+    DefaultsSummary last_;
+    std::optional<DefaultsByName> defaults_;
+    std::string last_error_; // the last logged error, which is not logged again
     NodeConnection connection_;
     TimerEvent period_;
 };

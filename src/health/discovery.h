@@ -1,70 +1,86 @@
 // discovery.h: asks Patroni (backend_discovery) for the cluster's members and its leader.
 //
 // All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
-// answer of each round is sent to the supervisor if it differs from the previous one. Health process only.
+// answer of each round is sent to the supervisor if it differs from the previous one.
 #pragma once
 
 #include "common/event_loop.h"
+#include "common/result.h"
 #include "config/config.h"
-#include "health/http_questions.h"
-#include "health/patroni_answer.h"
-#include "main/control_message.h"
+#include "ipc/control_channel.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
+#include <cstdint>
+#include <functional>
+#include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 namespace pgbalancer {
 
-class Discovery final : private HttpQuestions::Owner {
+struct PatroniCluster {
+    std::vector<DiscoveredNode> members; // without node numbers; a member without a host has no server yet
+    int leader = -1;                     // index in `members` of the member that takes writes; -1 if none does
+    int64_t timeline = 0;                // the leader's timeline; 0 if unknown
+    // All members are valid and exactly one is the leader. Only then does a missing member count as removed.
+    bool complete = false;
+};
+
+// Parses the response to Patroni's GET /cluster. Returns an error if `body` is not JSON with a list of members.
+// Everything is validated: the response may come from a Patroni that has lost its state store, or from another program.
+Result<PatroniCluster> parse_patroni_cluster(std::string_view body);
+
+struct HttpAccess {
+    std::string user;
+    std::string password;
+    std::string ca_file; // if empty, the system's CA certificates are used
+    bool operator==(const HttpAccess &) const = default;
+};
+class ParallelHttp;
+
+class Discovery {
   public:
-    class Owner {
-      public:
-        // Returns false if the members could not be sent to the supervisor. They are then offered again.
-        virtual bool on_members(const MembersBody &members) = 0;
+    // Returns false if the members could not be sent to the supervisor. They are then offered again.
+    using SendMembers = std::function<bool(const MembersBody &)>;
 
-      protected:
-        ~Owner() = default;
-    };
-
-    // All arguments must outlive this object.
-    Discovery(EventLoop &loop, const SharedState &shared, Owner &owner) : loop_(loop), shared_(shared), owner_(owner) {}
+    // `loop` and `shared` must outlive this object.
+    Discovery(EventLoop &loop, const SharedState &shared, SendMembers send_members);
+    ~Discovery();
 
     // Applies the discovery settings. Starts a round at once if the URLs, the credentials or the CA file have changed.
     void configure(const Config &config);
     // Starts the next round early. Called when a node's state changes, because the members' roles may have changed too.
-    void hurry();
+    void check_soon();
 
   private:
-    void ask();
-    void on_http_answer(size_t server, Result<std::string> body) override;
+    void start_round();
+    void on_response(size_t server, const Result<std::string> &body);
     void conclude();
-    void on_silence(const std::string &why);
-    void tell(const MembersBody &members);
-    void plan_next();
+    void send_if_changed(const MembersBody &members);
 
     EventLoop &loop_;
     const SharedState &shared_;
-    Owner &owner_;
+    SendMembers send_members_;
     std::vector<std::string> urls_;
     HttpAccess access_;
     std::chrono::milliseconds period_{0};
-    std::optional<HttpQuestions> questions_; // set while discovery URLs are configured
-    TimerEvent next_;                        // starts the next round
-    TimerEvent patience_;                    // ends the round without the URLs that have not answered yet
-    bool asking_ = false;
-    bool again_ = false; // a node changed during this round, so its answers may be outdated
-    bool soon_ = false;  // the next round is already scheduled early
-    size_t unheard_ = 0;
-    size_t refused_ = 0;
-    std::optional<PatroniAnswer> best_; // the best answer of this round
-    std::string complaint_;             // why a URL gave no usable answer in this round
-    int64_t timeline_ = 0;              // the timeline of the last accepted answer
+    std::unique_ptr<ParallelHttp> http_; // set while discovery URLs are configured
+    TimerEvent next_;                    // starts the next round
+    TimerEvent grace_timer_;             // ends the round without the URLs that have not answered yet
+    bool in_round_ = false;
+    bool repeat_round_ = false;          // a node changed during this round, so its answers may be outdated
+    bool early_round_scheduled_ = false; // the next round is already scheduled early
+    size_t pending_urls_ = 0;
+    size_t failed_urls_ = 0;
+    std::optional<PatroniCluster> best_; // this round's best answer: a complete one, then the newest timeline
+    std::string last_error_;             // why a URL gave no usable answer in this round
+    int64_t timeline_ = 0;               // the timeline of the last accepted answer
     std::chrono::nanoseconds answered_at_{0};
-    bool silent_ = false;
-    std::string told_; // bytes of the last MembersBody sent to the supervisor
+    bool outage_logged_ = false;
+    std::string last_sent_; // bytes of the last MembersBody sent to the supervisor
 };
 
 } // namespace pgbalancer

@@ -2,24 +2,20 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
-#include "common/heartbeat.h"
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "config/config_loader.h"
-#include "config/config_text.h"
-#include "config/log_options.h"
-#include "health/condition_watch.h"
 #include "health/defaults_watch.h"
 #include "health/discovery.h"
 #include "health/history_checker.h"
-#include "health/login_checker.h"
 #include "health/node_checker.h"
 #include "health/position_sampler.h"
-#include "main/control_channel.h"
-#include "main/handed_configuration.h"
-#include "server/environment.h"
+#include "health/readiness_checks.h"
+#include "ipc/control_loop.h"
+#include "pgclient/connection.h"
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <optional>
 #include <vector>
@@ -31,173 +27,129 @@ namespace {
 using namespace std::chrono_literals;
 
 // The process reports that it is ready when every node has been checked once, or at the latest after this time.
-constexpr auto kFirstLook = 1000ms;
+constexpr auto kReadyTimeout = 1000ms;
 // The reply to a reload waits at most this long for test logins with the new settings.
-constexpr auto kReloadLogins = 2000ms;
-constexpr auto kReloadLook = 5ms;
-constexpr size_t kMostReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
+constexpr auto kReloadLoginTimeout = 2000ms;
+constexpr auto kReloadPollInterval = 5ms;
+constexpr size_t kMaxReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
 
-class Health final : public NodeChecker::Owner,
-                     private AddressBook::Owner,
-                     private PositionSampler::Owner,
-                     private Discovery::Owner {
+// Everything that examines one node. PositionSampler, DefaultsWatch and Discovery serve all nodes together.
+struct NodeMonitors {
+    NodeMonitors(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
+                 NodeChecker::Owner &owner)
+        : logins(loop, shared, addresses, config, index), conditions(loop, shared, addresses, config, index),
+          checker(loop, shared, addresses, config, index, owner),
+          history(loop, shared, addresses, config, index, checker) {}
+
+    LoginChecker logins;
+    ConditionWatch conditions;
+    NodeChecker checker;
+    HistoryChecker history;
+};
+
+class Health final : public NodeChecker::Owner, private ControlLoop {
   public:
     explicit Health(HealthContext context)
-        : config_(std::move(context.config)), shared_(*context.shared), control_(std::move(context.control)) {}
+        : ControlLoop(context.config.source_path), config_(std::move(context.config)), shared_(*context.shared),
+          control_(std::move(context.control)) {}
 
     int run() {
-        forget_libpq_environment();
-        control_event_.arm<&Health::on_control>(loop_, control_.fd(), EV_READ, this);
-        first_look_.arm<&Health::say_ready>(loop_, kFirstLook, this);
+        clear_libpq_environment();
+        ready_timer_.arm<&Health::report_ready>(loop_, kReadyTimeout, this);
         check_nodes();
         sample_positions();
         defaults_.emplace(loop_, shared_, addresses_, config_);
         discovery_.configure(config_);
-        HeartbeatTimer heart(loop_);
-        while (!exit_code_ && loop_.turn()) {
-        }
-        return exit_code_.value_or(1);
+        return run_loop(loop_, control_);
     }
 
   private:
     bool report(int node) override {
         NodeObservation seen;
         if (shared_.read_observation(node, seen) && seen.outcome == ProbeOutcome::failed) {
-            addresses_.look_again(node);
+            addresses_.resolve_again(node);
         }
-        discovery_.hurry();
-        for (const auto &history : histories_) {
-            if (history) {
-                history->hurry();
-            }
+        discovery_.check_soon();
+        for (const auto &[index, monitors] : nodes_) {
+            monitors->history.check_soon();
         }
         return control_.send_body(ControlType::node_report, NodeBody{.node = node});
     }
 
     void on_check_concluded() override {
-        if (std::ranges::all_of(checkers_, [](const auto &checker) { return !checker || checker->concluded(); })) {
-            say_ready();
+        if (std::ranges::all_of(nodes_, [](const auto &node) { return node.second->checker.concluded(); })) {
+            report_ready();
         }
     }
 
-    void say_ready() {
-        if (!ready_said_ && control_.send(ControlType::ready)) {
-            ready_said_ = true;
-            first_look_.disarm();
+    void report_ready() {
+        if (!ready_reported_ && control_.send(ControlType::ready)) {
+            ready_reported_ = true;
+            ready_timer_.disarm();
         }
     }
 
-    void on_control(short) {
-        while (!exit_code_) {
-            auto received = control_.receive();
-            if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
-                exit_code_ = 1;
-            } else if (!*received) {
-                return;
-            } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>((*received)->type));
-                exit_code_ = 1;
-            }
+    bool on_message(const ControlMessage &message) override {
+        const auto body = message.body_as<NodeBody>();
+        if (message.type != ControlType::node_suspect || !body || body->node < 0 ||
+            body->node >= shared_.node_count()) {
+            return false;
         }
-    }
-
-    bool handle(const ControlMessage &message) {
-        switch (message.type) {
-        case ControlType::shut_down: exit_code_ = 0; return message.body_as<ShutDownBody>().has_value();
-        case ControlType::reload: reload(message.fd); return message.body.empty();
-        case ControlType::reopen_logs:
-            if (!log_reopen()) {
-                log_at(LogLevel::error, "could not reopen the log file");
-            }
-            return message.body.empty();
-        case ControlType::node_suspect: {
-            const auto body = message.body_as<NodeBody>();
-            if (!body || body->node < 0 || body->node >= shared_.node_count()) {
-                return false;
-            }
-            // Ignore a node without a checker. It was removed, or it is new and gets checked after this process
-            // reloads.
-            const auto node = static_cast<size_t>(body->node);
-            if (node < checkers_.size() && checkers_[node]) {
-                checkers_[node]->suspect();
-            }
-            return true;
+        // Ignore a node without a checker. It was removed, or it is new and gets checked after this process reloads.
+        if (nodes_.contains(body->node)) {
+            nodes_.at(body->node)->checker.suspect();
         }
-        default: return false;
-        }
+        return true;
     }
 
     void sample_positions() {
-        positions_.emplace(loop_, shared_, addresses_, config_, static_cast<PositionSampler::Owner &>(*this));
+        // If the send fails, the supervisor saves the synchronous standbys with the next change.
+        positions_.emplace(loop_, shared_, addresses_, config_,
+                           [this] { (void)control_.send(ControlType::sync_report); });
     }
-
-    // If the send fails, the supervisor saves the synchronous standbys with the next change.
-    void on_synchronous_changed() override { (void)control_.send(ControlType::sync_report); }
-
-    bool on_members(const MembersBody &members) override { return control_.send_body(ControlType::members, members); }
 
     // Creates, reconfigures or removes each node's checkers to match the configuration.
     void check_nodes() {
         addresses_.configure(config_);
-        checkers_.resize(config_.backends.size());
-        logins_.resize(config_.backends.size());
-        conditions_.resize(config_.backends.size());
-        histories_.resize(config_.backends.size());
-        for (size_t i = 0; i < checkers_.size(); i++) {
-            if (config_.backends[i].removed) {
-                histories_[i].reset();
-                checkers_[i].reset();
-                logins_[i].reset();
-                conditions_[i].reset();
-            } else if (checkers_[i]) {
-                checkers_[i]->configure(config_);
-                histories_[i]->configure();
-                logins_[i]->configure(config_);
-                conditions_[i]->ask_again();
+        for (int index = 0; index < static_cast<int>(config_.backends.size()); index++) {
+            if (config_.backends[static_cast<size_t>(index)].removed) {
+                nodes_.erase(index);
+            } else if (nodes_.contains(index)) {
+                NodeMonitors &monitors = *nodes_.at(index);
+                monitors.checker.configure(config_);
+                monitors.history.configure();
+                monitors.logins.configure(config_);
+                monitors.conditions.query_again();
             } else {
-                logins_[i] = std::make_unique<LoginChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i));
-                conditions_[i] =
-                    std::make_unique<ConditionWatch>(loop_, shared_, addresses_, config_, static_cast<int>(i));
-                checkers_[i] =
-                    std::make_unique<NodeChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i), *this);
-                histories_[i] = std::make_unique<HistoryChecker>(loop_, shared_, addresses_, config_,
-                                                                 static_cast<int>(i), *checkers_[i]);
+                nodes_.emplace(index,
+                               std::make_unique<NodeMonitors>(loop_, shared_, addresses_, config_, index, *this));
             }
         }
     }
 
-    void on_addresses_changed(int node) override {
-        const auto place = static_cast<size_t>(node);
-        if (place < checkers_.size() && checkers_[place]) {
-            checkers_[place]->configure(config_);
-            checkers_[place]->suspect();
-            logins_[place]->configure(config_);
-            conditions_[place]->ask_again();
+    void on_addresses_changed(int index) {
+        if (nodes_.contains(index)) {
+            NodeMonitors &monitors = *nodes_.at(index);
+            monitors.checker.configure(config_);
+            monitors.checker.suspect();
+            monitors.logins.configure(config_);
+            monitors.conditions.query_again();
         }
         if (positions_) {
             positions_->configure(config_);
         }
     }
 
-    void reload(const UniqueFd &fd) {
-        auto load = receive_configuration(fd, config_.source_path, control_);
-        if (!load) {
-            return;
-        }
-        const std::vector<int> places = places_of(config_);
-        config_ = reloadable_part(config_, *load->config);
-        if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: could not open the log file");
-        }
+    void on_reload(ConfigLoad load) override {
+        const std::vector<int> old_slots = slots_of(config_);
+        config_ = config_after_reload(config_, *load.config);
+        reconfigure_log(config_);
         discovery_.configure(config_);
         check_nodes();
-        for (const auto &checker : checkers_) {
-            if (checker) {
-                checker->try_new_settings();
-            }
+        for (const auto &[index, monitors] : nodes_) {
+            monitors->checker.try_new_settings();
         }
-        if (places == places_of(config_)) {
+        if (old_slots == slots_of(config_)) {
             positions_->configure(config_);
         } else {
             sample_positions();
@@ -208,9 +160,9 @@ class Health final : public NodeChecker::Owner,
     }
 
     void answer_reloads() {
-        const auto tries = [](const auto &checker) { return checker && checker->tries_new_settings(); };
-        if (std::ranges::any_of(checkers_, tries) && monotonic_now() - reloaded_at_ < kReloadLogins) {
-            reload_look_.arm<&Health::answer_reloads>(loop_, kReloadLook, this);
+        const auto tries = [](const auto &node) { return node.second->checker.tries_new_settings(); };
+        if (std::ranges::any_of(nodes_, tries) && monotonic_now() - reloaded_at_ < kReloadLoginTimeout) {
+            reload_timer_.arm<&Health::answer_reloads>(loop_, kReloadPollInterval, this);
             return;
         }
         const std::string problems = login_problems();
@@ -227,36 +179,34 @@ class Health final : public NodeChecker::Owner,
     std::string login_problems() const {
         std::string nodes;
         std::string reason;
-        for (size_t i = 0; i < checkers_.size(); i++) {
-            if (const std::string problem = checkers_[i] ? checkers_[i]->login_problem() : ""; !problem.empty()) {
-                nodes += (nodes.empty() ? "node " : ", node ") + std::to_string(config_.backends[i].id);
+        for (const auto &[index, monitors] : nodes_) {
+            if (const std::string problem = monitors->checker.login_problem(); !problem.empty()) {
+                nodes += fmt::format("{}node {}", nodes.empty() ? "" : ", ",
+                                     config_.backends[static_cast<size_t>(index)].id);
                 reason = reason.empty() ? problem : reason;
             }
         }
         return nodes.empty()
                    ? nodes
-                   : std::string(shortened("pgbalancer cannot log in to " + nodes + ": " + reason, kMostReloadBytes));
+                   : shortened(fmt::format("pgbalancer cannot log in to {}: {}", nodes, reason), kMaxReloadBytes);
     }
 
     Config config_;
     SharedState &shared_;
     EventLoop loop_;
     ControlChannel control_;
-    IoEvent control_event_;
-    TimerEvent first_look_;
-    AddressBook addresses_{loop_, *this};
-    std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by node index; null for a removed node
-    std::vector<std::unique_ptr<LoginChecker>> logins_;       // indexed like checkers_
-    std::vector<std::unique_ptr<ConditionWatch>> conditions_; // indexed like checkers_
-    std::vector<std::unique_ptr<HistoryChecker>> histories_;  // indexed like checkers_
+    TimerEvent ready_timer_;
+    AddressBook addresses_{loop_, [this](int index) { on_addresses_changed(index); }};
+    std::map<int, std::unique_ptr<NodeMonitors>> nodes_; // by index in config_.backends; lacks removed nodes
     std::optional<PositionSampler> positions_;
     std::optional<DefaultsWatch> defaults_;
-    Discovery discovery_{loop_, shared_, *this};
+    Discovery discovery_{loop_, shared_, [this](const MembersBody &members) {
+                             return control_.send_body(ControlType::members, members);
+                         }};
     int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};
-    TimerEvent reload_look_;
-    bool ready_said_ = false;
-    std::optional<int> exit_code_;
+    TimerEvent reload_timer_;
+    bool ready_reported_ = false;
 };
 
 } // namespace

@@ -2,23 +2,237 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/words.h"
-#include "server/logins.h"
+#include "common/text.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
+#include <fmt/core.h>
+#include <string_view>
+#include <utility>
 
 namespace pgbalancer {
 
+using namespace std::chrono_literals;
+
 namespace {
 
-constexpr std::chrono::milliseconds kLookupInterval{10};
+// The short check interval for a starting server and for a missing primary, which may be restarting. Clients are
+// waiting for such a server.
+constexpr auto kFastCheckPeriod = 200ms;
+constexpr int kMaxDoublings = 16;
+constexpr auto kFailureReportSpacing = 100ms;
+constexpr auto kLoginPeriod = 10s;
+constexpr auto kLookupInterval = 10ms;
+
+constexpr const char *kRecoveryQuery = "SELECT pg_catalog.pg_is_in_recovery()";
+// A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
+// being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
+// that has left recovery does not return to it, so the CASE cannot fail.
+constexpr const char *kProbeQuery =
+    "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
+    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
+    "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
+    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status "
+    "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
+    "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
+constexpr const char *kInsufficientPrivilege = "42501";
+
+enum ProbeColumn {
+    kProbedInRecovery,
+    kProbedSystemIdentifier,
+    kProbedWalFile,
+    kProbedTimeline,
+    kProbedReceiverPid,
+    kProbedReceiverStatus,
+    kProbedColumns
+};
+
+void read_history(const PGresult &answer, NodeProbeResult &result) {
+    result.system_identifier = number_or_zero<uint64_t>(result_value(answer, 0, kProbedSystemIdentifier));
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
+    result.timeline = result.in_recovery
+                          ? number_or_zero<uint32_t>(result_value(answer, 0, kProbedTimeline))
+                          : number_or_zero<uint32_t>(result_value(answer, 0, kProbedWalFile).substr(0, 8), 16);
+    result.receiver_pid = number_or_zero<int>(result_value(answer, 0, kProbedReceiverPid));
+    if (const std::string_view status = result_value(answer, 0, kProbedReceiverStatus); !status.empty()) {
+        result.streaming = status == "streaming";
+    }
+}
+
+NodeProbeResult failure_of(std::string error) { return {.outcome = ProbeOutcome::failed, .error = std::move(error)}; }
+
+std::string no_new_connections_text(std::string_view reason) {
+    return fmt::format("the server accepts no new connections: {}", reason);
+}
+
+// Converts a failed login into a probe result.
+NodeProbeResult refused(const NodeConnection::Failure &failure) {
+    NodeProbeResult result{.outcome = classify_refusal(find_sqlstate(failure.message)),
+                           .error = tidy_message(failure.message)};
+    // The server asked for a password that pgbalancer lacks. libpq then fails without a SQLSTATE, but the server lives.
+    if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
+        result.outcome = ProbeOutcome::alive;
+    }
+    // TLS has failed, or the postmaster cannot fork. Neither has a SQLSTATE.
+    if (result.outcome == ProbeOutcome::failed && failure.answered) {
+        result.outcome = ProbeOutcome::alive;
+        result.refuses_all_users = true;
+    }
+    result.is_full = has_too_many_connections(failure.message);
+    result.login_unanswered = result.outcome == ProbeOutcome::failed && failure.accepted;
+    return result;
+}
+
+// Converts the result of the probe's query into a probe result.
+NodeProbeResult answered(const PGresult &answer, int server_version) {
+    NodeProbeResult result{.server_version = server_version};
+    if (PQresultStatus(&answer) == PGRES_TUPLES_OK && PQntuples(&answer) == 1 &&
+        (PQnfields(&answer) == 1 || PQnfields(&answer) == kProbedColumns)) {
+        const std::string_view value = result_value(answer, 0, kProbedInRecovery);
+        if (value == "t" || value == "f") {
+            result.outcome = ProbeOutcome::answered;
+            result.in_recovery = value == "t";
+            if (PQnfields(&answer) == kProbedColumns) {
+                read_history(answer, result);
+            }
+            return result;
+        }
+    }
+    const std::string_view sqlstate = result_sqlstate(answer);
+    result.outcome = sqlstate.empty() ? ProbeOutcome::alive : classify_refusal(sqlstate);
+    result.error = tidy_message(PQresultErrorMessage(&answer));
+    if (result.error.empty()) {
+        result.error = "unexpected answer to the health check's query";
+    }
+    return result;
+}
 
 } // namespace
 
+// ---- Policy ----
+
+CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool writes_wait, const CheckSettings &settings) {
+    if (outcome == ProbeOutcome::failed && retries < settings.max_retries) {
+        const auto longest = std::max(settings.period, settings.retry_delay);
+        return {.concluded = false,
+                .next_in = std::min(settings.retry_delay * (1 << std::min(retries, kMaxDoublings)), longest)};
+    }
+    if (outcome == ProbeOutcome::starting || (outcome == ProbeOutcome::failed && writes_wait)) {
+        return {.concluded = true, .next_in = std::min<std::chrono::milliseconds>(settings.period, kFastCheckPeriod)};
+    }
+    return {.concluded = true, .next_in = settings.period};
+}
+
+std::chrono::milliseconds delay_after_failure_report(std::chrono::nanoseconds since_last_check) {
+    const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(since_last_check);
+    return std::max<std::chrono::milliseconds>(kFailureReportSpacing - passed, 0ms);
+}
+
+bool login_is_due(const LoginRecord &record, bool suspected) {
+    return suspected || record.failures > 0 || record.since_last >= kLoginPeriod;
+}
+
+bool refuses_logins(const LoginRecord &record, int max_retries) { return record.failures > max_retries; }
+
+ProbeOutcome outcome_of_unanswered_login(bool answers_other_connections) {
+    return answers_other_connections ? ProbeOutcome::alive : ProbeOutcome::failed;
+}
+
+// ---- NodeProbe ----
+
+NodeProbe::NodeProbe(EventLoop &loop, std::function<void(const NodeProbeResult &)> on_result,
+                     std::function<void()> on_connection_lost)
+    : loop_(loop), on_result_(std::move(on_result)), on_connection_lost_(std::move(on_connection_lost)),
+      connection_(loop, "pgbalancer health", [this](const auto &failure) { on_failure(failure); }) {}
+
+void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeout) {
+    if (!(target == target_)) {
+        connection_.close();
+        target_ = target;
+        role_only_ = false;
+    }
+    running_ = true;
+    deadline_ = monotonic_now() + timeout;
+    first_turn_.arm<&NodeProbe::on_first_turn>(loop_, 0us, this);
+}
+
+void NodeProbe::on_first_turn() {
+    if (connection_.is_idle()) {
+        reused_connection_ = true;
+        send_query();
+    } else {
+        connect();
+    }
+}
+
+void NodeProbe::connect() {
+    reused_connection_ = false;
+    connection_.open(target_, deadline_, [this] { send_query(); });
+}
+
+void NodeProbe::send_query() {
+    connection_.query(role_only_ ? kRecoveryQuery : kProbeQuery, deadline_,
+                      [this](const PGresult &answer) { on_query_result(answer); });
+}
+
+void NodeProbe::on_query_result(const PGresult &answer) {
+    if (result_sqlstate(answer) == kInsufficientPrivilege && !role_only_ && connection_.is_idle()) {
+        role_only_ = true;
+        send_query();
+        return;
+    }
+    NodeProbeResult result = answered(answer, connection_.server_version());
+    result.address = connection_.address();
+    if (result.outcome == ProbeOutcome::starting) {
+        abandon_connection(result);
+    } else {
+        finish(result);
+    }
+}
+
+void NodeProbe::on_failure(const NodeConnection::Failure &failure) {
+    const bool during_login = failure.during == NodeConnection::Stage::connecting;
+    if (failure.timed_out) {
+        NodeProbeResult result =
+            failure_of(during_login ? "the login timed out" : "the health check's query timed out");
+        result.login_unanswered = during_login;
+        finish(std::move(result));
+    } else if (during_login) {
+        finish(refused(failure));
+    } else if (failure.during == NodeConnection::Stage::querying) {
+        abandon_connection(failure_of(tidy_message(failure.message)));
+    } else if (!running_) {
+        // If a probe has just begun, no report is needed: the probe finds the connection closed and opens a new one.
+        on_connection_lost_();
+    }
+}
+
+void NodeProbe::abandon_connection(const NodeProbeResult &result) {
+    connection_.close();
+    if (reused_connection_) {
+        connect();
+    } else {
+        finish(result);
+    }
+}
+
+void NodeProbe::finish(NodeProbeResult result) {
+    first_turn_.disarm();
+    running_ = false;
+    result.new_connection = !reused_connection_;
+    on_result_(result);
+}
+
+// ---- NodeChecker ----
+
 NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
                          Owner &owner)
-    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index), search_(loop, *this),
-      probe_(loop, *this), login_(loop, *this) {
+    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index),
+      search_(loop, [this] { address_switch_timer_.arm<&NodeChecker::use_found_address>(loop_, 0us, this); }),
+      probe_(
+          loop, [this](const auto &result) { on_probe_result(result); }, [this] { suspect(); }),
+      login_(loop, "pgbalancer health", [this](const auto &failure) { on_login_failure(failure); }) {
     // Continue the previous health process's statistics. Its last outcome counts as already reported.
     if (shared_.read_observation(index_, observation_)) {
         reported_ = observation_;
@@ -54,10 +268,10 @@ void NodeChecker::try_new_settings() {
     const bool changed = std::exchange(new_targets_, false) || !tls.ca_cert.empty() || !tls.cert.empty();
     is_new_ = !checked_;
     if (is_new_) {
-        untried_ = trying_ = true; // a new node's first probe already uses the new settings
+        reload_probe_pending_ = reload_probe_started_ = true; // a new node's first probe already uses the new settings
     } else if (changed && observation_.outcome != ProbeOutcome::failed) {
-        untried_ = true;
-        trying_ = tried_ = false;
+        reload_probe_pending_ = true;
+        reload_probe_started_ = reload_probe_done_ = false;
         suspect();
     }
 }
@@ -82,11 +296,9 @@ void NodeChecker::suspect() {
     if (probe_.running()) {
         suspected_again_ = true;
     } else if (retries_ == 0) {
-        next_.arm<&NodeChecker::begin_probe>(loop_, delay_of_suspicion(monotonic_now() - check_ended_), this);
+        next_.arm<&NodeChecker::begin_probe>(loop_, delay_after_failure_report(monotonic_now() - check_ended_), this);
     }
 }
-
-void NodeChecker::on_probe_connection_lost() { suspect(); }
 
 void NodeChecker::begin_probe() {
     next_.disarm();
@@ -95,13 +307,13 @@ void NodeChecker::begin_probe() {
         return;
     }
     suspected_again_ = false;
-    awaited_ = std::exchange(suspected_, false);
+    must_report_ = std::exchange(suspected_, false);
     probe_began_ = monotonic_now();
     check_began_ = retries_ == 0 ? probe_began_ : check_began_;
-    untried_ = tries_new_settings();
-    trying_ = untried_;
+    reload_probe_pending_ = tries_new_settings();
+    reload_probe_started_ = reload_probe_pending_;
     answers_before_ = shared_.answers(index_);
-    try_login(awaited_);
+    try_login(must_report_);
     refused_.reset();
     refusals_ = 0;
     search_.start(targets_[target_], timeout_ / 2);
@@ -133,15 +345,11 @@ bool NodeChecker::try_another_address(const NodeProbeResult &result) {
         return true;
     }
     if (failed && result.login_unanswered && monotonic_now() - probe_began_ < timeout_ / 2) {
-        search_.start(targets_[target_], std::chrono::milliseconds(0)); // the first address has closed the connection
+        search_.start(targets_[target_], 0ms); // the first address has closed the connection
     } else {
         search_.stop();
     }
     return false;
-}
-
-void NodeChecker::on_address_found() {
-    move_.arm<&NodeChecker::use_found_address>(loop_, std::chrono::microseconds(0), this);
 }
 
 // Switches to the found address, but not while a probe is running: that probe may still get an answer.
@@ -153,27 +361,40 @@ void NodeChecker::use_found_address() {
 
 // ---- New connections ----
 
-// Starts a test login if one is due. A probe without a persistent connection logs in anyway, so it needs none.
+// Starts a test login if one is due: a new connection that is closed at once. The test is needed because the probe's
+// persistent connection keeps working when the postmaster hangs or cannot fork.
+// A probe without a persistent connection logs in anyway, so it needs none.
 void NodeChecker::try_login(bool suspected) {
     const auto now = monotonic_now();
-    if (probe_.keeps_connection() && !login_.running() &&
+    if (probe_.keeps_connection() && !login_.is_busy() &&
         login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
                      suspected || observation_.is_full)) {
         login_tried_ = now;
         // Retest a full server with the first login. A superuser's login could get a reserved connection, and hide that
         // the server is still full.
-        login_.start(targets_[observation_.is_full ? 0 : target_], timeout_);
+        login_.open(targets_[observation_.is_full ? 0 : target_], now + timeout_, [this] { on_login_tried({}); });
     }
 }
 
+void NodeChecker::on_login_failure(const NodeConnection::Failure &failure) {
+    if (failure.timed_out) {
+        on_login_tried("a test login timed out");
+        return;
+    }
+    // A server that refuses this user, or has too many connections, has still handled the new connection.
+    on_login_tried(failure.is_refusal() ? "" : tidy_message(failure.message),
+                   has_too_many_connections(failure.message));
+}
+
+// `refusal` says why the server refuses every connection, or is empty. `is_full` means too many connections.
 void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
+    login_.close();
     const bool was_full = std::exchange(observation_.is_full, is_full);
     failed_logins_ = refusal.empty() ? 0 : failed_logins_ + 1;
     const bool before = observation_.refuses_logins;
     observation_.refuses_logins = refuses_logins({.failures = failed_logins_}, settings_.max_retries);
     if (!refusal.empty()) {
-        observation_.last_error.set(
-            shortened("the server accepts no new connections: " + refusal, observation_.last_error.kMost));
+        observation_.last_error.set(shortened(no_new_connections_text(refusal), observation_.last_error.kMaxBytes));
     }
     if (before != observation_.refuses_logins || was_full != is_full) {
         publish();
@@ -181,27 +402,27 @@ void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
 }
 
 // Returns true if the server has answered on other, existing connections since the last probe began.
-bool NodeChecker::answers_others() const {
+bool NodeChecker::answers_other_connections() const {
     NodePosition position;
     const auto began_us = std::chrono::duration_cast<std::chrono::microseconds>(probe_began_).count();
     return shared_.answers(index_) > answers_before_ ||
            (shared_.read_position(index_, position) && position.sampled_monotonic_us > began_us);
 }
 
-NodeProbeResult NodeChecker::weigh(NodeProbeResult result) {
+NodeProbeResult NodeChecker::apply_login_state(NodeProbeResult result) {
     if (result.login_unanswered) {
-        result.outcome = outcome_of_silence(answers_others());
+        result.outcome = outcome_of_unanswered_login(answers_other_connections());
     }
     if (result.new_connection || result.outcome == ProbeOutcome::failed) {
-        login_.stop();
+        login_.close();
         login_tried_ = monotonic_now();
         failed_logins_ = 0;
         observation_.refuses_logins =
-            (result.login_unanswered || result.admits_nobody) && result.outcome == ProbeOutcome::alive;
+            (result.login_unanswered || result.refuses_all_users) && result.outcome == ProbeOutcome::alive;
         observation_.is_full = result.is_full || (refused_ && refused_->is_full);
     }
     if (observation_.refuses_logins && !result.error.empty()) {
-        result.error = "the server accepts no new connections: " + result.error;
+        result.error = no_new_connections_text(result.error);
     }
     return result;
 }
@@ -213,8 +434,8 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
         return;
     }
     const bool known = seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::starting;
-    const NodeProbeResult result = weigh(refused_ && !known && target_ != 0 ? *refused_ : seen);
-    tried_ = trying_;
+    const NodeProbeResult result = apply_login_state(refused_ && !known && target_ != 0 ? *refused_ : seen);
+    reload_probe_done_ = reload_probe_started_;
     const auto now = monotonic_now();
     const int primary = shared_.primary_node();
     const CheckPlan plan = plan_after_probe(result.outcome, retries_, primary < 0 || primary == index_, settings_);
@@ -222,7 +443,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
         retries_++;
         observation_.retries++;
         observation_.max_retries = std::max(observation_.max_retries, static_cast<uint32_t>(retries_));
-        log_at(LogLevel::info, "node %d: %s; retrying the health check (%d of %d)", node_number_, result.error.c_str(),
+        log_at(LogLevel::info, "node {}: {}; retrying the health check ({} of {})", node_number_, result.error,
                retries_, settings_.max_retries);
         next_.arm<&NodeChecker::begin_probe>(loop_, plan.next_in, this);
         return;
@@ -237,6 +458,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
     conclude(result);
 }
 
+// Adds a finished check to the node's statistics.
 void NodeChecker::count(const NodeProbeResult &result, std::chrono::microseconds duration) {
     const bool success = result.outcome == ProbeOutcome::answered || result.outcome == ProbeOutcome::alive;
     observation_.checks++;
@@ -258,6 +480,7 @@ void NodeChecker::count(const NodeProbeResult &result, std::chrono::microseconds
     observation_.consecutive_failures = 0;
 }
 
+// Stores the final result of a check in the observation, and publishes it.
 void NodeChecker::conclude(const NodeProbeResult &result) {
     if (result.outcome != ProbeOutcome::failed) {
         observation_.silent_since_monotonic_us = 0;
@@ -281,7 +504,7 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
         observation_.receiving = result.receiver_pid != 0 && result.streaming.value_or(same);
         receiver_pid_ = result.receiver_pid;
     } else {
-        observation_.last_error.set(shortened(result.error, observation_.last_error.kMost));
+        observation_.last_error.set(shortened(result.error, observation_.last_error.kMaxBytes));
     }
     publish();
     checked_ = true;
@@ -291,13 +514,13 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
 // Writes the observation to shared memory, and notifies the owner if it has changed.
 void NodeChecker::publish() {
     shared_.publish_observation(index_, observation_);
-    const bool news =
-        awaited_ || !checked_ || observation_.outcome != reported_.outcome ||
+    const bool changed =
+        must_report_ || !checked_ || observation_.outcome != reported_.outcome ||
         observation_.in_recovery != reported_.in_recovery || !(observation_.address == reported_.address) ||
         observation_.system_identifier != reported_.system_identifier || observation_.timeline != reported_.timeline ||
         observation_.receiving != reported_.receiving || observation_.last_error != reported_.last_error ||
         observation_.refuses_logins != reported_.refuses_logins || observation_.history != reported_.history;
-    if (news && owner_.report(index_)) {
+    if (changed && owner_.report(index_)) {
         reported_ = observation_;
     }
 }

@@ -1,31 +1,122 @@
-// node_checker.h: schedules one node's health checks and their retries, and evaluates the results.
+// node_checker.h: the health check of one node.
 //
-// Publishes each check's outcome and the node's statistics in shared memory. Health process only; one per node.
+// A check consists of one probe and its retries. NodeProbe performs a probe. NodeChecker schedules the probes,
+// evaluates their results, and publishes the outcome and the statistics in shared memory. The pure functions at the top
+// decide when a node is checked next, and when a result is final.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/address_search.h"
-#include "health/check_policy.h"
-#include "health/login_trial.h"
-#include "health/node_probe.h"
+#include "pgclient/node_connection.h"
+#include "shm/layout.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
+#include <functional>
 #include <optional>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
 
-class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, private AddressSearch::Owner {
+struct CheckSettings {
+    std::chrono::milliseconds period{2000};
+    int max_retries = 0;
+    std::chrono::milliseconds retry_delay{1000};
+};
+
+struct CheckPlan {
+    bool concluded = false; // the outcome is final; if false, the next probe is a retry of the same check
+    std::chrono::milliseconds next_in{0};
+};
+
+// `retries` counts the attempts of this check after the first. `writes_wait` is true if the node is the primary or
+// there is no primary, so that clients may be unable to write until the node answers.
+CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool writes_wait, const CheckSettings &settings);
+
+// Returns how soon to check a node after a connection to it has failed elsewhere. The delay merges a burst of such
+// reports into one check.
+std::chrono::milliseconds delay_after_failure_report(std::chrono::nanoseconds since_last_check);
+
+// The results of test logins over new connections, made while the persistent connection still works.
+struct LoginRecord {
+    int failures = 0;                       // consecutive failed test logins
+    std::chrono::nanoseconds since_last{0}; // time since the last test login
+};
+// Returns true if the next check must also try a new login. `suspected` means that another login may have failed.
+bool login_is_due(const LoginRecord &record, bool suspected);
+// Returns true if the server counts as refusing new connections: more than `max_retries` test logins have failed.
+bool refuses_logins(const LoginRecord &record, int max_retries);
+
+// Classifies an unanswered login when the check has no open connection. If the server still answers on other
+// connections (`answers_other_connections`), it is alive and only accepts no new ones.
+ProbeOutcome outcome_of_unanswered_login(bool answers_other_connections);
+
+struct NodeProbeResult {
+    ProbeOutcome outcome = ProbeOutcome::none;
+    bool in_recovery = false; // valid if the outcome is `answered`
+    int server_version = 0;   // PQserverVersion(); 0 = not known
+    std::string address = {}; // valid if the outcome is `answered`; see NodeObservation
+    // The next two are set if the outcome is `answered` and the user may read them. See NodeObservation.
+    uint64_t system_identifier = 0;
+    uint32_t timeline = 0;
+    int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
+    std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
+    std::string error = {};             // set for every outcome except `answered`
+    bool new_connection = false;        // the probe used, or failed to open, a new connection
+    bool login_unanswered = false;      // with `failed`: the login timed out, or was closed without a server's error
+    bool refuses_all_users = false;     // with `alive`: the login failed for a reason that holds for every user
+    bool is_full = false;               // with `alive`: too many connections
+};
+
+// NodeProbe asks one server whether it is in recovery, and for its system identifier and timeline.
+//
+// The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
+// dead kept connection proves nothing about the server, so the same probe continues with a new connection.
+class NodeProbe {
+  public:
+    // `on_result` is called when a probe ends, and may start a new probe. `on_connection_lost` is called when the kept
+    // connection is lost between probes.
+    NodeProbe(EventLoop &loop, std::function<void(const NodeProbeResult &)> on_result,
+              std::function<void()> on_connection_lost);
+
+    bool running() const { return running_; }
+    // Returns true if a connection from an earlier probe is still open.
+    bool keeps_connection() const { return !connection_.is_closed(); }
+    // Starts a probe; no other may be running. The result comes through the event loop, never before start() returns.
+    void start(const NodeTarget &target, std::chrono::milliseconds timeout);
+
+  private:
+    void connect();
+    void send_query();
+    void on_first_turn();
+    void on_query_result(const PGresult &answer);
+    void on_failure(const NodeConnection::Failure &failure);
+    // Closes an unusable connection. Reconnects if it was a kept connection; otherwise ends the probe with `result`.
+    void abandon_connection(const NodeProbeResult &result);
+    void finish(NodeProbeResult result);
+
+    EventLoop &loop_;
+    std::function<void(const NodeProbeResult &)> on_result_;
+    std::function<void()> on_connection_lost_;
+    NodeTarget target_;
+    bool running_ = false;
+    bool reused_connection_ = false; // the connection was made by an earlier probe
+    bool role_only_ = false;         // the user lacks the privileges for the full query, so only the role is queried
+    NodeConnection connection_;
+    NodeConnection::Deadline deadline_{0};
+    TimerEvent first_turn_;
+};
+
+class NodeChecker {
   public:
     class Owner {
       public:
         // Called when the node's observation in shared memory has changed in a relevant way. Returns false if the
         // supervisor could not be notified. The call is then repeated after the next check.
         virtual bool report(int node) = 0;
-        // A check has ended.
+        // Called when a check has ended, whatever its outcome.
         virtual void on_check_concluded() = 0;
 
       protected:
@@ -49,22 +140,21 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
 
     // After a reload: tries a login soon, if the reload may have changed whether logins work.
     void try_new_settings();
-    bool tries_new_settings() const { return untried_ && (!tried_ || login_.running()); }
+    bool tries_new_settings() const { return reload_probe_pending_ && (!reload_probe_done_ || login_.is_busy()); }
     // Returns why the server accepts none of the logins. Empty if it accepts one, or was down before the reload.
     std::string login_problem() const;
 
   private:
     void begin_probe();
     bool try_next_login(const NodeProbeResult &result);
-    void on_probe_result(const NodeProbeResult &result) override;
-    void on_probe_connection_lost() override;
+    void on_probe_result(const NodeProbeResult &result);
     void try_login(bool suspected);
-    void on_login_tried(const std::string &refusal, bool is_full) override;
+    void on_login_failure(const NodeConnection::Failure &failure);
+    void on_login_tried(const std::string &refusal, bool is_full = false);
     bool try_another_address(const NodeProbeResult &result);
-    void on_address_found() override;
     void use_found_address();
-    bool answers_others() const;
-    NodeProbeResult weigh(NodeProbeResult result);
+    bool answers_other_connections() const;
+    NodeProbeResult apply_login_state(NodeProbeResult result);
     void count(const NodeProbeResult &result, std::chrono::microseconds duration);
     void conclude(const NodeProbeResult &result);
     void publish();
@@ -89,7 +179,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     int receiver_pid_ = 0;         // process ID of the standby's WAL receiver at the last answer
     int retries_ = 0;              // retries so far in the current check
     bool suspected_ = false;       // suspect() was called since the last probe began
-    bool awaited_ = false;         // the current probe follows suspect(), so its result is reported even if unchanged
+    bool must_report_ = false;     // the current probe follows suspect(), so its result is reported even if unchanged
     bool suspected_again_ = false; // suspect() was called during a probe, which may have begun before the failure
     std::chrono::nanoseconds probe_began_{0};
     std::chrono::nanoseconds check_ended_{0};
@@ -100,14 +190,14 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     bool other_address_ = false;              // the current probe was restarted at another address
     bool new_targets_ = false;                // targets_ has changed since the last try_new_settings()
     bool is_new_ = false;                     // the last reload has added the node
-    bool untried_ = false;                    // try_new_settings() has asked for a probe; still true while it runs
-    bool trying_ = false;                     // the probe for try_new_settings() has begun
-    bool tried_ = false;                      // the probe for try_new_settings() has ended
+    bool reload_probe_pending_ = false;       // try_new_settings() has asked for a probe; still true while it runs
+    bool reload_probe_started_ = false;       // the probe for try_new_settings() has begun
+    bool reload_probe_done_ = false;          // the probe for try_new_settings() has ended
     TimerEvent next_;
-    TimerEvent move_;
+    TimerEvent address_switch_timer_;
     AddressSearch search_;
     NodeProbe probe_;
-    LoginTrial login_;
+    NodeConnection login_; // open only during a test login
 };
 
 } // namespace pgbalancer

@@ -2,41 +2,96 @@
 // memory.
 //
 // All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
-// position_table.h interprets the answers. Health process only.
+// PositionTable interprets the answers.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/position_link.h"
 #include "health/position_table.h"
 #include "health/settings_comparison.h"
-#include "health/synchronous_set.h"
+#include "pgclient/node_connection.h"
+#include "shm/node_layout.h"
 #include "shm/shared_state.h"
 
+#include <chrono>
+#include <functional>
+#include <libpq-fe.h>
 #include <memory>
 #include <optional>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
 
-// Returns the address and login for monitoring queries. nullopt if the node is removed, unresolved or has no such user.
-std::optional<NodeTarget> target_of_questions(const Config &config, const AddressBook &addresses, int node);
+// Parses the rows of the position query into all fields except queried_us. Returns nullopt if they are malformed.
+std::optional<PositionSample> parse_position(const PGresult &answer);
 
-class PositionSampler final : private PositionLink::Owner {
+// PositionConnection is the connection that repeatedly queries one server's WAL position.
+//
+// At most one query is pending, so a server that does not answer loses only its own samples. A lost connection is
+// reopened at most once a second. If the server keeps refusing the login or the query, the interval is ten seconds,
+// because the server logs each refusal. Details for monitoring are queried right after a position. The server's
+// settings are queried before the first position, and then every second.
+//
+// The connection has the server's search_path, so its statements must give the schema of each name and operator.
+class PositionConnection {
   public:
     class Owner {
       public:
-        // Called when the set of synchronous standbys in shared memory has changed.
-        virtual void on_synchronous_changed() = 0;
+        virtual void on_position(int node, const PositionSample &sample) = 0;
+        // Called when the connection is lost. Earlier samples may be invalid when the server is back.
+        virtual void on_position_lost(int node) = 0;
+        virtual void on_details(int node, const NodeDetails &details) = 0;
+        virtual void on_settings(int node, ServerSettings settings, int64_t queried_us) = 0;
 
       protected:
         ~Owner() = default;
     };
 
+    // `node` is the node's index in shared memory. `id` is its number in messages.
+    PositionConnection(EventLoop &loop, int node, int id, Owner &owner)
+        : node_(node), id_(id), owner_(owner),
+          connection_(loop, "pgbalancer positions", [this](const auto &failure) { on_failure(failure); }) {
+        connection_.keep_search_path();
+    }
+
+    // Sets the server to query. With nullopt, no server is queried.
+    void configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout);
+    // Sends the query unless one is pending, and connects first if necessary. The answer arrives in on_position().
+    void sample_position();
+
+  private:
+    void on_failure(const NodeConnection::Failure &failure);
+    void prepare();
+    void send_query();
+    void on_position_answer(const PGresult &answer);
+    void query_details();
+    void on_settings_answer(const PGresult &answer);
+    void close();
+    void log_error_once(std::string why);
+
+    int node_;
+    int id_;
+    Owner &owner_;
+    std::optional<NodeTarget> target_;
+    std::chrono::milliseconds timeout_{0};
+    std::chrono::nanoseconds began_{0};      // when the current or last login or query began
+    std::chrono::nanoseconds opened_{0};     // time of the last connection attempt
+    std::chrono::nanoseconds not_before_{0}; // earliest time for the next attempt after repeated refusals
+    int64_t queried_us_ = 0;
+    std::chrono::nanoseconds details_due_{0};
+    std::chrono::nanoseconds settings_due_{0};
+    std::string last_error_; // the last logged error, which is not logged again
+    NodeConnection connection_;
+};
+
+class PositionSampler final : private PositionConnection::Owner {
+  public:
     // Starts sampling at once. Clears what an earlier sampler has published, except the set of synchronous standbys.
+    // `on_synchronous_change` is called when that set has changed in shared memory.
     PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
-                    Owner &owner);
+                    std::function<void()> on_synchronous_change);
 
     // Call this after the configuration or a node's addresses have changed.
     void configure(const Config &config);
@@ -46,7 +101,7 @@ class PositionSampler final : private PositionLink::Owner {
     void on_position(int node, const PositionSample &sample) override;
     void on_position_lost(int node) override;
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
-    void on_settings(int node, ServerSettings settings, int64_t asked_us) override;
+    void on_settings(int node, ServerSettings settings, int64_t queried_us) override;
     void note_primary();
     void note_synchronous(PositionSample sample);
     void publish();
@@ -54,15 +109,15 @@ class PositionSampler final : private PositionLink::Owner {
     EventLoop &loop_;
     SharedState &shared_;
     const AddressBook &addresses_;
-    Owner &owner_;
+    std::function<void()> on_synchronous_change_;
     uint64_t nodes_generation_ = 0;
     PositionTable table_;
     SynchronousSet synchronous_;
     SettingsComparison settings_;
-    SynchronousDoubt told_doubt_ = SynchronousDoubt::none; // the last doubt that was logged
+    SynchronousWarning logged_doubt_ = SynchronousWarning::none; // the last warning logged about the synchronous set
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_; // by node index: whether backend_tagsN has nosync
-    std::vector<std::unique_ptr<PositionLink>> links_;
+    std::vector<std::unique_ptr<PositionConnection>> links_;
     TimerEvent period_;
 };
 

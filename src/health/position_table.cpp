@@ -1,7 +1,6 @@
 #include "health/position_table.h"
 
 #include <algorithm>
-#include <utility>
 
 namespace pgbalancer {
 
@@ -11,6 +10,41 @@ namespace {
 constexpr uint64_t kLongRecordBytes = 32 << 10;
 
 } // namespace
+
+void PositionHistory::add(uint64_t lsn, int64_t time_us) {
+    if (!samples_.empty() && lsn < samples_.back().lsn) {
+        samples_.clear();
+    }
+    if (!samples_.empty() && lsn == samples_.back().lsn) {
+        samples_.back().time_us = time_us;
+        return;
+    }
+    samples_.push_back({.lsn = lsn, .time_us = time_us});
+    if (samples_.size() > kMaxSamples) {
+        drop_one_sample();
+    }
+}
+
+int64_t PositionHistory::time_of(uint64_t lsn) const {
+    const auto beyond = std::ranges::upper_bound(samples_, lsn, {}, &Sample::lsn);
+    return beyond == samples_.begin() ? 0 : std::prev(beyond)->time_us;
+}
+
+// Removes the sample whose removal leaves the smallest time gap relative to its age.
+void PositionHistory::drop_one_sample() {
+    size_t least = 1;
+    double least_gap = 0;
+    for (size_t i = 1; i + 1 < samples_.size(); i++) {
+        const int64_t gap = samples_[i + 1].time_us - samples_[i - 1].time_us;
+        const int64_t age = samples_.back().time_us - samples_[i - 1].time_us;
+        const double relative = static_cast<double>(gap) / static_cast<double>(age);
+        if (i == 1 || relative < least_gap) {
+            least = i;
+            least_gap = relative;
+        }
+    }
+    samples_.erase(samples_.begin() + static_cast<ptrdiff_t>(least));
+}
 
 PositionTable::PositionTable(std::vector<std::string> application_names)
     : names_(std::move(application_names)), positions_(names_.size()), standbys_(names_.size()) {}
@@ -44,14 +78,14 @@ void PositionTable::take_primary(const PositionSample &sample) {
         restart(primary_, epoch_);
     }
     timeline_ = sample.timeline;
-    history_.add(sample.lsn, sample.asked_us);
-    flushes_.add(sample.flushed_lsn, sample.asked_us);
+    history_.add(sample.lsn, sample.queried_us);
+    flushes_.add(sample.flushed_lsn, sample.queried_us);
     flushed_record_lsn_ =
         sample.flushed_pages_only ? std::min(flushed_record_lsn_, sample.flushed_lsn) : sample.flushed_lsn;
     position(primary_).lsn = sample.lsn;
     position(primary_).flushed_lsn = sample.flushed_lsn;
     position(primary_).timeline = sample.timeline;
-    position(primary_).sampled_monotonic_us = sample.asked_us;
+    position(primary_).sampled_monotonic_us = sample.queried_us;
     note_senders(sample.senders);
 }
 
@@ -63,13 +97,13 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
     }
     now.lsn = sample.lsn;
     now.received_lsn = sample.received_lsn;
-    now.sampled_monotonic_us = sample.asked_us;
+    now.sampled_monotonic_us = sample.queried_us;
     Standby &standby = standbys_[static_cast<size_t>(node)];
     standby = {.timeline = sample.timeline,
                .receiver_pid = sample.receiver_pid,
                .former_receiver_pid = standby.receiver_pid,
                .replay_age_us = sample.replay_age_us,
-               .level_until_us = standby.level_until_us};
+               .caught_up_until_us = standby.caught_up_until_us};
 }
 
 void PositionTable::forget(int node) {
@@ -110,6 +144,7 @@ bool PositionTable::follows_primary(const Standby &standby) const {
     return standby.timeline != 0 ? standby.timeline == timeline_ : standby.receiver_pid == standby.former_receiver_pid;
 }
 
+// Recomputes each standby's lag and freshness from the latest samples.
 void PositionTable::compare() {
     const uint64_t end = primary_ >= 0 ? position(primary_).flushed_lsn : 0;
     for (size_t node = 0; node < positions_.size(); node++) {
@@ -121,7 +156,7 @@ void PositionTable::compare() {
         const bool awaits_rest = awaits_end_of_record(standby);
         const uint64_t replayed = awaits_rest ? end : standby.lsn;
         if (follows_primary(more)) {
-            more.level_until_us = std::max(more.level_until_us, flushes_.time_of(replayed));
+            more.caught_up_until_us = std::max(more.caught_up_until_us, flushes_.time_of(replayed));
             standby.timeline = timeline_;
             standby.fresh_until_us = std::max(standby.fresh_until_us, history_.time_of(standby.lsn));
             standby.received_until_us =
@@ -153,11 +188,58 @@ int64_t PositionTable::delay_of(const NodePosition &standby, const Standby &more
     if (more.replay_age_us >= 0) {
         delay_us = more.replay_age_us + latest_us - standby.sampled_monotonic_us;
     }
-    if (more.level_until_us != 0) {
-        const int64_t bound_us = std::max<int64_t>(latest_us - more.level_until_us, 0);
+    if (more.caught_up_until_us != 0) {
+        const int64_t bound_us = std::max<int64_t>(latest_us - more.caught_up_until_us, 0);
         delay_us = delay_us < 0 ? bound_us : std::min(delay_us, bound_us);
     }
     return delay_us;
+}
+
+void SynchronousSet::take(int primary, const PositionSample &sample,
+                          const std::vector<std::string> &application_names) {
+    const size_t count = application_names.size();
+    Present now{.primary = primary,
+                .timeline = sample.timeline,
+                .members = {.nodes = std::vector<bool>(count), .num_sync = sample.num_sync}};
+    if (sample.num_sync == 0) { // replication is asynchronous
+        members_ = now.members;
+        present_ = now;
+        doubt_ = SynchronousWarning::none;
+        return;
+    }
+    std::vector<uint64_t> flushed(count);
+    uint32_t unknown = 0; // synchronous standbys that are not nodes: they confirm commits, but cannot be queried
+    for (const WalSenderRow &sender : sample.senders) {
+        if (sender.sync_state != "sync" && sender.sync_state != "quorum") {
+            continue;
+        }
+        bool known = false;
+        for (size_t node = 0; node < count; node++) {
+            if (sender.is_from(application_names[node])) {
+                now.members.nodes[node] = known = true;
+                flushed[node] = std::max(flushed[node], sender.flushed_lsn);
+            }
+        }
+        unknown += known ? 0 : 1;
+    }
+    doubt_ = unknown >= sample.num_sync ? SynchronousWarning::unknown_standbys : SynchronousWarning::none;
+    now.members.num_sync = unknown < sample.num_sync ? sample.num_sync - unknown : 1;
+
+    if (now != present_) {
+        present_ = now;
+        changed_lsn_ = sample.flushed_lsn;
+    }
+    const auto caught_up =
+        std::ranges::count_if(flushed, [this](uint64_t lsn) { return lsn != 0 && lsn >= changed_lsn_; });
+    if (static_cast<uint64_t>(caught_up) >= now.members.num_sync) {
+        members_ = now.members;
+        return;
+    }
+    members_.nodes.resize(count);
+    for (size_t node = 0; node < count; node++) {
+        members_.nodes[node] = members_.nodes[node] || now.members.nodes[node];
+    }
+    members_.num_sync = std::min(members_.num_sync, now.members.num_sync);
 }
 
 } // namespace pgbalancer

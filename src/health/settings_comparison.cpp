@@ -1,10 +1,10 @@
 #include "health/settings_comparison.h"
 
 #include "common/log.h"
-#include "common/words.h"
+#include "common/text.h"
+#include "pgclient/connection.h"
 
 #include <algorithm>
-#include <functional>
 #include <string_view>
 #include <utility>
 
@@ -13,8 +13,8 @@ namespace pgbalancer {
 namespace {
 
 // These limits keep the remark within the size of NodeShm::settings_remark.
-constexpr size_t kMostNamedSettings = 3;
-constexpr size_t kMostValueBytes = 100;
+constexpr size_t kMaxNamedSettings = 3;
+constexpr size_t kMaxValueBytes = 100;
 
 std::string normal_time_zone(std::string_view value) {
     constexpr std::string_view kUtc[] = {"utc",  "uct",   "universal", "zulu",     "gmt",
@@ -77,30 +77,62 @@ uint64_t settings_digest(const ServerSettings &settings, const std::vector<std::
     return std::hash<std::string>{}(all) | 1;
 }
 
-// Why the standby gets no reads, and what to do. Empty if the settings agree.
+// Returns a text that says why the standby gets no reads, and what to do. Empty if the settings agree.
 std::string settings_remark(const ServerSettings &standby, const ServerSettings &primary,
                             const std::vector<std::string> &names) {
     if (!standby.refusal.empty() || !primary.refusal.empty()) {
         const bool own = !standby.refusal.empty();
-        return std::string("gets no reads: ") + (own ? "its" : "the primary's") +
-               " settings cannot be read: " + shortened((own ? standby : primary).refusal, 2 * kMostValueBytes) +
-               " (let sr_check_user read pg_settings)";
+        return fmt::format("gets no reads: {} settings cannot be read: {} (let sr_check_user read pg_settings)",
+                           own ? "its" : "the primary's",
+                           shortened((own ? standby : primary).refusal, 2 * kMaxValueBytes));
     }
     std::string text;
     size_t count = 0;
     for (const std::string &name : names) {
-        if (normal_value(standby, name) != normal_value(primary, name) && ++count <= kMostNamedSettings) {
-            text += (text.empty() ? "" : ", ") + name + " is '" + shortened(standby.values.at(name), kMostValueBytes) +
-                    "' here and '" + shortened(primary.values.at(name), kMostValueBytes) + "' on the primary";
+        if (normal_value(standby, name) != normal_value(primary, name) && ++count <= kMaxNamedSettings) {
+            text += fmt::format("{}{} is '{}' here and '{}' on the primary", text.empty() ? "" : ", ", name,
+                                shortened(standby.values.at(name), kMaxValueBytes),
+                                shortened(primary.values.at(name), kMaxValueBytes));
         }
     }
-    if (count > kMostNamedSettings) {
-        text += ", and " + std::to_string(count - kMostNamedSettings) + " more";
+    if (count > kMaxNamedSettings) {
+        text += fmt::format(", and {} more", count - kMaxNamedSettings);
     }
-    return count == 0 ? "" : "gets no reads: " + text + " (give both servers the same value, and reload them)";
+    return count == 0 ? "" : fmt::format("gets no reads: {} (give both servers the same value, and reload them)", text);
 }
 
 } // namespace
+
+// Custom settings are not in pg_settings. They need no comparison: current_setting() of one goes to the primary, unless
+// the session has set it. client_encoding is left out, because a reload does not change it in an open connection.
+const char *const kSettingsQuery =
+    "SELECT s.name, s.setting, s.source FROM pg_catalog.pg_settings s WHERE s.name OPERATOR(pg_catalog.=) ANY ('{"
+    // How values are read and written as text
+    "TimeZone, DateStyle, IntervalStyle, timezone_abbreviations, extra_float_digits, bytea_output, "
+    "lc_monetary, lc_numeric, lc_time, xmlbinary, xmloption, array_nulls, quote_all_identifiers, "
+    // What a statement means
+    "search_path, default_text_search_config, standard_conforming_strings, backslash_quote, transform_null_equals, "
+    // Which rows a statement can see
+    "row_security, gin_fuzzy_search_limit, lo_compat_privileges, restrict_nonsystem_relation_kind}')";
+
+ServerSettings parse_server_settings(const PGresult &answer) {
+    ServerSettings settings;
+    if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 3) {
+        settings.refusal = result_error(answer);
+        return settings;
+    }
+    for (int row = 0; row < PQntuples(&answer); row++) {
+        const char *name = PQgetvalue(&answer, row, 0);
+        const std::string_view source = PQgetvalue(&answer, row, 2);
+        if (source == "default" || source == "environment variable" || source == "configuration file" ||
+            source == "command line" || source == "override") {
+            settings.values[name] = PQgetvalue(&answer, row, 1);
+        } else if (source != "global") { // "global" is ALTER ROLE ALL SET, which applies to every client on every node
+            settings.hidden.emplace_back(name);
+        }
+    }
+    return settings;
+}
 
 SettingsComparison::SettingsComparison(SharedState &shared, const Config &config) : shared_(shared) {
     for (const BackendConfig &backend : config.backends) {
@@ -109,9 +141,9 @@ SettingsComparison::SettingsComparison(SharedState &shared, const Config &config
     compare();
 }
 
-void SettingsComparison::take(int node, ServerSettings settings, int64_t asked_us) {
+void SettingsComparison::take(int node, ServerSettings settings, int64_t queried_us) {
     Node &asked = nodes_[static_cast<size_t>(node)];
-    asked.asked_us = asked_us;
+    asked.queried_us = queried_us;
     asked.lost = false;
     if (asked.settings != settings) {
         asked.settings = std::move(settings);
@@ -119,7 +151,7 @@ void SettingsComparison::take(int node, ServerSettings settings, int64_t asked_u
     }
 }
 
-void SettingsComparison::lose(int node) {
+void SettingsComparison::forget(int node) {
     Node &lost = nodes_[static_cast<size_t>(node)];
     lost.lost = true;
     if (node != primary_ && lost.settings) {
@@ -138,14 +170,14 @@ void SettingsComparison::follow(int primary) {
     compare();
 }
 
-bool SettingsComparison::hides_any(int node) const {
+bool SettingsComparison::has_hidden_settings(int node) const {
     const auto &settings = nodes_[static_cast<size_t>(node)].settings;
     return settings && !settings->hidden.empty();
 }
 
 void SettingsComparison::describe(int node, NodePosition &position) const {
     position.settings_digest = nodes_[static_cast<size_t>(node)].digest;
-    position.settings_asked_us = nodes_[static_cast<size_t>(node)].asked_us;
+    position.settings_queried_us = nodes_[static_cast<size_t>(node)].queried_us;
 }
 
 void SettingsComparison::compare() {
@@ -157,7 +189,7 @@ void SettingsComparison::compare() {
     }
 }
 
-// The settings that every answer has a value for.
+// Returns the names of the settings for which every server that answered has a value.
 std::vector<std::string> SettingsComparison::comparable_names() const {
     std::map<std::string, size_t> counts;
     size_t answers = 0;
@@ -193,9 +225,9 @@ void SettingsComparison::report(int index, const std::vector<std::string> &names
     shared_.publish_settings_remark(index, remark);
     if (std::exchange(node.logged_remark, remark) != remark) {
         if (remark.empty()) {
-            log_at(LogLevel::notice, "node %d gets reads again: its settings agree with the primary's", node.id);
+            log_at(LogLevel::notice, "node {} gets reads again: its settings agree with the primary's", node.id);
         } else {
-            log_at(LogLevel::warning, "node %d %s", node.id, remark.c_str());
+            log_at(LogLevel::warning, "node {} {}", node.id, remark);
         }
     }
     for (const ServerSettings *settings : {&std::as_const(*node.settings), &primary}) {
@@ -203,10 +235,10 @@ void SettingsComparison::report(int index, const std::vector<std::string> &names
             if (std::ranges::find(node.logged_hidden, name) == node.logged_hidden.end()) {
                 node.logged_hidden.push_back(name);
                 log_at(LogLevel::warning,
-                       "node %d: cannot compare %s with the primary's value: a setting of sr_check_user or "
+                       "node {}: cannot compare {} with the primary's value: a setting of sr_check_user or "
                        "sr_check_database hides the server's value (reset that setting or choose another user or "
                        "database, then reload pgbalancer)",
-                       node.id, name.c_str());
+                       node.id, name);
             }
         }
     }

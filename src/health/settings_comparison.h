@@ -1,19 +1,37 @@
-// settings_comparison.h: compares each standby's settings (settings_question.h) with the primary's.
+// settings_comparison.h: compares each standby's settings with the primary's. These are the settings that change the
+// result of a read. They come from each server's own files, so they are not replicated.
 //
 // Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
-// see a remark on that standby, and a log line when the difference begins and when it ends. Health process only.
+// see a remark on that standby, and a log line when the difference begins and when it ends.
 #pragma once
 
 #include "config/config.h"
-#include "health/settings_question.h"
 #include "shm/shared_state.h"
 
 #include <cstdint>
+#include <functional>
+#include <libpq-fe.h>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
 
 namespace pgbalancer {
+
+struct ServerSettings {
+    // Values by name. A setting is missing if the server lacks it, or the querying role or database overrides it.
+    std::map<std::string, std::string, std::less<>> values;
+    // Settings that the querying role or database overrides. Clients may still get their unknown value from the files.
+    std::vector<std::string> hidden;
+    std::string refusal; // the server's error; empty if it has answered
+
+    bool operator==(const ServerSettings &) const = default;
+};
+
+// By default any role may run this query. The connection must not set any of these settings, not even search_path.
+extern const char *const kSettingsQuery;
+// Parses the result. If the result is an error, its text is returned in `refusal`.
+ServerSettings parse_server_settings(const PGresult &answer);
 
 // A node is given by its index in Config::backends.
 class SettingsComparison {
@@ -21,15 +39,15 @@ class SettingsComparison {
     // Clears the remarks that an earlier comparison has left in `shared`.
     SettingsComparison(SharedState &shared, const Config &config);
 
-    // Stores the node's settings. `asked_us` is the monotonic time just before the query was sent.
-    void take(int node, ServerSettings settings, int64_t asked_us);
-    // Forgets a disconnected standby's settings. The primary's are kept, so that standbys serve reads during a
-    // failover.
-    void lose(int node);
+    // Stores the node's settings. `queried_us` is the monotonic time just before the query was sent.
+    void take(int node, ServerSettings settings, int64_t queried_us);
+    // Forgets a disconnected standby's settings. The primary's stay, so that standbys serve reads during a failover.
+    void forget(int node);
     // Call this when the primary has changed, or when the same primary has returned after an outage.
     void follow(int primary);
 
-    bool hides_any(int node) const;
+    // Returns true if the querying role or database overrides a compared setting on this node.
+    bool has_hidden_settings(int node) const;
     // Sets the members of `position` that are about settings.
     void describe(int node, NodePosition &position) const;
 
@@ -37,7 +55,7 @@ class SettingsComparison {
     struct Node {
         int id = 0;
         std::optional<ServerSettings> settings = {};
-        int64_t asked_us = 0;
+        int64_t queried_us = 0;
         uint64_t digest = 0;
         bool lost = false;
         std::string logged_remark = {};

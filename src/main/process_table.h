@@ -2,8 +2,8 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "main/process/child_link.h"
-#include "main/requests/request_handler.h"
+#include "main/process/child_process.h"
+#include "main/request_handler.h"
 
 #include <chrono>
 #include <cstdint>
@@ -19,29 +19,19 @@ enum class ChildKind : uint8_t { worker, health, watchdog, restapi, authenticato
 // Returns true for the children that are needed to serve clients. The startup waits for them.
 constexpr bool is_needed_by_clients(ChildKind kind) { return kind == ChildKind::worker || kind == ChildKind::health; }
 
-class ChildRecord;
-
-// Receives the events of the children. A callback must not destroy the record or its link.
-class ProcessObserver {
-  public:
-    virtual void on_child_message(ChildRecord &child, ControlMessage message) = 0;
-    virtual void on_child_lost(ChildRecord &child, const Error &why) = 0;
-    virtual void on_child_timer(ChildRecord &child) = 0;
-
-  protected:
-    ~ProcessObserver() = default;
-};
+class Supervisor;
 
 // The slot of one child. The record stays when the process exits and is replaced.
 class ChildRecord final : public Requester, private ChildLink::Owner {
   public:
-    ChildRecord(ChildKind kind_of_child, int number, ProcessObserver &observer);
+    ChildRecord(ChildKind kind_of_child, int number, Supervisor &supervisor);
 
     // Records a newly forked process. `control` is the supervisor's end of its channel.
     void start(EventLoop &loop, pid_t new_pid, UniqueFd control);
     // Called when the process has been reaped. Delivers its unread messages, and then clears the record.
     void end();
-    // Calls on_child_timer() after the interval, to replace a child that has exited or to kill one that does not exit.
+    // Calls Supervisor::on_child_timer() after the interval, to replace a child that has exited or to kill one that
+    // does not exit.
     void arm_timer(EventLoop &loop, std::chrono::milliseconds after);
 
     bool running() const { return pid_ != 0; }
@@ -55,7 +45,7 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
     bool ready = false;
     bool wanted = true;      // false = not started, because there is no work for this child yet
     bool abandoned = false;  // the child is no longer replaced
-    int quick_deaths = 0;    // consecutive exits soon after the fork
+    int early_exits = 0;     // consecutive exits soon after the fork
     int reloads_awaited = 0; // configurations sent to the child and not answered yet
     bool outdated = false;   // the child refused the latest configuration, or it could not be sent
     std::chrono::nanoseconds forked_at{0};
@@ -65,7 +55,7 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
     void on_link_lost(const Error &why) override;
     void on_timer();
 
-    ProcessObserver &observer_;
+    Supervisor &supervisor_;
     pid_t pid_ = 0;
     std::unique_ptr<ChildLink> link_;
     TimerEvent timer_;
@@ -73,12 +63,12 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
 
 class ProcessTable {
   public:
-    struct Places {
+    struct Counts {
         int workers;
         bool watchdog;
         bool restapi;
     };
-    ProcessTable(const Places &places, ProcessObserver &observer);
+    ProcessTable(const Counts &counts, Supervisor &supervisor);
 
     // In start order. Health and the watchdog come first: workers need to know the primary, and whether they may write.
     const std::vector<std::unique_ptr<ChildRecord>> &all() const { return children_; }
@@ -95,7 +85,7 @@ class ProcessTable {
     int others_running() const; // counts all children except workers
     int ready(ChildKind kind) const;
     int worker_count() const { return workers_; }
-    // Returns true if every wanted child is ready. A child that clients do not need is ignored after a quick death.
+    // Returns true if every wanted child is ready. A child that clients do not need is ignored after an early exit.
     bool all_ready() const;
     // Returns true if another worker is running, or will be restarted.
     bool other_worker_left(const ChildRecord &child) const;

@@ -1,20 +1,37 @@
-#include "main/reload.h"
-
-#include "child/kernel_tls_support.h"
-#include "common/file_text.h"
+// reload.cpp: how the supervisor changes its configuration while it runs. It rereads the file, or takes the nodes that
+// backend_discovery reports, sends the result to every child, and reports when all have answered.
+#include "child/credentials.h"
+#include "common/clock.h"
+#include "common/files.h"
 #include "common/log.h"
-#include "common/private_keys.h"
+#include "common/privileges.h"
+#include "common/result.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
+#include "config/config.h"
 #include "config/config_loader.h"
-#include "config/config_text.h"
-#include "config/log_options.h"
-#include "config/members.h"
-#include "config/overrides.h"
-#include "main/control_channel.h"
-#include "main/process/named_files.h"
+#include "config/discovery.h"
+#include "ipc/control_channel.h"
+#include "main/process/daemon.h"
+#include "main/service.h"
+#include "main/supervisor.h"
 
 #include <algorithm>
+#include <cstring>
+#include <fmt/core.h>
+#include <string>
+#include <vector>
 
 namespace pgbalancer {
+
+struct ReloadResult {
+    Config config;                         // the configuration in effect from now on
+    std::string text;                      // the text that it was loaded from
+    UniqueFd sealed;                       // that text as a sealed memfd, for the children
+    std::string unusable = {};             // why a configured file is unusable; its old contents stay in effect
+    std::vector<std::string> pending = {}; // parameters that need a restart
+    std::string changes = {};              // the changed parameters with old and new values; empty = none
+};
 
 namespace {
 
@@ -29,8 +46,7 @@ Result<std::string> with_changes(const std::string &path, const std::string &cha
 
 Error first_error(const ConfigLoad &load) {
     const auto found = std::ranges::find(load.problems, ConfigSeverity::error, &ConfigProblem::severity);
-    return Error{.message = found == load.problems.end() ? "the configuration has errors" : to_string(*found),
-                 .sqlstate = {}};
+    return Error{found == load.problems.end() ? "the configuration has errors" : to_string(*found)};
 }
 
 // Names the first file that cannot be used, and counts the other problems: an answer has little room.
@@ -39,89 +55,88 @@ std::string unusable_text(const CredentialProblems &files) {
         return files.expired;
     }
     const size_t others = files.errors.size() - (files.expired.empty() ? 1 : 0);
-    return files.errors.front() + (others == 0 ? "" : " (and " + std::to_string(others) + " more, see the log)");
+    return files.errors.front() + (others == 0 ? "" : fmt::format(" (and {} more, see the log)", others));
 }
 
 // Builds the configuration that every process receives, from a valid `load`.
-Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
-    Config next = reloadable_part(running, *load.config);
+Result<ReloadResult> seal_configuration(const Config &running, const ConfigLoad &load) {
+    Config next = config_after_reload(running, *load.config);
     ConfigText text = ConfigText::split(load.text);
     text.members = members_text(next.members);
-    text.places = places_of(next);
-    text.keys = guarded_keys_text();
+    text.slots = slots_of(next);
+    text.keys = root_keys_text();
     std::string joined = text.joined();
     auto sealed = seal_text(joined);
     if (!sealed) {
         return sealed.error();
     }
-    return Reloaded{.config = std::move(next),
-                    .text = std::move(joined),
-                    .sealed = std::move(*sealed),
-                    .pending = changes_needing_restart(running, *load.config)};
+    return ReloadResult{.config = std::move(next),
+                        .text = std::move(joined),
+                        .sealed = std::move(*sealed),
+                        .pending = changes_needing_restart(running, *load.config)};
 }
 
 // Describes a changed parameter. A secret's old and new values are both masked, so it is reported only as "changed".
 std::string change_text(const ParameterChange &change) {
-    const auto shown = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
+    const auto quoted = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
     const bool is_secret = change.from == change.to;
-    return change.name + (is_secret ? " changed" : " " + shown(change.from) + " -> " + shown(change.to)) +
+    return change.name + (is_secret ? " changed" : fmt::format(" {} -> {}", quoted(change.from), quoted(change.to))) +
            (change.reloadable ? "" : " (needs a restart)");
 }
 
-} // namespace
-
-Result<Reloaded> reload_configuration(const Config &running, const std::string &changes) {
+// Reads the file that `running` came from, and the operators' overrides (config/config_loader.h). `changes` are new
+// overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
+// and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
+Result<ReloadResult> reload_configuration(const Config &running, const std::string &changes) {
     const std::string path = overrides_path(running.work_dir);
     const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(path, changes);
     if (!overrides) {
-        log_at(LogLevel::error, "reload: %s", overrides.error().message.c_str());
+        log_at(LogLevel::error, "reload: {}", overrides.error().message);
         return overrides.error();
     }
     const std::string members = members_text(running.members);
     ConfigLoad load = load_config_file(running.source_path, changes.empty() ? nullptr : &overrides.value(), &members);
     for (const ConfigProblem &problem : load.problems) {
-        log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "%s",
-               to_string(problem).c_str());
+        log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "{}",
+               to_string(problem));
     }
     if (!load.config) {
         log_at(LogLevel::error, "reload: the configuration has errors; the previous configuration stays in use");
         return first_error(load);
     }
     load.config->ssl_passphrase = running.ssl_passphrase;
-    learn_private_keys(*load.config);
+    load_private_keys(*load.config);
     const CredentialProblems files = check_named_files(*load.config);
     for (const std::string &problem : files.errors) {
-        log_at(LogLevel::error, "reload: %s", problem.c_str());
+        log_at(LogLevel::error, "reload: {}", problem);
     }
-    for (const std::string &open : open_secrets(*load.config)) {
-        log_at(LogLevel::warning, "reload: %s", open.c_str());
+    for (const std::string &open : exposed_secret_files(*load.config)) {
+        log_at(LogLevel::warning, "reload: {}", open);
     }
-    if (const std::string obstacle = kernel_tls_obstacle(*load.config); !obstacle.empty()) {
-        log_at(LogLevel::warning, "reload: %s", obstacle.c_str());
+    if (const std::string obstacle = why_no_kernel_tls(*load.config); !obstacle.empty()) {
+        log_at(LogLevel::warning, "reload: {}", obstacle);
     }
     // A newly enabled feature has no old file contents to fall back on. With an unusable file, no client could log in.
     const bool switches_on = (!running.enable_pool_hba && load.config->enable_pool_hba) ||
                              (running.ssl == ClientEncryption::off && load.config->ssl != ClientEncryption::off);
     if (!files.errors.empty() && (!changes.empty() || switches_on)) {
-        return Error{.message = files.errors.front() + "; nothing was changed", .sqlstate = {}};
+        return make_error("{}; nothing was changed", files.errors.front());
     }
-    auto reloaded = hand_out(running, load);
+    auto reloaded = seal_configuration(running, load);
     const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : replace_file(path, *overrides, 0600);
     if (!reloaded || !kept) {
         Error error = reloaded ? kept.error() : reloaded.error();
         error.message += "; nothing was changed";
-        log_at(LogLevel::error, "reload: %s", error.message.c_str());
+        log_at(LogLevel::error, "reload: {}", error.message);
         return error;
     }
     if (const LogOptions log = log_options(reloaded->config); !log_configure(log)) {
         log_at(LogLevel::error,
-               "reload: could not open the log file \"%s\"; logging continues to the previous destination",
-               log.file.c_str());
+               "reload: could not open the log file \"{}\"; logging continues to the previous destination", log.file);
     }
     for (const ParameterChange &change : changed_parameters(running, *load.config)) {
-        log_at(change.reloadable ? LogLevel::notice : LogLevel::warning, "reload: %s changes from \"%s\" to \"%s\"%s",
-               change.name.c_str(), change.from.c_str(), change.to.c_str(),
-               change.reloadable ? "" : " only after a restart");
+        log_at(change.reloadable ? LogLevel::notice : LogLevel::warning, "reload: {} changes from \"{}\" to \"{}\"{}",
+               change.name, change.from, change.to, change.reloadable ? "" : " only after a restart");
         reloaded->changes += (reloaded->changes.empty() ? "" : ", ") + change_text(change);
     }
     log_at(LogLevel::notice, "reload: the configuration was read and sent to every process");
@@ -129,34 +144,198 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     return reloaded;
 }
 
-Result<Reloaded> reload_members(const Config &running, const std::string &text,
-                                const std::vector<DiscoveredNode> &members) {
+// Like reload_configuration(), for a new list of discovered members (config/discovery.h). Reads no file: `text` is the
+// text that `running` was loaded from.
+Result<ReloadResult> reload_members(const Config &running, const std::string &text,
+                                    const std::vector<DiscoveredNode> &members) {
     ConfigText parts = ConfigText::split(text);
     parts.members = members_text(members);
-    parts.places.clear();
+    parts.slots.clear();
     const ConfigLoad load = load_config_text(parts.joined(), running.source_path);
     if (!load.config) {
         return first_error(load);
     }
-    auto reloaded = hand_out(running, load);
+    auto reloaded = seal_configuration(running, load);
     if (reloaded) {
         for (const std::string &name : reloaded->pending) {
             if (name.starts_with("backend_hostname")) {
-                log_at(LogLevel::error, "cannot add another node while running: %s takes effect after a restart",
-                       name.c_str());
+                log_at(LogLevel::error, "cannot add another node while running: {} takes effect after a restart", name);
             }
         }
-        store_members(reloaded->config);
     }
     return reloaded;
 }
 
-void store_members(const Config &config) {
+} // namespace
+
+// ---- Applying a configuration ----
+
+Status Supervisor::reload(const std::string &changes) {
+    notify_reloading();
+    free_node_slots();
+    auto reloaded = reload_configuration(config_, changes);
+    if (reloaded) {
+        for (const BackendConfig &backend : config_.backends) {
+            if (is_changed(changes, fmt::format("backend_weight{}", backend.id))) {
+                nodes_.forget_weight(backend.id);
+            }
+        }
+        if (watchdog_) {
+            watchdog_->on_changed(changes);
+        }
+        apply_configuration(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
+    }
+    notify_ready(fmt::format("serving on {}", parts_.listeners.description()));
+    return reloaded ? Status(Ok{}) : Status(reloaded.error());
+}
+
+// Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
+void Supervisor::apply_configuration(ReloadResult reloaded, std::optional<EventType> event) {
+    config_ = std::move(reloaded.config);
+    parts_.config_text = std::move(reloaded.text);
+    pending_ = std::move(reloaded.pending);
+    missing_.clear();
+    if (event) {
+        unusable_ = std::move(reloaded.unusable);
+    }
+    nodes_.configure(config_);
+    passwords_.serve(config_);
+    if (watchdog_) {
+        watchdog_->on_configured();
+    }
+    on_nodes_changed();
+    for (const auto &child : children_.all()) {
+        if (child->running()) {
+            const bool sent = child->link()->send(ControlType::reload, {}, reloaded.sealed.get());
+            child->reloads_awaited += sent ? 1 : 0;
+            child->outdated = !sent;
+        }
+    }
+    reloads_.push_back({.event = event, .changes = std::move(reloaded.changes)});
+    report_reload();
+    restart_abandoned();
+    start_authenticator_if_needed();
+}
+
+// Marks the slots of removed nodes as reusable, once no process refers to them.
+void Supervisor::free_node_slots() {
+    const bool heard = std::ranges::none_of(children_.all(), [](const auto &child) {
+        return child->reloads_awaited > 0 || (child->running() && child->outdated);
+    });
+    for (size_t i = 0; i < config_.backends.size() && heard && !operations_.running(); i++) {
+        BackendConfig &backend = config_.backends[i];
+        const int node = static_cast<int>(i);
+        backend.vacant = backend.removed && node != operations_.former_primary() && !shared_.is_connected(node);
+    }
+}
+
+void Supervisor::on_reload_answer(ChildRecord &child, bool done) {
+    child.reloads_awaited -= child.reloads_awaited > 0 ? 1 : 0;
+    child.outdated = !done;
+    report_reload();
+}
+
+// Reports the result of the pending reloads once every child has answered. A reload that any child refused has failed.
+void Supervisor::report_reload() {
+    if (reloads_.empty() ||
+        std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; })) {
+        return;
+    }
+    const std::string outdated = this->outdated();
+    std::vector<Reload> reloads = std::exchange(reloads_, {});
+    std::erase_if(reloads, [](const Reload &reload) { return !reload.event; });
+    if (outdated.empty()) {
+        if (!reloads.empty()) {
+            log_at(LogLevel::notice, "configuration reloaded");
+        }
+        for (const Reload &reload : reloads) {
+            Event event = new_event(*reload.event);
+            event.text.set(reload.changes.empty() ? config_.source_path
+                                                  : shortened(reload.changes, event.text.kMaxBytes));
+            shared_.append_event(event);
+        }
+    } else {
+        log_at(LogLevel::error, "reload: the previous configuration is still in use in {}", outdated);
+    }
+    requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
+}
+
+bool Supervisor::is_reloading() const {
+    return std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; });
+}
+
+std::string Supervisor::outdated() const {
+    std::string names;
+    for (const auto &child : children_.all()) {
+        if (child->outdated) {
+            names += (names.empty() ? "" : ", ") + child->name();
+        }
+    }
+    return names;
+}
+
+// ---- Members that backend_discovery reports ----
+
+// Saves config.members in work_dir for the next start. A failure is logged.
+void Supervisor::store_members(const Config &config) {
     if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
         log_at(LogLevel::warning,
-               "could not save the list of discovered nodes, so a restart must discover them again: %s",
-               kept.error().message.c_str());
+               "could not save the list of discovered nodes, so a restart must discover them again: {}",
+               kept.error().message);
     }
+}
+
+namespace {
+
+template <size_t N> std::string text_of(const char (&text)[N]) { return {text, strnlen(text, N)}; }
+
+std::vector<DiscoveredNode> listed_in(const MembersBody &body) {
+    std::vector<DiscoveredNode> members;
+    for (const MemberBody &member : std::span(body.members).first(body.count)) {
+        members.push_back({.name = text_of(member.name),
+                           .host = text_of(member.host),
+                           .port = member.port,
+                           .tags = text_of(member.tags)});
+    }
+    return members;
+}
+
+} // namespace
+
+// Applies a member list from the health process. Returns false if the message is invalid.
+bool Supervisor::take_members(const ControlMessage &message) {
+    const auto body = message.body_as<MembersBody>();
+    if (!body || body->count > kMaxMembers || body->leader >= static_cast<int32_t>(body->count)) {
+        return false;
+    }
+    if (config_.backend_discovery.empty() || stopping_) {
+        return true; // a late message: discovery has been turned off, or a shutdown has begun
+    }
+    const std::vector<DiscoveredNode> listed = listed_in(*body);
+    const std::vector<DiscoveredNode> members = update_members(config_.members, listed, body->complete != 0);
+    if (members != config_.members) {
+        free_node_slots();
+        if (auto reloaded = reload_members(config_, parts_.config_text, members)) {
+            store_members(reloaded->config);
+            apply_configuration(std::move(*reloaded), std::nullopt);
+        } else {
+            log_at(LogLevel::error, "could not update the list of nodes: {}", reloaded.error().message);
+        }
+    }
+    int leader = -1;
+    if (body->leader >= 0) {
+        const std::string &name = listed[static_cast<size_t>(body->leader)].name;
+        const auto found = std::ranges::find(config_.members, name, &DiscoveredNode::name);
+        leader = found == config_.members.end() ? -1 : nodes_.find_id(found->number);
+    }
+    const int before = nodes_.leader();
+    if (nodes_.follow(leader)) {
+        on_nodes_changed();
+    }
+    if (leader >= 0 && leader != before) {
+        suspect(leader); // check the new leader at once: it may already be the primary
+    }
+    return true;
 }
 
 } // namespace pgbalancer

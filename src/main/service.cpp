@@ -1,26 +1,249 @@
 #include "main/service.h"
 
-#include "child/kernel_tls_support.h"
+#include "child/credentials.h"
+#include "common/descriptors.h"
 #include "common/log.h"
-#include "common/rights.h"
-#include "config/log_options.h"
-#include "main/address/held_address.h"
-#include "main/process/descriptor_limit.h"
+#include "common/privileges.h"
+#include "common/shell_command.h"
+#include "config/config.h"
+#include "main/address/virtual_address.h"
+#include "main/control_socket.h"
+#include "main/process/child_policy.h"
 #include "main/process/listeners.h"
-#include "main/process/lock_file.h"
-#include "main/process/named_files.h"
-#include "main/process/spawn_policy.h"
-#include "main/process/status_file.h"
-#include "main/requests/control_socket.h"
+#include "main/process/subprocess.h"
 #include "main/supervisor.h"
+#include "restapi/restapi.h"
 #include "shm/shared_state.h"
 
+#include <algorithm>
+#include <array>
 #include <cerrno>
 #include <csignal>
+#include <cstdio>
+#include <cstdlib>
 #include <cstring>
+#include <filesystem>
+#include <iterator>
+#include <pwd.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 namespace pgbalancer {
+
+namespace {
+
+// Both PEM formats of an encrypted key have the word ENCRYPTED before the key data.
+bool is_encrypted(const std::string &path) {
+    const auto file = read_private_key(path);
+    return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
+}
+
+Error account_error(const Config &config, const std::string &what) {
+    return make_error("pgbalancer_user = {}: {}", config.pgbalancer_user, what);
+}
+
+// Creates a directory for the account while still root, because the account may not write to the parent directory.
+Status make_directory_for(const passwd &account, const std::string &path) {
+    if (mkdir(path.c_str(), 0750) == 0) {
+        return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
+                   ? Status(Ok{})
+                   : system_error("could not change the owner of", path);
+    }
+    return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
+}
+
+// Fails if this account cannot access everything in work_dir, such as a node state left by an earlier start as root.
+// Changing the owner is left to the operator, who knows whether the directory holds anything else.
+Status check_work_dir(const Config &config) {
+    std::error_code error;
+    std::string foreign = access(config.work_dir.c_str(), R_OK | W_OK | X_OK) != 0 ? config.work_dir : "";
+    std::filesystem::recursive_directory_iterator entries(config.work_dir, error);
+    for (; foreign.empty() && !error && entries != std::filesystem::end(entries); entries.increment(error)) {
+        const int wanted = entries->is_directory(error) ? R_OK | W_OK | X_OK : R_OK | W_OK;
+        if (!entries->is_symlink(error) && access(entries->path().c_str(), wanted) != 0 && errno == EACCES) {
+            foreign = entries->path();
+        }
+    }
+    return foreign.empty()
+               ? Status(Ok{})
+               : account_error(config, fmt::format("\"{}\" is not accessible to that account; run: chown -R {}: {}",
+                                                   foreign, config.pgbalancer_user, config.work_dir));
+}
+
+// Fails now if this account cannot read a configured file. Otherwise some process would fail on it later.
+Status check_files_readable(const Config &config) {
+    for (const std::string *path :
+         {&config.source_path, &config.pool_passwd, &config.pool_hba_file, &config.pool_ident_file, &config.ssl_cert,
+          &config.ssl_ca_cert, &config.rest_api_ssl_cert, &config.rest_api_users_file, &config.rest_api_keys_file}) {
+        if (!path->empty() && access(path->c_str(), R_OK) != 0 && errno == EACCES) {
+            return account_error(config, fmt::format("that account cannot read \"{}\"", *path));
+        }
+    }
+    return Ok{};
+}
+
+} // namespace
+
+// ---- Files that the configuration names ----
+
+CredentialProblems check_named_files(const Config &config) {
+    CredentialProblems problems = check_credentials(config);
+    std::ranges::move(check_rest_api_files(config), std::back_inserter(problems.errors));
+    std::ranges::move(exposed_secret_files(config), std::back_inserter(problems.warnings));
+    return problems;
+}
+
+void load_private_keys(const Config &config) {
+    std::vector<std::string> keys{config.ssl_key, config.rest_api_ssl_key, config.wd_ssl_key};
+    for (const BackendConfig &backend : config.backends) {
+        keys.push_back(backend.ssl_key);
+    }
+    for (const std::string &key : keys) {
+        if (!key.empty()) {
+            (void)read_private_key(key); // the process that uses the key reports errors
+        }
+    }
+}
+
+// Not checked here: TLS keys for clients and servers, which are refused if too open, and pool_passwd, which is checked
+// when it is read.
+std::vector<std::string> exposed_secret_files(const Config &config) {
+    std::vector<std::string> open;
+    for (const auto &[name, path] : {std::pair{"rest_api_ssl_key", &config.rest_api_ssl_key},
+                                     {"wd_ssl_key", &config.wd_ssl_key},
+                                     {"rest_api_users_file", &config.rest_api_users_file},
+                                     {"rest_api_keys_file", &config.rest_api_keys_file}}) {
+        struct stat status {};
+        const bool named = !path->empty() && stat(path->c_str(), &status) == 0;
+        // A file that root owns may be readable by its group: that is how other accounts are given access.
+        const mode_t others = S_IRWXO | (status.st_uid == 0 ? S_IWGRP | S_IXGRP : S_IRWXG);
+        if (named && (status.st_mode & others) != 0) {
+            open.push_back(
+                fmt::format("{}: group or others have access to \"{}\": its mode should be 0600", name, *path));
+        }
+    }
+    return open;
+}
+
+Status read_ssl_passphrase(Config &config) {
+    if (config.ssl == ClientEncryption::off || config.ssl_passphrase_command.empty() || !is_encrypted(config.ssl_key)) {
+        return Ok{};
+    }
+    // The command inherits the terminal, so that it can prompt the user. %p is replaced by the prompt.
+    const Placeholder prompt{.text = "%p", .variable = "PGBALANCER_PROMPT", .value = "Enter PEM pass phrase:"};
+    const ShellCommand command{.text = expand_placeholders(config.ssl_passphrase_command, {&prompt, 1}).text,
+                               .environment = {{prompt.variable, prompt.value}}};
+    Pipe output;
+    Subprocess process;
+    const bool started = output.open() && process.start(command, {.output = output.write_end.get(), .detached = false});
+    FILE *printed = started ? fdopen(output.read_end.release(), "r") : nullptr;
+    if (printed == nullptr) {
+        return system_error("ssl_passphrase_command could not be run");
+    }
+    output.write_end.reset();
+    std::array<char, 1024> line{}; // the longest passphrase that OpenSSL accepts
+    const bool any = fgets(line.data(), line.size(), printed) != nullptr;
+    fclose(printed);
+    const int end = process.wait();
+    const std::string_view text(line.data());
+    if (any && end == 0) {
+        config.ssl_passphrase = text.substr(0, text.find_last_not_of("\r\n") + 1);
+    }
+    wipe(line.data(), line.size());
+    if (end != 0) {
+        return WIFEXITED(end) ? make_error("ssl_passphrase_command failed with exit code {}", WEXITSTATUS(end))
+                              : Error{"ssl_passphrase_command was terminated by a signal"};
+    }
+    return config.ssl_passphrase.empty() ? Status(Error{"ssl_passphrase_command printed no passphrase"}) : Ok{};
+}
+
+// ---- File descriptors ----
+
+Status raise_descriptor_limit(const Config &config) {
+    // A worker's other descriptors: spare sessions, listeners, log, control channel, epoll, connections that carry a
+    // cancel request to a server, and the other workers' inboxes.
+    const uint64_t others = kSessionMargin + 64 + static_cast<uint64_t>(config.num_init_children);
+    const uint64_t needed =
+        static_cast<uint64_t>(config.max_client_conn) + static_cast<uint64_t>(config.max_pool) + others;
+    rlimit limit{};
+    getrlimit(RLIMIT_NOFILE, &limit);
+    limit.rlim_cur = limit.rlim_max;
+    if (limit.rlim_max < needed) {
+        const rlimit raised{.rlim_cur = needed, .rlim_max = needed};
+        if (setrlimit(RLIMIT_NOFILE, &raised) == 0) {
+            return Ok{};
+        }
+        return make_error(
+            "a worker needs {} file descriptors (max_client_conn = {}, max_pool = {}, plus {}), but the limit is {}: "
+            "raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn",
+            needed, config.max_client_conn, config.max_pool, others, limit.rlim_max);
+    }
+    setrlimit(RLIMIT_NOFILE, &limit);
+    return Ok{};
+}
+
+// ---- The account ----
+
+Status become_owner_of(const std::string &owned, const Config &config) {
+    struct stat status {};
+    if (geteuid() != 0 || stat(owned.c_str(), &status) != 0 || status.st_uid == 0) {
+        return Ok{};
+    }
+    if (Status became = switch_user(status.st_uid, status.st_gid, false); !became) {
+        return became;
+    }
+    // A service manager starts pgbalancer as that account, without the right to read root's private keys.
+    drop_file_capabilities();
+    std::vector<std::string> paths{config.source_path}; // the other files are read by the check itself
+    if (config.use_watchdog && config.wd_ssl) {
+        paths.insert(paths.end(), {config.wd_ssl_cert, config.wd_ssl_key, config.wd_ssl_ca_cert});
+    }
+    for (const std::string &path : paths) {
+        if (access(path.c_str(), R_OK) != 0 && errno == EACCES) {
+            return make_error("the account that owns \"{}\" cannot read \"{}\"", owned, path);
+        }
+    }
+    return Ok{};
+}
+
+Status become_service_account(const Config &config, AccountPurpose purpose) {
+    if (config.pgbalancer_user.empty()) {
+        return purpose == AccountPurpose::check ? become_owner_of(config.work_dir, config) : Ok{};
+    }
+    const passwd *account = getpwnam(config.pgbalancer_user.c_str());
+    if (account == nullptr) {
+        return account_error(config, "there is no such account");
+    }
+    const bool serves = purpose == AccountPurpose::service;
+    if (account->pw_uid == geteuid()) {
+        return Ok{};
+    }
+    if (geteuid() != 0) {
+        return serves ? Status(account_error(config, "only root can start pgbalancer as another account")) : Ok{};
+    }
+    if (serves) {
+        const std::string pid_directory = std::filesystem::path(config.pid_file_name).parent_path();
+        for (const std::string &path : {config.work_dir, pid_directory}) {
+            if (Status made = make_directory_for(*account, path); !made) {
+                return made;
+            }
+        }
+        (void)raise_descriptor_limit(config); // a failure is reported by a later call
+    }
+    setenv("HOME", account->pw_dir, 1);
+    setenv("USER", account->pw_name, 1);
+    setenv("LOGNAME", account->pw_name, 1);
+    if (const Status became = switch_user(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {
+        return account_error(config, became.error().message);
+    }
+    load_private_keys(config);
+    const Status readable = check_files_readable(config);
+    return readable && serves ? check_work_dir(config) : readable;
+}
+
+// ---- Running the service ----
 
 namespace {
 
@@ -28,10 +251,10 @@ using namespace std::chrono_literals;
 
 // How long to wait for the children of a killed supervisor to finish their last turn and free the ports. They also
 // remove its files, so a busy port may be the only sign of that supervisor.
-constexpr auto kPredecessorPatience = 3000ms;
+constexpr auto kPredecessorWait = 3000ms;
 
-ServiceEnd refuse(const std::string &why) {
-    log_at(LogLevel::fatal, "%s", why.c_str());
+ServiceExit refuse_to_start(const std::string &why) {
+    log_at(LogLevel::fatal, "{}", why);
     return {.exit_code = kExitDoNotRestart, .failure = why};
 }
 
@@ -44,96 +267,89 @@ void hold_signals() {
     sigprocmask(SIG_SETMASK, &all, nullptr);
 }
 
-Status make_directory(const std::string &path) {
-    if (mkdir(path.c_str(), 0750) != 0 && errno != EEXIST) {
-        return Error{.message = "could not create work_dir \"" + path + "\": " + strerror(errno), .sqlstate = {}};
-    }
-    return Ok{};
-}
-
 SharedStateSizes sizes_for(const Config &config) {
     return {.workers = static_cast<uint32_t>(config.num_init_children),
             .max_pool = static_cast<uint32_t>(config.max_pool),
             .sessions_per_worker = static_cast<uint32_t>(config.max_client_conn) + kSessionMargin,
             .nodes = static_cast<uint32_t>(config.backends.size()),
-            .spare_nodes = static_cast<uint32_t>(config.backend_places - config.backends.size())};
+            .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size())};
 }
 
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
-    if (Status made = make_directory(config.work_dir); !made) {
-        return made;
+    if (mkdir(config.work_dir.c_str(), 0750) != 0 && errno != EEXIST) {
+        return system_error("could not create work_dir", config.work_dir);
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
-        return Error{.message = "could not open the log file \"" + log.file + "\": " + strerror(errno), .sqlstate = {}};
+        return system_error("could not open the log file", log.file);
     }
     for (const ConfigProblem &warning : warnings) {
-        log_at(LogLevel::warning, "%s", to_string(warning).c_str());
+        log_at(LogLevel::warning, "{}", to_string(warning));
     }
-    for (const std::string &open : open_secrets(config)) {
-        log_at(LogLevel::warning, "%s", open.c_str());
+    for (const std::string &open : exposed_secret_files(config)) {
+        log_at(LogLevel::warning, "{}", open);
     }
     if (config.enable_rest_api && !config.rest_api_auth && config.rest_api_local_changes == LocalChanges::anyone) {
         log_at(LogLevel::warning, "every account on this machine can stop and reconfigure pgbalancer through the REST "
                                   "API; to prevent this, set rest_api_local_changes = owner or rest_api_auth = on");
     }
     // Probe kernel TLS before giving up the network rights: with them, the probe makes the kernel load its TLS module.
-    if (const std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {
-        log_at(LogLevel::warning, "%s", obstacle.c_str());
+    if (const std::string obstacle = why_no_kernel_tls(config); !obstacle.empty()) {
+        log_at(LogLevel::warning, "{}", obstacle);
     }
     if (Status possible = check_virtual_address(config); !possible) {
         return possible;
     }
     if (!config.use_watchdog) {
-        give_up_network_rights();
+        drop_network_capabilities();
     }
     return raise_descriptor_limit(config);
 }
 
 } // namespace
 
-ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice) {
+ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice) {
     Config config = std::move(*load.config);
     if (const Status prepared = prepare_process(config, load.problems); !prepared) {
-        return refuse(prepared.error().message);
+        return refuse_to_start(prepared.error().message);
     }
     auto pid_file = LockFile::acquire(config.pid_file_name, 0644);
     if (!pid_file) {
-        return refuse(pid_file.error().message);
+        return refuse_to_start(pid_file.error().message);
     }
-    if (Status written = pid_file->write(std::to_string(getpid()) + "\n"); !written) {
-        return refuse(written.error().message);
+    if (Status written = pid_file->write(fmt::format("{}\n", getpid())); !written) {
+        return refuse_to_start(written.error().message);
     }
-    auto listeners = Listeners::open(config, kPredecessorPatience);
+    auto listeners = Listeners::open(config, kPredecessorWait);
     if (!listeners) {
-        return refuse(listeners.error().message);
+        return refuse_to_start(listeners.error().message);
     }
     auto control_socket = ControlSocket::open(config.work_dir);
     if (!control_socket) {
-        return refuse(control_socket.error().message);
+        return refuse_to_start(control_socket.error().message);
     }
-    auto rest_listeners = Listeners::open_rest_api(config, kPredecessorPatience);
+    auto rest_listeners = Listeners::open_rest_api(config, kPredecessorWait);
     if (!rest_listeners) {
-        return refuse(rest_listeners.error().message);
+        return refuse_to_start(rest_listeners.error().message);
     }
-    auto peer_listeners = Listeners::open_watchdog(config, kPredecessorPatience);
+    auto peer_listeners = Listeners::open_watchdog(config, kPredecessorWait);
     if (!peer_listeners) {
-        return refuse(peer_listeners.error().message);
+        return refuse_to_start(peer_listeners.error().message);
     }
     auto shared = SharedState::create(sizes_for(config));
     if (!shared) {
-        return refuse(shared.error().message);
+        return refuse_to_start(shared.error().message);
     }
     if (config.use_watchdog) {
         shared->watchdog().writes_until_us.store(0, std::memory_order_relaxed); // no writes until the peers are known
     }
     StatusFile status_file(StatusFile::path_in(config.work_dir));
-    std::vector<LeftFile> left_files = listeners->left_files();
-    for (LeftFile &left : rest_listeners->left_files()) {
-        left_files.push_back(std::move(left));
+    std::vector<LeftoverFile> leftover_files = listeners->leftover_files();
+    for (LeftoverFile &left : rest_listeners->leftover_files()) {
+        leftover_files.push_back(std::move(left));
     }
-    left_files.push_back({.lock = pid_file->path(), .companions = {status_file.path(), control_socket->path()}});
+    leftover_files.push_back({.lock = pid_file->path(), .companions = {status_file.path(), control_socket->path()}});
 
     Supervisor supervisor(std::move(config), {.shared = *shared,
                                               .listeners = *listeners,
@@ -144,7 +360,7 @@ ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice
                                               .status_file = status_file,
                                               .title = title,
                                               .notice = notice,
-                                              .left_files = std::move(left_files)});
+                                              .leftover_files = std::move(leftover_files)});
     const int exit_code = supervisor.run();
     return {.exit_code = exit_code, .failure = supervisor.failure()};
 }

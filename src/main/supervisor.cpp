@@ -2,30 +2,23 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "common/random.h"
-#include "common/timestamp.h"
-#include "common/words.h"
+#include "common/passwords.h"
+#include "common/text.h"
 #include "config.h"
-#include "config/overrides.h"
+#include "config/config_loader.h"
 #include "main/nodes/cluster_report.h"
-#include "main/process/service_manager.h"
-#include "main/reload.h"
+#include "main/process/daemon.h"
 
 #include <algorithm>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <fmt/core.h>
 #include <sys/wait.h>
 
 namespace pgbalancer {
 
 using namespace std::chrono_literals;
-
-namespace {
-
-constexpr auto kRememberDelay = 200ms;
-
-} // namespace
 
 Supervisor::Supervisor(Config config, Parts parts)
     : config_(std::move(config)), parts_(std::move(parts)), shared_(parts_.shared), watch_(shared_.heartbeats()),
@@ -38,20 +31,29 @@ Supervisor::Supervisor(Config config, Parts parts)
                    .watch = &watch_}),
       scheduler_(shared_, nodes_, operations_), requests_(loop_, shared_, nodes_, operations_, scheduler_, *this),
       address_({.loop = loop_, .shared = shared_, .title = parts_.title, .config = config_, .watch = &watch_}),
-      passwords_(loop_, parts_.title, watch_), leadership_(loop_, shared_),
+      passwords_(loop_, parts_.title, watch_),
       children_(
           {.workers = config_.num_init_children, .watchdog = config_.use_watchdog, .restapi = config_.enable_rest_api},
           *this),
       control_(loop_, parts_.control_socket, requests_, nodes_) {
     random_bytes(login_key_);
-    join_others();
+    if (config_.use_watchdog) {
+        watchdog_ = std::make_unique<WatchdogClient>(WatchdogClient::Parts{.loop = loop_,
+                                                                           .shared = shared_,
+                                                                           .config = config_,
+                                                                           .nodes = nodes_,
+                                                                           .operations = operations_,
+                                                                           .scheduler = scheduler_,
+                                                                           .requests = requests_,
+                                                                           .host = *this});
+    }
 }
 
 int Supervisor::run() {
     arm_signals();
     make_inboxes();
-    make_questions();
-    make_bells();
+    make_auth_channel();
+    make_wakeups();
     passwords_.serve(config_);
     address_.begin(); // first, so that the watchdog cannot wrongly report that this machine has no address
     for (const auto &child : children_.all()) {
@@ -59,29 +61,25 @@ int Supervisor::run() {
             spawn(*child);
         }
     }
-    want_authenticator();
-    Event event;
-    event.type = EventType::started;
+    start_authenticator_if_needed();
+    Event event = new_event(EventType::started);
     event.time_us = shared_.start_time_us();
     shared_.append_event(event);
-    if (!seat_) {
+    if (!watchdog_) {
         scheduler_.drop_missed(); // only without peers: another pgbalancer may have run them
     }
-    if (config_.use_watchdog) {
-        leadership_.begin();
-    }
     update_status();
-    look_at_nodes();
-    remember();
+    check_nodes();
+    save_state();
     on_tick();
     while (!finished_ && loop_.turn()) {
-        if (seat_) {
-            seat_->look();
+        if (watchdog_) {
+            watchdog_->after_turn();
         }
-        remember_soon();
+        save_soon();
         wake_workers();
     }
-    remember();
+    save_state();
     return exit_code_;
 }
 
@@ -125,146 +123,24 @@ void Supervisor::on_child_signal(int) {
         }
         watch_.remove(pid);
         reap(pid, status);
-        publish_silence();
+        publish_unresponsive();
     }
 }
-
-// ---- Operators' requests ----
 
 Status Supervisor::reopen_logs() {
     const bool reopened = log_reopen();
     const int error = errno;
     for (const auto &child : children_.all()) {
         if (child->running() && !child->link()->send(ControlType::reopen_logs)) {
-            log_at(LogLevel::warning, "could not ask %s to reopen its log", child->name().c_str());
+            log_at(LogLevel::warning, "could not ask {} to reopen its log", child->name());
         }
     }
     if (!reopened) {
         const std::string why = std::string("could not reopen the log file: ") + strerror(error);
-        log_at(LogLevel::error, "%s", why.c_str());
-        return Error{.message = why, .sqlstate = {}};
+        log_at(LogLevel::error, "{}", why);
+        return Error{why};
     }
     return Ok{};
-}
-
-Status Supervisor::reload(const std::string &changes) {
-    notify_reloading();
-    vacate_places();
-    auto reloaded = reload_configuration(config_, changes);
-    if (reloaded) {
-        for (const BackendConfig &backend : config_.backends) {
-            if (is_changed(changes, "backend_weight" + std::to_string(backend.id))) {
-                nodes_.forget_weight(backend.id);
-            }
-        }
-        if (seat_) {
-            seat_->on_changed(changes);
-        }
-        take_over(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
-    }
-    notify_ready("serving on " + parts_.listeners.description());
-    return reloaded ? Status(Ok{}) : Status(reloaded.error());
-}
-
-// Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
-void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
-    config_ = std::move(reloaded.config);
-    parts_.config_text = std::move(reloaded.text);
-    pending_ = std::move(reloaded.pending);
-    missing_.clear();
-    if (event) {
-        unusable_ = std::move(reloaded.unusable);
-    }
-    nodes_.configure(config_);
-    passwords_.serve(config_);
-    if (seat_) {
-        seat_->on_configured();
-    }
-    on_nodes_changed();
-    for (const auto &child : children_.all()) {
-        if (child->running()) {
-            const bool sent = child->link()->send(ControlType::reload, {}, reloaded.sealed.get());
-            child->reloads_awaited += sent ? 1 : 0;
-            child->outdated = !sent;
-        }
-    }
-    reloads_.push_back({.event = event, .changes = std::move(reloaded.changes)});
-    tell_of_reload();
-    give_another_chance();
-    want_authenticator();
-}
-
-// ---- Nodes ----
-
-// Marks the slots of removed nodes as reusable, once no process refers to them.
-void Supervisor::vacate_places() {
-    const bool heard = std::ranges::none_of(children_.all(), [](const auto &child) {
-        return child->reloads_awaited > 0 || (child->running() && child->outdated);
-    });
-    for (size_t i = 0; i < config_.backends.size() && heard && !operations_.running(); i++) {
-        BackendConfig &backend = config_.backends[i];
-        const int node = static_cast<int>(i);
-        backend.vacant = backend.removed && node != operations_.former_primary() && !shared_.is_connected(node);
-    }
-}
-
-void Supervisor::on_nodes_changed() {
-    update_status();
-    look_at_nodes();
-    remember();
-}
-
-// Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
-void Supervisor::remember_soon() {
-    const bool news = shared_.last_event() != remembered_event_ || nodes_.epoch() != remembered_epoch_ || new_standbys_;
-    if (news && !remember_timer_.pending()) {
-        remember_timer_.arm<&Supervisor::remember>(loop_, kRememberDelay, this);
-    }
-}
-
-void Supervisor::remember() {
-    remembered_event_ = shared_.last_event();
-    remembered_epoch_ = nodes_.epoch();
-    new_standbys_ = false;
-    state_.save(nodes_, shared_);
-}
-
-// Retries the writes to work_dir that have failed.
-void Supervisor::check_storage() {
-    state_.check(nodes_, shared_);
-    if (status_outdated_) {
-        update_status();
-    }
-    const bool fails = !shared_.storage_error().empty();
-    if (!std::exchange(storage_failed_, fails) || fails) {
-        return;
-    }
-    if (!config_.members.empty()) {
-        store_members(config_);
-    }
-    if (seat_) {
-        seat_->on_configured(); // agreed parameters that were refused here are tried again
-    }
-}
-
-// Runs the decisions about nodes, operations and schedules, and arms a timer for the next one that depends on time.
-void Supervisor::look_at_nodes() {
-    if (nodes_.look()) {
-        update_status();
-    }
-    auto operation = operations_.look();
-    if (const auto scheduled = scheduler_.look()) {
-        operation = std::min(operation.value_or(*scheduled), *scheduled);
-    }
-    node_timer_.disarm();
-    auto next = nodes_.next_look();
-    if (operation) {
-        next = std::min(next.value_or(*operation), *operation);
-    }
-    if (next) {
-        const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
-        node_timer_.arm<&Supervisor::look_at_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
-    }
 }
 
 // ---- Messages ----
@@ -282,12 +158,12 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         return true;
     case ControlType::reload_refused: on_reload_answer(child, false); return message.body.empty();
     case ControlType::drained:
-        log_at(LogLevel::info, "%s: the last session has ended", child.name().c_str());
+        log_at(LogLevel::info, "{}: the last session has ended", child.name());
         return message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
-    case ControlType::node_suspect: return pass_on_suspicion(message);
-    case ControlType::cancel: return child.kind == ChildKind::worker && pass_on_cancel(child, message);
-    case ControlType::cancel_done: return child.kind == ChildKind::worker && pass_on_cancel_done(message);
+    case ControlType::node_suspect: return forward_node_suspect(message);
+    case ControlType::cancel: return child.kind == ChildKind::worker && forward_cancel(child, message);
+    case ControlType::cancel_done: return child.kind == ChildKind::worker && forward_cancel_done(message);
     case ControlType::node_report: {
         const auto body = message.body_as<NodeBody>();
         if (child.kind != ChildKind::health || !body || body->node < 0 || body->node >= nodes_.size()) {
@@ -296,53 +172,39 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         if (nodes_.observe(body->node)) {
             update_status();
         }
-        if (nodes_.doubts_primary() && body->node != nodes_.primary()) {
+        if (nodes_.has_second_primary() && body->node != nodes_.primary()) {
             suspect(nodes_.primary());
         }
-        look_at_nodes();
+        check_nodes();
         return true;
     }
     case ControlType::sync_report: new_standbys_ = true; return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);
     case ControlType::request: return take_request(child, message);
-    case ControlType::shut_down:
-    case ControlType::reload:
-    case ControlType::reopen_logs:
-    case ControlType::look:
-    case ControlType::answer:
-    case ControlType::operation_report:
-    case ControlType::proceed:
-    case ControlType::session:
-    case ControlType::open_connection:
-    case ControlType::tls_client:
-    case ControlType::client:
-    case ControlType::in_force:
-    case ControlType::propose:
-    case ControlType::leave: return false;
     case ControlType::agreed:
     case ControlType::proposed:
-    case ControlType::ask_leader:
+    case ControlType::leader_request:
     case ControlType::leader_answer:
-    case ControlType::distant_cancel: return take_from_others(child, message);
+    case ControlType::remote_cancel: return handle_peer_message(child, message);
+    default: return false; // no child sends this type to the supervisor
     }
-    return false;
 }
 
 void Supervisor::on_ready(ChildRecord &child) {
     child.ready = true;
-    publish_silence();
+    publish_unresponsive();
     if (child.kind == ChildKind::worker && child.running()) {
         shared_.worker(child.index).state.store(static_cast<uint32_t>(WorkerState::serving), std::memory_order_release);
     }
-    if (child.kind == ChildKind::health && nodes_.end_first_look()) {
+    if (child.kind == ChildKind::health && nodes_.end_first_check()) {
         on_nodes_changed();
     }
     if (!service_ready_ && !stopping_ && children_.all_ready()) {
         service_ready_ = true;
-        const std::string where = "serving on " + parts_.listeners.description();
-        log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is %s with %d workers", where.c_str(),
+        const std::string where = fmt::format("serving on {}", parts_.listeners.description());
+        log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is {} with {} workers", where.c_str(),
                children_.worker_count());
-        parts_.notice.tell(0);
+        parts_.notice.report(0);
         notify_ready(where);
     }
     update_status();
@@ -358,26 +220,7 @@ bool Supervisor::take_request(ChildRecord &child, const ControlMessage &message)
     return true;
 }
 
-bool Supervisor::pass_on_suspicion(const ControlMessage &message) {
-    const auto body = message.body_as<NodeBody>();
-    if (!body || body->node < 0 || body->node >= nodes_.size()) {
-        return false;
-    }
-    suspect(body->node);
-    return true;
-}
-
-// Asks the health process to check the node at once.
-void Supervisor::suspect(int node) {
-    // If health is not running, skip the request: health checks every node when it restarts.
-    ChildRecord &health = children_.health();
-    if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
-        log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
-                                  "reading its control channel");
-    }
-}
-
-bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &message) {
+bool Supervisor::forward_cancel(const ChildRecord &from, const ControlMessage &message) {
     const auto body = message.body_as<CancelBody>();
     if (!body || body->worker >= static_cast<uint32_t>(children_.worker_count())) {
         return false;
@@ -389,13 +232,13 @@ bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &m
     if (owner.running() && generation == body->worker_generation &&
         !owner.link()->send_body(ControlType::cancel, *body)) {
         log_at(LogLevel::warning,
-               "a cancel request from %s for %s was dropped: that worker is not reading its control channel",
-               from.name().c_str(), owner.name().c_str());
+               "a cancel request from {} for {} was dropped: that worker is not reading its control channel",
+               from.name(), owner.name());
     }
     return true;
 }
 
-bool Supervisor::pass_on_cancel_done(const ControlMessage &message) {
+bool Supervisor::forward_cancel_done(const ControlMessage &message) {
     const auto body = message.body_as<CancelSender>();
     if (!body || body->worker >= static_cast<uint32_t>(children_.worker_count())) {
         return false;
@@ -405,38 +248,6 @@ bool Supervisor::pass_on_cancel_done(const ControlMessage &message) {
         (void)worker.link()->send_body(ControlType::cancel_done, *body); // if it is lost, the sender's wait times out
     }
     return true;
-}
-
-void Supervisor::on_reload_answer(ChildRecord &child, bool done) {
-    child.reloads_awaited -= child.reloads_awaited > 0 ? 1 : 0;
-    child.outdated = !done;
-    tell_of_reload();
-}
-
-// Reports the result of the pending reloads once every child has answered. A reload that any child refused has failed.
-void Supervisor::tell_of_reload() {
-    if (reloads_.empty() ||
-        std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; })) {
-        return;
-    }
-    const std::string outdated = this->outdated();
-    std::vector<Reload> reloads = std::exchange(reloads_, {});
-    std::erase_if(reloads, [](const Reload &reload) { return !reload.event; });
-    if (outdated.empty()) {
-        if (!reloads.empty()) {
-            log_at(LogLevel::notice, "configuration reloaded");
-        }
-        for (const Reload &reload : reloads) {
-            Event event;
-            event.type = *reload.event;
-            event.time_us = wall_now_us();
-            event.text.set(reload.changes.empty() ? config_.source_path : shortened(reload.changes, event.text.kMost));
-            shared_.append_event(event);
-        }
-    } else {
-        log_at(LogLevel::error, "reload: the previous configuration is still in use in %s", outdated.c_str());
-    }
-    requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
 }
 
 // Called once per turn. Wakes the workers if nodes or holds have changed. A sleeping worker would otherwise notice only
@@ -453,7 +264,7 @@ void Supervisor::wake_workers() {
     }
     for (const auto &child : children_.all()) {
         if (child->kind == ChildKind::worker && child->running()) {
-            (void)child->link()->send(ControlType::look); // if this fails, the worker has unread messages to wake it
+            (void)child->link()->send(ControlType::wake_up); // if this fails, the worker has unread messages to wake it
         }
     }
 }
@@ -462,20 +273,18 @@ void Supervisor::wake_workers() {
 
 void Supervisor::update_status() {
     const bool paused = (shared_.hold() & kHoldPause) != 0;
-    const std::string text = "since: " + utc_time(shared_.start_time_us()) + "\n" + "state: " +
-                             (stopping_        ? "shutting down"
-                              : paused         ? "paused: new transactions wait"
-                              : service_ready_ ? "serving"
-                                               : "starting") +
-                             "\n" + (shared_.in_maintenance() ? maintenance_text(shared_) + "\n" : std::string()) +
-                             "listening: " + parts_.listeners.description() + "\n" +
-                             "workers: " + std::to_string(children_.ready(ChildKind::worker)) + " of " +
-                             std::to_string(children_.worker_count()) + " ready\n" +
-                             "health: " + (children_.health().ready ? "ready" : "not ready") + "\n" +
-                             nodes_.description();
+    const char *state = stopping_        ? "shutting down"
+                        : paused         ? "paused: new transactions wait"
+                        : service_ready_ ? "serving"
+                                         : "starting";
+    const std::string text = fmt::format(
+        "since: {}\nstate: {}\n{}listening: {}\nworkers: {} of {} ready\nhealth: {}\n{}",
+        utc_time(shared_.start_time_us()), state, shared_.in_maintenance() ? maintenance_text(shared_) + "\n" : "",
+        parts_.listeners.description(), children_.ready(ChildKind::worker), children_.worker_count(),
+        children_.health().ready ? "ready" : "not ready", nodes_.description());
     const Status written = parts_.status_file.write(text);
     if (!std::exchange(status_outdated_, !written) && !written) {
-        log_at(LogLevel::warning, "%s", written.error().message.c_str());
+        log_at(LogLevel::warning, "{}", written.error().message);
     }
 }
 

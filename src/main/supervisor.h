@@ -8,24 +8,19 @@
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "main/address/virtual_address.h"
-#include "main/agreement/leadership_news.h"
-#include "main/cluster_seat.h"
+#include "main/cluster_operations.h"
+#include "main/control_socket.h"
 #include "main/nodes/node_table.h"
-#include "main/nodes/state_file.h"
-#include "main/operations/cluster_operations.h"
-#include "main/operations/scheduler.h"
+#include "main/nodes/stored_state.h"
+#include "main/process/child_policy.h"
 #include "main/process/child_process.h"
-#include "main/process/child_watch.h"
 #include "main/process/daemon.h"
-#include "main/process/inbox.h"
 #include "main/process/listeners.h"
-#include "main/process/password_desk.h"
-#include "main/process/spawn_policy.h"
-#include "main/process/status_file.h"
+#include "main/process/password_service.h"
 #include "main/process_table.h"
-#include "main/reload.h"
-#include "main/requests/control_socket.h"
-#include "main/requests/request_handler.h"
+#include "main/request_handler.h"
+#include "main/scheduler.h"
+#include "main/watchdog_client.h"
 #include "shm/shared_state.h"
 
 #include <array>
@@ -37,7 +32,9 @@
 
 namespace pgbalancer {
 
-class Supervisor final : private ProcessObserver, private RequestHandler::Service, private ClusterSeat::Host {
+struct ReloadResult;
+
+class Supervisor final : private RequestHandler::Service, private WatchdogClient::Host {
   public:
     // The referenced parts must outlive the supervisor.
     struct Parts {
@@ -50,12 +47,12 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
         StatusFile &status_file;
         ProcessTitle &title;
         StartNotice &notice;
-        std::vector<LeftFile> left_files;
+        std::vector<LeftoverFile> leftover_files;
     };
 
     Supervisor(Config config, Parts parts);
 
-    // Serves until told to stop and every child has gone. Returns the exit code.
+    // Runs until a shutdown is complete and every child has exited. Returns the exit code.
     int run();
     // Returns why the supervisor stopped by itself, or an empty string if it was told to stop.
     const std::string &failure() const { return failure_; }
@@ -70,12 +67,12 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
 
     // Children
     void make_inboxes();
-    void make_bells();
-    void make_questions();
-    void want_authenticator();
+    void make_wakeups();
+    void make_auth_channel();
+    void start_authenticator_if_needed();
     Inbox *inbox_of(const ChildRecord &child);
     void spawn(ChildRecord &child);
-    // supervisor_roles.cpp
+    // The kinds of children
     ChildSpec role_of(const ChildRecord &child, UniqueFd &control);
     ChildSpec worker_role(const ChildRecord &child, UniqueFd &control);
     ChildSpec restapi_role(UniqueFd &control);
@@ -84,48 +81,48 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void reap(pid_t pid, int wait_status);
     void on_child_ended(ChildRecord &child, int wait_status);
     void replace(ChildRecord &child, const SpawnDecision &decision);
-    void give_another_chance();
+    void restart_abandoned();
     void kill_child(const ChildRecord &child);
     void on_tick();
-    void publish_silence();
-    void on_child_message(ChildRecord &child, ControlMessage message) override;
-    void on_child_lost(ChildRecord &child, const Error &why) override;
-    void on_child_timer(ChildRecord &child) override;
+    void publish_unresponsive();
+    friend class ChildRecord; // calls the next three, which must not destroy the record or its link
+    void on_child_message(ChildRecord &child, ControlMessage message);
+    void on_child_lost(ChildRecord &child, const Error &why);
+    void on_child_timer(ChildRecord &child);
 
     // Messages
     bool handle(ChildRecord &child, ControlMessage &message);
     void on_ready(ChildRecord &child);
     bool take_request(ChildRecord &child, const ControlMessage &message);
-    bool pass_on_suspicion(const ControlMessage &message);
+    bool forward_node_suspect(const ControlMessage &message);
     void suspect(int node);
-    bool pass_on_cancel(const ChildRecord &from, const ControlMessage &message);
-    bool pass_on_cancel_done(const ControlMessage &message);
+    bool forward_cancel(const ChildRecord &from, const ControlMessage &message);
+    bool forward_cancel_done(const ControlMessage &message);
     void on_reload_answer(ChildRecord &child, bool done);
-    void tell_of_reload();
-    void vacate_places();
+    void report_reload();
+    void free_node_slots();
     bool take_members(const ControlMessage &message);
+    static void store_members(const Config &config);
     void wake_workers();
 
-    // With other pgbalancers (supervisor_peers.cpp)
-    void join_others();
-    bool take_from_others(const ChildRecord &child, ControlMessage &message);
-    void cancel_for_others(const DistantCancelBody &request);
-    bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
-    Status change_parameters(const std::string &changes) override { return reload(changes); }
+    // With other pgbalancers
+    bool handle_peer_message(const ChildRecord &child, ControlMessage &message);
+    void cancel_for_peer(const RemoteCancelBody &request);
+    bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) override;
     bool is_reloading() const override;
     std::string outdated() const override;
 
     // Nodes
-    void look_at_nodes() override;
-    void remember_soon();
-    void remember();
+    void check_nodes() override;
+    void save_soon();
+    void save_state();
     void check_storage();
     void on_nodes_changed() override;
 
     // Operators' requests
     void stop(ShutDownMode mode) override { begin_shutdown(mode); }
     Status reload(const std::string &changes) override;
-    void take_over(Reloaded reloaded, std::optional<EventType> event);
+    void apply_configuration(ReloadResult reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
 
@@ -133,9 +130,9 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void stop_service(int exit_code, const std::string &why);
     void begin_shutdown(ShutDownMode mode);
     void continue_shutdown();
-    void tell_workers(ShutDownMode mode);
-    void tell_others(ShutDownMode mode);
-    void tell(ChildRecord &child, ShutDownMode mode);
+    void stop_workers(ShutDownMode mode);
+    void stop_others(ShutDownMode mode);
+    void send_shutdown(ChildRecord &child, ShutDownMode mode);
 
     void update_status();
 
@@ -144,25 +141,24 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     Parts parts_;
     SharedState &shared_;
     std::array<unsigned char, 32> login_key_{}; // see WorkerContext
-    std::vector<UniqueFd> bells_;    // eventfds, with use_watchdog: the watchdog's first, then one per worker
-    std::deque<Inbox> inboxes_;      // one per worker; empty if there is only one worker
-    ControlChannel::Pair questions_; // login requests: workers use supervisor_end, the authenticator child_end
+    std::vector<UniqueFd> wakeups_;     // eventfds, with use_watchdog: the watchdog's first, then one per worker
+    std::deque<Inbox> inboxes_;         // one per worker; empty if there is only one worker
+    ControlChannel::Pair auth_channel_; // login requests: workers use supervisor_end, the authenticator child_end
     ChildWatch watch_;
     StateFile state_;
     NodeTable nodes_;
     ClusterOperations operations_;
     Scheduler scheduler_;
     RequestHandler requests_;
-    std::unique_ptr<ClusterSeat> seat_; // null without use_watchdog
+    std::unique_ptr<WatchdogClient> watchdog_; // null without use_watchdog
     VirtualAddress address_;
-    PasswordDesk passwords_;
-    LeadershipNews leadership_;
+    PasswordService passwords_;
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
     TimerEvent tick_;
     TimerEvent shutdown_timer_;
-    TimerEvent remember_timer_;
+    TimerEvent save_timer_;
     TimerEvent node_timer_; // fires when a decision about nodes is due
 
     bool service_ready_ = false;
@@ -170,18 +166,18 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     bool status_outdated_ = false; // the status file could not be written
     std::optional<ShutDownMode> stopping_;
     bool left_ = false; // the watchdog has been told to leave the other pgbalancers
-    bool others_told_ = false;
+    bool others_stopping_ = false;
     std::chrono::nanoseconds shutdown_phase_began_{0};
     struct Reload {
         std::optional<EventType> event; // for the history; nullopt if backend_discovery caused the reload
         std::string changes;
     };
     std::vector<Reload> reloads_; // reloads that some process has not answered yet
-    std::string missing_;         // see RequestHandler::ReloadGaps
+    std::string missing_;         // see RequestHandler::ReloadProblems
     std::string unusable_;        // for this field and the next, see Reloaded
     std::vector<std::string> pending_;
-    uint64_t remembered_event_ = 0;
-    uint64_t remembered_epoch_ = 0;
+    uint64_t saved_event_ = 0;
+    uint64_t saved_epoch_ = 0;
     bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
     uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;

@@ -2,41 +2,32 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
-#include "common/heartbeat.h"
 #include "common/log.h"
 #include "config/config_loader.h"
-#include "config/log_options.h"
-#include "main/control_channel.h"
-#include "main/handed_configuration.h"
-#include "restapi/core/api.h"
-#include "restapi/core/face_ports.h"
-#include "restapi/helios/helios_face.h"
-#include "restapi/native/native_face.h"
-#include "restapi/patroni/patroni_face.h"
-#include "server/environment.h"
+#include "ipc/control_loop.h"
+#include "pgclient/connection.h"
+#include "restapi/core/api_server.h"
+#include "restapi/patroni/patroni_api.h"
 
 #include <algorithm>
 #include <csignal>
 #include <iterator>
-#include <optional>
 #include <span>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int kExitOrdered = 0;
-constexpr int kExitRestart = 1;
-constexpr std::chrono::milliseconds kLastAnswers{1000};
+constexpr std::chrono::milliseconds kFlushTimeout{1000};
 constexpr std::chrono::milliseconds kPortsPeriod{1000};
-constexpr std::chrono::milliseconds kFirstRetry{1000};
-constexpr std::chrono::milliseconds kLongestRetry{60000};
+constexpr std::chrono::milliseconds kFirstRetryDelay{1000};
+constexpr std::chrono::milliseconds kMaxRetryDelay{60000};
 
-class RestApi {
+class RestApi final : private ControlLoop {
   public:
     explicit RestApi(RestApiContext context)
-        : config_(std::move(context.config)), control_(std::move(context.control)),
-          api_(loop_, *context.shared, control_, config_, native_face()) {
+        : ControlLoop(context.config.source_path), config_(std::move(context.config)),
+          control_(std::move(context.control)), api_(loop_, *context.shared, control_, config_, native_api()) {
         for (const int listener : context.listeners) {
             api_.listen(listener);
         }
@@ -48,18 +39,13 @@ class RestApi {
     int run() {
         configure();
         ports_timer_.arm<&RestApi::open_ports>(loop_, kPortsPeriod, this, true);
-        control_event_.arm<&RestApi::on_control>(loop_, control_.fd(), EV_READ, this);
         if (!control_.send(ControlType::ready)) {
             return kExitRestart;
         }
-        HeartbeatTimer heart(loop_);
-        while (!exit_code_ && loop_.turn()) {
-            api_.server().reap();
+        if (run_loop(loop_, control_) == kExitNormal) {
+            flush_responses();
         }
-        if (exit_code_ == kExitOrdered) {
-            send_last_answers();
-        }
-        return exit_code_.value_or(kExitRestart);
+        return exit_code();
     }
 
   private:
@@ -67,8 +53,8 @@ class RestApi {
     void configure() {
         const std::vector<std::string> problems = api_.configure(config_);
         for (const std::string &problem : problems) {
-            log_at(LogLevel::error, "%s; the REST API keeps the file's previous contents, if it had loaded any",
-                   problem.c_str());
+            log_at(LogLevel::error, "{}; the REST API keeps the file's previous contents, if it had loaded any",
+                   problem);
         }
         open_ports();
         if (problems.empty()) {
@@ -76,70 +62,44 @@ class RestApi {
             return;
         }
         retry_timer_.arm<&RestApi::configure>(loop_, retry_delay_, this);
-        retry_delay_ = std::min(2 * retry_delay_, kLongestRetry);
+        retry_delay_ = std::min(2 * retry_delay_, kMaxRetryDelay);
     }
 
     void open_ports() {
-        std::vector<FacePorts::Wanted> ports;
+        std::vector<ApiPort> ports;
         if (config_.rest_api_helios_port != 0) {
-            ports.push_back({.port = static_cast<uint16_t>(config_.rest_api_helios_port), .face = &helios_face()});
+            ports.push_back({.port = static_cast<uint16_t>(config_.rest_api_helios_port), .definition = &helios_api()});
         }
         std::ranges::copy(patroni_ports(api_), std::back_inserter(ports));
-        ports_.want(config_.rest_api_hostname, ports);
-        api_.set_gap(ports_.problem());
+        api_.set_ports(ports);
     }
 
     // Sends pending responses before the process exits, above all the response to the stop request.
-    void send_last_answers() {
-        const auto deadline = monotonic_now() + kLastAnswers;
-        while (api_.server().has_unsent() && monotonic_now() < deadline && loop_.turn()) {
-            api_.server().reap();
+    void flush_responses() {
+        const auto deadline = monotonic_now() + kFlushTimeout;
+        while (api_.http().has_unsent() && monotonic_now() < deadline && loop_.turn()) {
+            api_.http().reap();
         }
     }
 
-    void on_control(short) {
-        while (!exit_code_) {
-            auto received = control_.receive();
-            if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
-                exit_code_ = kExitRestart;
-            } else if (!*received) {
-                return;
-            } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type %d from the supervisor",
-                       static_cast<int>((*received)->type));
-                exit_code_ = kExitRestart;
-            }
-        }
+    void after_turn() override { api_.http().reap(); }
+
+    bool on_message(const ControlMessage &message) override {
+        return message.type == ControlType::answer && api_.requests().on_answer(message);
     }
 
-    bool handle(const ControlMessage &message) {
-        switch (message.type) {
-        case ControlType::shut_down: exit_code_ = kExitOrdered; return message.body_as<ShutDownBody>().has_value();
-        case ControlType::reload: reload(message.fd); return message.body.empty();
-        case ControlType::answer: return api_.requests().on_answer(message);
-        case ControlType::reopen_logs:
-            if (!log_reopen()) {
-                log_at(LogLevel::error, "could not reopen the log file");
-            }
-            return message.body.empty();
-        default: return false;
-        }
+    void log_invalid_message(ControlType type) const override {
+        log_at(LogLevel::error, "unexpected control message of type {} from the supervisor", static_cast<int>(type));
     }
 
-    void reload(const UniqueFd &fd) {
-        auto load = receive_configuration(fd, config_.source_path, control_);
-        if (!load) {
-            return;
-        }
-        config_ = reloadable_part(config_, *load->config);
-        api_.set_config_file(std::move(*load));
-        if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: could not open the log file");
-        }
-        retry_delay_ = kFirstRetry;
+    void on_reload(ConfigLoad load) override {
+        config_ = config_after_reload(config_, *load.config);
+        api_.set_config_file(std::move(load));
+        reconfigure_log(config_);
+        retry_delay_ = kFirstRetryDelay;
         configure();
-        if (!control_.send(ControlType::reload_done, std::as_bytes(std::span(api_.gap())))) {
+        const std::string unapplied = api_.port_error();
+        if (!control_.send(ControlType::reload_done, std::as_bytes(std::span(unapplied)))) {
             log_at(LogLevel::warning, "reload: could not report completion to the supervisor");
         }
     }
@@ -147,13 +107,10 @@ class RestApi {
     Config config_;
     EventLoop loop_;
     ControlChannel control_;
-    IoEvent control_event_;
-    Api api_;
-    FacePorts ports_{api_};
+    ApiServer api_;
     TimerEvent ports_timer_;
     TimerEvent retry_timer_;
-    std::chrono::milliseconds retry_delay_ = kFirstRetry;
-    std::optional<int> exit_code_;
+    std::chrono::milliseconds retry_delay_ = kFirstRetryDelay;
 };
 
 } // namespace
@@ -171,7 +128,7 @@ std::vector<std::string> check_rest_api_files(const Config &config) {
 
 int run_restapi(RestApiContext context) {
     signal(SIGPIPE, SIG_IGN);
-    (void)forget_libpq_environment();
+    (void)clear_libpq_environment();
     return RestApi(std::move(context)).run();
 }
 

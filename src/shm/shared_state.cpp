@@ -1,13 +1,16 @@
 #include "shm/shared_state.h"
 
 #include "common/clock.h"
-#include "common/random.h"
+#include "common/passwords.h"
+#include "shm/primitives.h"
 
 #include <algorithm>
 #include <boost/interprocess/anonymous_shared_memory.hpp>
 #include <boost/interprocess/exceptions.hpp>
 #include <boost/interprocess/sync/scoped_lock.hpp>
+#include <cerrno>
 #include <chrono>
+#include <cstdlib>
 #include <iterator>
 #include <limits>
 #include <memory>
@@ -66,18 +69,18 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         char *base = static_cast<char *>(state.region_.get_address());
         const uint64_t workers = sizes.workers;
         construct<SegmentShm>(base, 0, 1);
-        construct<NodeShm>(base, layout.nodes, sizes.node_places());
+        construct<NodeShm>(base, layout.nodes, sizes.node_capacity());
         construct<WorkerShm>(base, layout.workers, workers);
-        construct<NodeCountersShm>(base, layout.node_counters, workers * sizes.node_places());
+        construct<NodeCountersShm>(base, layout.node_counters, workers * sizes.node_capacity());
         construct<ConnectionSlotShm>(base, layout.connections, workers * sizes.max_pool);
         construct<std::atomic<uint64_t>>(base, layout.cancel_keys, workers * SegmentLayout::cancel_row(sizes));
         construct<LimitKeyShm>(base, layout.limit_keys, sizes.limit_slots());
-        construct<ClientPlacesShm>(base, layout.client_places, workers * sizes.limit_slots());
-        construct<ClientsAtDoorShm>(base, layout.clients_at_door, workers);
+        construct<ClientCountShm>(base, layout.client_counts, workers * sizes.limit_slots());
+        construct<ClientsLoggingInShm>(base, layout.clients_logging_in, workers);
         construct<FailedLoginsShm>(base, layout.failed_logins, 1);
         construct<OperationRingShm>(base, layout.operations, 1);
         construct<EventRingShm>(base, layout.events, 1);
-        construct<ScheduleShm>(base, layout.schedules, SegmentLayout::schedule_places(sizes));
+        construct<ScheduleShm>(base, layout.schedules, SegmentLayout::schedule_entries(sizes));
         construct<RoleMembersShm>(base, layout.role_members, 1);
         construct<TerminationsShm>(base, layout.terminations, 1);
         construct<HeartbeatShm>(base, layout.heartbeats, sizes.children());
@@ -88,9 +91,7 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         state.segment().node_count.store(sizes.nodes, std::memory_order_relaxed);
         return state;
     } catch (const boost::interprocess::interprocess_exception &e) {
-        return Error{.message =
-                         "could not map " + std::to_string(layout.total) + " bytes of shared memory: " + e.what(),
-                     .sqlstate = {}};
+        return make_error("could not map {} bytes of shared memory: {}", layout.total, e.what());
     }
 }
 
@@ -114,7 +115,7 @@ void SharedState::publish_nodes(std::span<const NodeSnapshot> nodes, int primary
 
 std::vector<Schedule> SharedState::schedules() const {
     std::vector<Schedule> schedules;
-    for (uint32_t place = 0; place < SegmentLayout::schedule_places(sizes_); place++) {
+    for (uint32_t place = 0; place < SegmentLayout::schedule_entries(sizes_); place++) {
         Schedule schedule;
         if (table<ScheduleShm>(layout_.schedules)[place].read(schedule) && schedule.id != 0) {
             schedules.push_back(schedule);
@@ -123,10 +124,6 @@ std::vector<Schedule> SharedState::schedules() const {
     std::ranges::stable_sort(schedules, {}, &Schedule::at_us);
     return schedules;
 }
-
-void SharedState::publish_schedule(const Schedule &schedule) { schedule_place(schedule).write(schedule); }
-
-void SharedState::withdraw_schedule(const Schedule &schedule) { schedule_place(schedule).write({}); }
 
 SharedState::Leases SharedState::leases(int node) const {
     Leases leases;
@@ -157,7 +154,7 @@ bool SharedState::is_connected(int node) const {
     return false;
 }
 
-void SharedState::vacate_node(int index) {
+void SharedState::free_node_index(int index) {
     NodeShm &place = node(index);
     place.detaches.store(0, std::memory_order_relaxed);
     place.attaches.store(0, std::memory_order_relaxed);
@@ -197,29 +194,21 @@ void SharedState::note_server_reload() {
 }
 
 uint64_t SharedState::answers(int node) const {
-    uint64_t total = 0;
+    uint64_t sum = 0;
     for (int i = 0; i < worker_count(); i++) {
         for (const CounterShm &count : node_counters(i, node).durations.counts) {
-            total += count.load(std::memory_order_relaxed);
+            sum += count.load(std::memory_order_relaxed);
         }
     }
-    return total;
+    return sum;
 }
 
-uint64_t SharedState::logging_in_total() const {
-    uint64_t total = 0;
+uint64_t SharedState::total(CounterShm WorkerCountersShm::*counter) const {
+    uint64_t sum = 0;
     for (int i = 0; i < worker_count(); i++) {
-        total += worker(i).counters.logging_in.load(std::memory_order_relaxed);
+        sum += (worker(i).counters.*counter).load(std::memory_order_relaxed);
     }
-    return total;
-}
-
-uint64_t SharedState::clients_total() const {
-    uint64_t total = 0;
-    for (int i = 0; i < worker_count(); i++) {
-        total += worker(i).counters.clients.load(std::memory_order_relaxed);
-    }
-    return total;
+    return sum;
 }
 
 uint32_t SharedState::begin_worker(int index) {
@@ -258,12 +247,12 @@ void SharedState::clear_worker(int index) {
     slot.workload.lacks_descriptors.store(0, std::memory_order_relaxed);
     // The dead worker's client and server connections are gone, so count them as closed.
     bump(slot.counters.disconnections, slot.counters.sockets.load(std::memory_order_relaxed));
-    for (int node = 0; node < node_places(); node++) {
+    for (int node = 0; node < node_capacity(); node++) {
         NodeCountersShm &counters = node_counters(index, node);
         counters.closings.store(counters.openings.load(std::memory_order_relaxed), std::memory_order_relaxed);
         counters.waiting.store(0, std::memory_order_relaxed);
     }
-    for (std::atomic<uint32_t> &clients : clients_at_door(index)) {
+    for (std::atomic<uint32_t> &clients : clients_logging_in(index)) {
         clients.store(0, std::memory_order_relaxed);
     }
     for (CounterShm WorkerCountersShm::*gauge : kWorkerGauges) {
@@ -324,7 +313,7 @@ int SharedState::slot_for(uint64_t key) const {
         if (found == key) {
             return slot;
         }
-        if (vacant == kTooManyNames && places_taken(slot) == 0) {
+        if (vacant == kTooManyNames && clients_in_slot(slot) == 0) {
             vacant = slot;
         }
         if (found == 0) {
@@ -338,68 +327,68 @@ int SharedState::slot_for(uint64_t key) const {
 }
 
 // Needs the lock. Returns the calling worker's count for the slot, after clearing any counts left by its predecessor.
-std::atomic<uint32_t> &SharedState::own_places(int worker_index, int slot) const {
+std::atomic<uint32_t> &SharedState::own_count(int worker_index, int slot) const {
     WorkerShm &owner = worker(worker_index);
-    const std::span<ClientPlacesShm> places = client_places(worker_index);
+    const std::span<ClientCountShm> places = client_counts(worker_index);
     const uint32_t generation = owner.generation.load(std::memory_order_relaxed);
-    if (owner.places_generation.load(std::memory_order_relaxed) != generation) {
-        for (ClientPlacesShm &taken : places) {
+    if (owner.counts_generation.load(std::memory_order_relaxed) != generation) {
+        for (ClientCountShm &taken : places) {
             taken.store(0, std::memory_order_relaxed);
         }
-        owner.places_generation.store(generation, std::memory_order_release);
+        owner.counts_generation.store(generation, std::memory_order_release);
     }
     return places[static_cast<size_t>(slot)];
 }
 
-uint32_t SharedState::places_taken(int slot) const {
+uint32_t SharedState::clients_in_slot(int slot) const {
     uint32_t total = 0;
     for (int i = 0; i < worker_count(); i++) {
         const WorkerShm &owner = worker(i);
         if (owner.state.load(std::memory_order_acquire) != static_cast<uint32_t>(WorkerState::empty) &&
-            owner.places_generation.load(std::memory_order_acquire) ==
+            owner.counts_generation.load(std::memory_order_acquire) ==
                 owner.generation.load(std::memory_order_relaxed)) {
-            total += client_places(i)[static_cast<size_t>(slot)].load(std::memory_order_relaxed);
+            total += client_counts(i)[static_cast<size_t>(slot)].load(std::memory_order_relaxed);
         }
     }
     return total;
 }
 
 // The caller must hold the lock.
-bool SharedState::add_place(int worker_index, int slot, uint32_t limit) const {
-    std::atomic<uint32_t> &own = own_places(worker_index, slot);
-    if (places_taken(slot) >= limit) {
+bool SharedState::count_client(int worker_index, int slot, uint32_t limit) const {
+    std::atomic<uint32_t> &own = own_count(worker_index, slot);
+    if (clients_in_slot(slot) >= limit) {
         return false;
     }
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
     return true;
 }
 
-bool SharedState::take_place(int worker_index, int slot, uint32_t limit) const {
+bool SharedState::admit_to_slot(int worker_index, int slot, uint32_t limit) const {
     const Lock lock(segment().mutex);
-    return add_place(worker_index, slot, limit);
+    return count_client(worker_index, slot, limit);
 }
 
-int SharedState::take_named_place(int worker_index, LimitKind kind, std::string_view name, uint32_t limit) const {
+int SharedState::admit_by_name(int worker_index, LimitKind kind, std::string_view name, uint32_t limit) const {
     const uint64_t key = limit_key(segment(), kind, name);
     const Lock lock(segment().mutex);
     const int slot = slot_for(key);
-    return slot == kTooManyNames || add_place(worker_index, slot, limit) ? slot : kLimitReached;
+    return slot == kTooManyNames || count_client(worker_index, slot, limit) ? slot : kLimitReached;
 }
 
-void SharedState::give_place_back(int worker_index, int slot) const {
+void SharedState::release_from_slot(int worker_index, int slot) const {
     const Lock lock(segment().mutex);
-    std::atomic<uint32_t> &own = own_places(worker_index, slot);
+    std::atomic<uint32_t> &own = own_count(worker_index, slot);
     own.store(own.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
 }
 
-void SharedState::move_place(int slot, int from, uint32_t from_generation, int to) const {
+void SharedState::move_slot_count(int slot, int from, uint32_t from_generation, int to) const {
     const Lock lock(segment().mutex);
     // If the generation differs, the old worker has died and its counts have already been cleared.
-    if (worker(from).places_generation.load(std::memory_order_relaxed) == from_generation) {
-        std::atomic<uint32_t> &taken = client_places(from)[static_cast<size_t>(slot)];
+    if (worker(from).counts_generation.load(std::memory_order_relaxed) == from_generation) {
+        std::atomic<uint32_t> &taken = client_counts(from)[static_cast<size_t>(slot)];
         taken.store(taken.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
-    std::atomic<uint32_t> &own = own_places(to, slot);
+    std::atomic<uint32_t> &own = own_count(to, slot);
     // If this worker is killed between the two stores, the client dies with it, so the count is still correct.
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_release);
 }
@@ -518,7 +507,7 @@ std::vector<SharedState::Renewed> SharedState::renewed(uint64_t since, uint64_t 
     // If the oldest wanted entry has been overwritten, or is being overwritten, renew everything.
     std::atomic_thread_fence(std::memory_order_acquire);
     if (renewals() - since >= kRenewals) {
-        return {{.why = Renewal::role, .whose = kEverybody, .time_us = monotonic_now_us()}};
+        return {{.why = Renewal::role, .whose = kAllNames, .time_us = monotonic_now_us()}};
     }
     return all;
 }
@@ -526,7 +515,7 @@ std::vector<SharedState::Renewed> SharedState::renewed(uint64_t since, uint64_t 
 int64_t SharedState::defaults_changed_us(std::string_view role, std::string_view database) const {
     const uint64_t until = renewals();
     const uint64_t since = until < kRenewals / 2 ? 0 : until - kRenewals / 2; // half the ring: safe from overwriting
-    const uint64_t keys[] = {kEverybody, name_key(role), name_key(database)};
+    const uint64_t keys[] = {kAllNames, name_key(role), name_key(database)};
     int64_t latest_us = 0;
     for (const Renewed &renewed : renewed(since, until)) {
         // An older renewal may have affected these names, so the oldest one that was read always counts.
@@ -537,6 +526,91 @@ int64_t SharedState::defaults_changed_us(std::string_view role, std::string_view
         }
     }
     return latest_us;
+}
+
+// ---- Clients of all workers ----
+
+// Visits every logged-in client, except those that are being handed over between workers.
+template <class Visit> void SharedState::for_each_client(Visit visit) const {
+    for (int i = 0; i < worker_count(); i++) {
+        const uint32_t used =
+            std::min(worker(i).sessions_high_water.load(std::memory_order_acquire), sizes_.sessions_per_worker);
+        const std::atomic<uint64_t> *keys = cancel_keys(i);
+        for (uint32_t session = 0; session < used; session++) {
+            const uint64_t key = keys[session].load(std::memory_order_acquire);
+            const ClientShm &entry = client(i, session);
+            ClientInfo info;
+            // The key is read twice: another client may take the slot in between.
+            if (key != 0 && entry.info.read(info) && keys[session].load(std::memory_order_acquire) == key) {
+                visit(FoundClient{.cancel_key = key, .info = info}, entry.active_us.load(std::memory_order_relaxed));
+            }
+        }
+    }
+}
+
+std::optional<SharedState::FoundClient> SharedState::find_client(uint32_t pid) const {
+    std::optional<FoundClient> found;
+    bool several = false;
+    for_each_client([&](const FoundClient &client, int64_t) {
+        if (client.cancel_key >> 32 == pid) {
+            several = several || (found && found->cancel_key != client.cancel_key);
+            found = client;
+        }
+    });
+    return several ? std::nullopt : found;
+}
+
+uint32_t SharedState::count_clients(std::string_view database, uint64_t own_key) const {
+    const uint64_t wanted = name_key(database);
+    const int64_t terminated_us = termination_us(database).load(std::memory_order_relaxed);
+    uint32_t count = 0;
+    for_each_client([&](const FoundClient &client, int64_t active_us) {
+        count += client.info.database == wanted && client.cancel_key != own_key && active_us > terminated_us ? 1 : 0;
+    });
+    return count;
+}
+
+std::vector<uint64_t> SharedState::cancel_keys_in(std::string_view database) const {
+    const uint64_t wanted = name_key(database);
+    std::vector<uint64_t> keys;
+    for_each_client([&](const FoundClient &client, int64_t) {
+        if (client.info.database == wanted) {
+            keys.push_back(client.cancel_key);
+        }
+    });
+    return keys;
+}
+
+void SharedState::note_termination(std::string_view database) const {
+    termination_us(database).store(monotonic_now_us(), std::memory_order_relaxed);
+}
+
+std::atomic<int64_t> &SharedState::termination_us(std::string_view database) const {
+    TerminationsShm &times = *table<TerminationsShm>(layout_.terminations);
+    return times[name_key(database) % times.size()];
+}
+
+// ---- The mutex ----
+
+RobustMutexShm::RobustMutexShm() {
+    pthread_mutexattr_t attributes;
+    if (pthread_mutexattr_init(&attributes) != 0 ||
+        pthread_mutexattr_setpshared(&attributes, PTHREAD_PROCESS_SHARED) != 0 ||
+        pthread_mutexattr_setrobust(&attributes, PTHREAD_MUTEX_ROBUST) != 0 ||
+        pthread_mutex_init(&mutex_, &attributes) != 0) {
+        abort(); // cannot happen: Linux supports all these attributes
+    }
+    pthread_mutexattr_destroy(&attributes);
+}
+
+void RobustMutexShm::check_locked(int outcome) {
+    // The previous holder was killed. Unless it is marked consistent, the mutex becomes unusable after the next unlock.
+    if (outcome == EOWNERDEAD) {
+        outcome = pthread_mutex_consistent(&mutex_);
+    }
+    if (outcome != 0) {
+        abort();
+    }
 }
 
 } // namespace pgbalancer

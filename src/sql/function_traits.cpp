@@ -1,7 +1,8 @@
-#include "sql/function_traits.h"
+// function_traits.cpp: decides what a user's function does by itself, from its declaration and its text. Pure.
+#include "sql/catalog_graph.h"
 
-#include "common/words.h"
-#include "sql/word_classifier.h"
+#include "common/text.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <cctype>
@@ -15,65 +16,69 @@ namespace {
 
 // The C functions of these extensions leave no state in the session. Except for dblink and postgis_topology, they use
 // only tables that the statement names.
-constexpr std::string_view kKnownExtensions[] = {"adminpack",
-                                                 "amcheck",
-                                                 "bloom",
-                                                 "btree_gin",
-                                                 "btree_gist",
-                                                 "citext",
-                                                 "cube",
-                                                 "dblink",
-                                                 "earthdistance",
-                                                 "file_fdw",
-                                                 "fuzzystrmatch",
-                                                 "hstore",
-                                                 "intarray",
-                                                 "lo",
-                                                 "ltree",
-                                                 "moddatetime",
-                                                 "pageinspect",
-                                                 "pg_buffercache",
-                                                 "pg_freespacemap",
-                                                 "pg_prewarm",
-                                                 "pg_stat_statements",
-                                                 "pg_trgm",
-                                                 "pg_visibility",
-                                                 "pg_walinspect",
-                                                 "pgcrypto",
-                                                 "pgrowlocks",
-                                                 "pgstattuple",
-                                                 "postgis",
-                                                 "postgis_raster",
-                                                 "postgis_sfcgal",
-                                                 "postgis_topology",
-                                                 "postgres_fdw",
-                                                 "seg",
-                                                 "sslinfo",
-                                                 "tcn",
-                                                 "unaccent",
-                                                 "uuid-ossp",
-                                                 "vector"};
+constexpr std::string_view kKnownExtensions[] = {
+    "adminpack",
+    "amcheck",
+    "bloom",
+    "btree_gin",
+    "btree_gist",
+    "citext",
+    "cube",
+    "dblink",
+    "earthdistance",
+    "file_fdw",
+    "fuzzystrmatch",
+    "hstore",
+    "intarray",
+    "lo",
+    "ltree",
+    "moddatetime",
+    "pageinspect",
+    "pg_buffercache",
+    "pg_freespacemap",
+    "pg_prewarm",
+    "pg_stat_statements",
+    "pg_trgm",
+    "pg_visibility",
+    "pg_walinspect",
+    "pgcrypto",
+    "pgrowlocks",
+    "pgstattuple",
+    "postgis",
+    "postgis_raster",
+    "postgis_sfcgal",
+    "postgis_topology",
+    "postgres_fdw",
+    "seg",
+    "sslinfo",
+    "tcn",
+    "unaccent",
+    "uuid-ossp",
+    "vector",
+};
 
 // A function with one of these in its text, even in a literal, is opaque if it has dynamic SQL or another language than
 // SQL or PL/pgSQL. It needs the primary in any case, even if it is declared stable or immutable.
 constexpr std::string_view kSessionWords[] = {"set_config", "advisory_lock", "setseed", "dblink"};
 constexpr std::string_view kSequenceWords[] = {"currval", "lastval"};
 // A function with one of these in its text may return different results on different nodes.
-constexpr std::string_view kNodeWords[] = {"pg_stat",
-                                           "pg_locks",
-                                           "pg_is_in_recovery",
-                                           "pg_backend_pid",
-                                           "pg_postmaster",
-                                           "pg_last_",
-                                           "pg_xact",
-                                           "pg_current_",
-                                           "txid_",
-                                           "inet_server",
-                                           "inet_client",
-                                           "hot_standby",
-                                           "transaction_read_only",
-                                           "transaction_isolation",
-                                           "pg_settings"};
+constexpr std::string_view kNodeWords[] = {
+    "pg_stat",
+    "pg_locks",
+    "pg_is_in_recovery",
+    "pg_backend_pid",
+    "pg_postmaster",
+    "pg_last_",
+    "pg_xact",
+    "pg_current_",
+    "txid_",
+    "inet_server",
+    "inet_client",
+    "hot_standby",
+    "transaction_read_only",
+    "transaction_isolation",
+    "pg_settings",
+};
 
 constexpr std::string_view kDefiningCommands[] = {"create", "alter", "import"};
 constexpr std::string_view kModifiers[] = {"or",        "replace",      "unlogged", "unique", "constraint",
@@ -122,9 +127,9 @@ bool reads_sequence(const std::vector<std::string_view> &words) {
            }) != words.end();
 }
 
-FunctionVerdict judge_compiled(const FunctionTraits &traits, std::string_view name) {
+FunctionEffects classify_compiled(const FunctionTraits &traits, std::string_view name) {
     const bool known = traits.has_known_extension();
-    FunctionVerdict verdict;
+    FunctionEffects verdict;
     if (traits.is_volatile) {
         verdict.effects = known && name != "set_limit" ? kVolatile : kOpaque;
     } else if (traits.stable) {
@@ -144,10 +149,10 @@ bool leaves_state(const FunctionTraits &traits, const Classification &body, bool
            (body.uses_unnamed_tables && (traits.is_volatile || has_session_word));
 }
 
-FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text) {
+FunctionEffects classify_source(const FunctionTraits &traits, std::string_view text) {
     const std::string lowered = lower_case(text);
     const std::vector<std::string_view> words = every_word(lowered);
-    FunctionVerdict verdict;
+    FunctionEffects verdict;
     Classification &body = verdict.body;
     if (traits.sql) {
         body = classify_body(text);
@@ -175,8 +180,7 @@ FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text
         for (const std::string_view word : every_word(text)) {
             body.functions.emplace_back(word); // a quoted name keeps its case
         }
-        std::ranges::sort(body.functions);
-        body.functions.erase(std::unique(body.functions.begin(), body.functions.end()), body.functions.end());
+        sort_unique(body.functions);
     }
     // PostgreSQL lets only volatile functions write.
     verdict.reads_unknown_tables = body.uses_unnamed_tables;
@@ -207,13 +211,13 @@ FunctionTraits::FunctionTraits(std::string_view words) {
 
 bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtensions, extension); }
 
-FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
+FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
     // Ignore support functions of indexes and the planner: they often declare no volatility, and so look volatile.
     if (traits.support && !traits.keeping) {
         return {};
     }
-    FunctionVerdict verdict =
-        traits.compiled || traits.system ? judge_compiled(traits, name) : judge_source(traits, text);
+    FunctionEffects verdict =
+        traits.compiled || traits.system ? classify_compiled(traits, name) : classify_source(traits, text);
     if (traits.keeping) {
         verdict.effects = (verdict.effects & kReadsSequenceState) | kPinSession | kVolatile;
     }

@@ -1,14 +1,17 @@
-// parse_tree.h: parses a text with libpg_query. The only file that calls the library.
+// parse_tree.h: parses a text with libpg_query, and collects the names and changes in a parse tree. Only parse_tree.cpp
+// calls the library.
 //
-// The library recurses on the caller's stack, mostly without a limit, so the caller must bound the nesting first
-// (nesting_meter.h). Usable in any process, from one thread.
+// The library and the walk over the tree recurse on the caller's stack, mostly without a limit, so the caller must
+// bound the nesting first (CanonicalText::nesting). Usable in any process, from one thread.
 #pragma once
+
+#include "sql/classification.h"
 
 #include <functional>
 #include <pg_query/pg_query.pb-c.h>
 #include <span>
 #include <string>
-#include <utility>
+#include <string_view>
 
 namespace pgbalancer {
 
@@ -18,15 +21,37 @@ using ParsedStatements = std::span<PgQuery__RawStmt *const>;
 // during that call. The reader must not parse another text.
 void read_parse_tree(const std::string &sql, const std::function<void(ParsedStatements)> &reader);
 
-// Returns the result of `reader` if the text is exactly one statement, else a value-initialized result.
-template <class Reader> auto read_only_statement(const std::string &sql, Reader reader) {
-    decltype(reader(std::declval<const PgQuery__Node *>())) result{};
-    read_parse_tree(sql, [&](ParsedStatements statements) {
-        if (statements.size() == 1 && statements[0]->stmt != nullptr) {
-            result = reader(statements[0]->stmt);
-        }
-    });
-    return result;
+inline bool is_kind(const PgQuery__Node *node, PgQuery__Node__NodeCase kind) {
+    return node != nullptr && node->node_case == kind;
 }
+// These return "" for null, and string_of() also for a node that is not a String.
+inline std::string_view text_of(const char *text) { return text == nullptr ? "" : text; }
+inline std::string_view string_of(const PgQuery__Node *node) {
+    return is_kind(node, PG_QUERY__NODE__NODE_STRING) ? node->string->sval : "";
+}
+// Returns null if a statement's options do not include this one.
+const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, std::string_view name);
+std::string_view template_of(const PgQuery__CreatedbStmt &stmt);
+
+// Collects the names of functions, operators, types and relations at any depth of a parse tree, and the effects of the
+// builtin ones. The kind of statement does not matter here. The walk follows protobuf's descriptors, so it misses no
+// new or rare part of the grammar. It does not examine literal values.
+// Adds to the effects, names and writes_relations of `what`. The name lists stay unsorted, with repetitions.
+void collect_names(const ProtobufCMessage &tree, Classification &what);
+
+// Returns the name in the form that Classification::relations uses.
+std::string relation_name(const PgQuery__RangeVar &relation);
+std::string relation_name(const PgQuery__List &parts);
+// Whether the text marks the relation as temporary, with TEMP or with a pg_temp schema.
+bool is_temporary(const PgQuery__RangeVar &relation);
+
+// Collects the relations that a utility statement creates, alters, drops or rewrites. The session needs the names to
+// distinguish DDL on temporary tables from DDL that affects other sessions.
+// Adds to the members of `what` that describe changes. `is_ddl` says whether the statement has the effect kDdl.
+void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification &what);
+
+// Whether the statement may have committed work before it fails (Classification::commits_inside). The answer is
+// cautious: every REINDEX counts, although a plain REINDEX of an unpartitioned table is one transaction.
+bool commits_inside(const PgQuery__Node &node);
 
 } // namespace pgbalancer

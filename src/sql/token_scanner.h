@@ -34,6 +34,14 @@ enum class LiteralKind : uint8_t {
     parameter,       // $1
 };
 
+// A sink that ignores every token. A sink derives from it, and hides the members for the tokens that it needs.
+struct IgnoreTokens {
+    void word(const char *, size_t) {}
+    void quoted_word(const char *, size_t) {}
+    void literal(LiteralKind) {}
+    void operation(const char *, size_t) {}
+};
+
 namespace token_scanner_detail {
 
 enum Class : uint8_t {
@@ -419,7 +427,7 @@ template <class Sink> bool scan_tokens(std::string_view sql, LexRules rules, Sin
     using namespace token_scanner_detail;
     const char *p = sql.data();
     const char *const end = p + sql.size();
-    if (!rules.ascii_is_ascii) {
+    if (!rules.ascii_safe_encoding) {
         for (const char c : sql) {
             if (static_cast<unsigned char>(c) >= 0x80) {
                 return false;

@@ -1,38 +1,34 @@
 #include "watchdog/watchdog.h"
 
-#include "common/bell.h"
 #include "common/clock.h"
-#include "common/file_text.h"
-#include "common/heartbeat.h"
+#include "common/descriptors.h"
+#include "common/event_loop.h"
+#include "common/files.h"
 #include "common/log.h"
-#include "common/system_error.h"
+#include "common/result.h"
 #include "config/config_loader.h"
-#include "config/config_text.h"
-#include "config/log_options.h"
-#include "main/control_channel.h"
-#include "main/handed_configuration.h"
-#include "watchdog/engine/raft_engine.h"
-#include "watchdog/participant.h"
+#include "ipc/control_loop.h"
+#include "watchdog/raft_engine.h"
+#include "watchdog/watchdog_core.h"
 
 #include <csignal>
 #include <filesystem>
+#include <fmt/core.h>
 #include <optional>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int kExitOrdered = 0;
-constexpr int kExitAnew = 1;
-constexpr int kExitUseless = 2; // a successor would fail the same way
-constexpr std::chrono::milliseconds kLongestEnd{1000};
+constexpr std::chrono::milliseconds kStopTimeout{1000};
 
-class WatchdogProcess final : private Surroundings {
+class WatchdogProcess final : private ControlLoop, private Environment {
   public:
     explicit WatchdogProcess(WatchdogContext context)
-        : config_(std::move(context.config)), directory_(config_.work_dir + "/watchdog"),
-          control_(std::move(context.control)), listeners_(std::move(context.listeners)), shared_(*context.shared),
-          bell_(context.bell), worker_bells_(std::move(context.worker_bells)) {
+        : ControlLoop(context.config.source_path), config_(std::move(context.config)),
+          directory_(config_.work_dir + "/watchdog"), control_(std::move(context.control)),
+          listeners_(std::move(context.listeners)), shared_(*context.shared), wakeup_(context.wakeup),
+          worker_wakeups_(std::move(context.worker_wakeups)) {
         if (uv_loop_init(&loop_) != 0) {
             abort();
         }
@@ -43,60 +39,47 @@ class WatchdogProcess final : private Surroundings {
         std::filesystem::create_directories(directory_ + "/log", failure);
         std::filesystem::permissions(directory_, std::filesystem::perms::owner_all, failure);
         if (failure) {
-            log_at(LogLevel::error, "could not use directory \"%s\": %s", directory_.c_str(),
-                   failure.message().c_str());
-            return kExitUseless;
+            log_at(LogLevel::error, "could not use directory \"{}\": {}", directory_, failure.message());
+            return kExitDoNotRestart;
         }
-        participant_.emplace(Participant::Start{.config = config_, .record = recall(), .agreed = read("agreed")},
-                             shared_, static_cast<Surroundings &>(*this));
-        auto network = PeerNetwork::create(&loop_, config_, listeners_, *participant_);
+        core_.emplace(WatchdogCore::Start{.config = config_, .record = load_member(), .agreed = read("agreed")},
+                      shared_, static_cast<Environment &>(*this));
+        auto network = PeerNetwork::create(&loop_, config_, listeners_, *core_);
         if (!network) {
-            log_at(LogLevel::error, "%s", network.error().message.c_str());
-            return kExitUseless;
+            log_at(LogLevel::error, "{}", network.error().message);
+            return kExitDoNotRestart;
         }
         network_ = std::move(*network);
-        participant_->use(*network_);
+        core_->use(*network_);
         watch();
         if (!control_.send(ControlType::ready)) {
-            return kExitAnew;
+            return kExitRestart;
         }
         uv_run(&loop_, UV_RUN_DEFAULT);
-        return exit_code_.value_or(kExitAnew);
+        return exit_code();
     }
 
   private:
     // ---- The loop ----
 
     void watch() {
-        auto poll = std::make_unique<uv_poll_t>();
-        auto prepare = std::make_unique<uv_prepare_t>();
-        if (uv_poll_init(&loop_, poll.get(), control_.fd()) != 0 || uv_prepare_init(&loop_, prepare.get()) != 0) {
-            abort();
-        }
-        control_event_.reset(poll.release());
-        control_event_->data = this;
+        control_event_ = open_handle(uv_poll_init, &loop_, this, control_.fd());
         uv_poll_start(control_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_control();
         });
-        if (bell_ >= 0) {
-            auto rings = std::make_unique<uv_poll_t>();
-            if (uv_poll_init(&loop_, rings.get(), bell_) != 0) {
-                abort();
-            }
-            bell_event_.reset(rings.release());
-            bell_event_->data = this;
-            uv_poll_start(bell_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
-                static_cast<WatchdogProcess *>(event->data)->on_bell();
+        if (wakeup_ >= 0) {
+            wakeup_event_ = open_handle(uv_poll_init, &loop_, this, wakeup_);
+            uv_poll_start(wakeup_event_.get(), UV_READABLE, [](uv_poll_t *event, int, int) noexcept {
+                static_cast<WatchdogProcess *>(event->data)->on_wakeup();
             });
         }
         // The engine's own prepare handle, which reports the engine's changes, is started later and therefore runs
         // first.
-        before_waiting_.reset(prepare.release());
-        before_waiting_->data = this;
+        before_waiting_ = open_handle(uv_prepare_init, &loop_, this);
         uv_prepare_start(before_waiting_.get(), [](uv_prepare_t *event) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_turn_end();
         });
-        tick_.arm<&WatchdogProcess::on_tick>(&loop_, Participant::kTick, this, true);
+        tick_.arm<&WatchdogProcess::on_tick>(&loop_, WatchdogCore::kTick, this, true);
     }
 
     void on_tick() {
@@ -105,73 +88,43 @@ class WatchdogProcess final : private Surroundings {
     }
 
     void on_turn_end() {
-        if (participant_->has_news()) {
+        if (core_->has_events()) {
             turn();
         }
     }
 
-    void on_bell() {
-        answer_bell(bell_);
-        participant_->on_bell();
+    void on_wakeup() {
+        clear_wakeup(wakeup_);
+        core_->on_wakeup();
     }
 
     void turn() {
-        if (!exit_code_) {
-            participant_->turn();
+        if (!exiting()) {
+            core_->turn();
         }
     }
 
     // ---- The supervisor ----
 
-    void on_control() {
-        while (!exit_code_) {
-            auto received = control_.receive();
-            if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
-                finish(kExitAnew);
-            } else if (!*received) {
-                return;
-            } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>((*received)->type));
-                finish(kExitAnew);
-            }
-        }
-    }
+    void on_control() { read_control(control_); }
 
-    template <class Body, class Take> static bool take(const ControlMessage &message, Take take) {
-        const auto body = message.body_as<Body>();
-        if (body) {
-            take(*body);
-        }
-        return body.has_value();
-    }
-
-    bool handle(const ControlMessage &message) {
-        Participant &participant = *participant_;
-        const std::string text =
-            message.fd && message.type != ControlType::reload ? text_of(message.fd) : std::string();
+    bool on_message(const ControlMessage &message) override {
+        WatchdogCore &core = *core_;
+        const std::string text = message.fd ? text_of(message.fd) : std::string();
         switch (message.type) {
-        case ControlType::shut_down: finish(kExitOrdered); return message.body_as<ShutDownBody>().has_value();
-        case ControlType::reload: reload(message.fd); return message.body.empty();
-        case ControlType::reopen_logs:
-            if (!log_reopen()) {
-                log_at(LogLevel::error, "could not reopen the log file");
-            }
-            return message.body.empty();
-        case ControlType::leave: participant.on_leave(); return message.body.empty();
+        case ControlType::leave: core.on_leave(); return message.body.empty();
         case ControlType::in_force:
-            return take<InForceBody>(message, [&](const InForceBody &body) { participant.on_in_force(body); });
+            return message.with_body<AppliedRevisionBody>(
+                [&](const AppliedRevisionBody &body) { core.on_applied_revision(body); });
         case ControlType::propose:
-            return take<TagBody>(message, [&](const TagBody &body) { participant.on_proposal(body.tag, text); });
-        case ControlType::ask_leader:
-            return take<PeerRequestBody>(message,
-                                         [&](const PeerRequestBody &body) { participant.on_question(body, text); });
+            return message.with_body<TagBody>([&](const TagBody &body) { core.on_proposal(body.tag, text); });
+        case ControlType::leader_request:
+            return message.with_body<PeerRequestBody>(
+                [&](const PeerRequestBody &body) { core.on_request(body, text); });
         case ControlType::leader_answer:
-            return take<PeerAnswerBody>(message,
-                                        [&](const PeerAnswerBody &body) { participant.on_answer(body, text); });
-        case ControlType::distant_cancel:
-            return take<DistantCancelBody>(message,
-                                           [&](const DistantCancelBody &body) { participant.on_cancel(body); });
+            return message.with_body<PeerAnswerBody>([&](const PeerAnswerBody &body) { core.on_answer(body, text); });
+        case ControlType::remote_cancel:
+            return message.with_body<RemoteCancelBody>([&](const RemoteCancelBody &body) { core.on_cancel(body); });
         default: return false;
         }
     }
@@ -179,33 +132,27 @@ class WatchdogProcess final : private Surroundings {
     static std::string text_of(const UniqueFd &fd) {
         auto text = read_sealed_text(fd);
         if (!text) {
-            log_at(LogLevel::error, "could not read a message from the supervisor: %s", text.error().message.c_str());
+            log_at(LogLevel::error, "could not read a message from the supervisor: {}", text.error().message);
         }
         return text ? std::move(*text) : std::string();
     }
 
-    void reload(const UniqueFd &fd) {
-        auto load = receive_configuration(fd, config_.source_path, control_);
-        if (!load) {
-            return;
-        }
-        const Config config = reloadable_part(config_, *load->config);
+    void on_reload(ConfigLoad load) override {
+        const Config config = config_after_reload(config_, *load.config);
         if (Status taken = network_->configure(config); !taken) {
-            log_at(LogLevel::error, "reload: %s", taken.error().message.c_str());
+            log_at(LogLevel::error, "reload: {}", taken.error().message);
             (void)control_.send(ControlType::reload_refused);
             return;
         }
         config_ = config;
-        participant_->configure(config_);
-        if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: could not open the log file");
-        }
+        core_->configure(config_);
+        reconfigure_log(config_);
         if (!control_.send(ControlType::reload_done)) {
             log_at(LogLevel::warning, "reload: finished, but could not notify the supervisor");
         }
     }
 
-    // ---- Surroundings ----
+    // ---- Environment ----
 
     int64_t now_us() const override { return monotonic_now_us(); }
     int64_t wall_us() const override { return wall_now_us(); }
@@ -225,12 +172,13 @@ class WatchdogProcess final : private Surroundings {
         return std::unique_ptr<Consensus>(std::move(*engine));
     }
 
-    Status remember(const MemberRecord &record) override {
+    Status save_member(const MemberRecord &record) override {
         return replace_file(directory_ + "/member", record.text(), 0600);
     }
-    Status remember_agreed(std::string_view text) override { return replace_file(directory_ + "/agreed", text, 0600); }
+    Status save_agreed(std::string_view text) override { return replace_file(directory_ + "/agreed", text, 0600); }
 
-    bool tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) override {
+    bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
+                            std::optional<std::string_view> text) override {
         if (!text) {
             return control_.send(type, body);
         }
@@ -238,35 +186,35 @@ class WatchdogProcess final : private Surroundings {
         return sealed && control_.send(type, body, sealed->get());
     }
 
-    void ring() override {
-        for (const int bell : worker_bells_) {
-            pgbalancer::ring(bell);
+    void wake_workers() override {
+        for (const int wakeup : worker_wakeups_) {
+            send_wakeup(wakeup);
         }
     }
 
-    void end(End how) override {
-        forgets_ = how == End::forget;
-        finish(how == End::ordered ? kExitOrdered : kExitAnew);
+    void end(Exit how) override {
+        forgets_ = how == Exit::reset;
+        finish(how == Exit::normal ? kExitNormal : kExitRestart);
     }
 
     // ---- The disk ----
 
     std::string read(const char *name) const {
-        auto text = read_file_text(directory_ + "/" + name);
+        auto text = read_file_text(fmt::format("{}/{}", directory_, name));
         if (!text) {
-            log_at(LogLevel::error, "%s", text.error().message.c_str());
+            log_at(LogLevel::error, "{}", text.error().message);
         }
         return text && *text ? std::move(**text) : std::string();
     }
 
-    std::optional<MemberRecord> recall() {
+    std::optional<MemberRecord> load_member() {
         const std::string text = read("member");
         std::optional<MemberRecord> record = MemberRecord::from_text(text);
         if (record && peer_of(record->member) == config_.pgbalancer_node_id) {
             return record;
         }
         if (!text.empty()) {
-            log_at(LogLevel::warning, "\"%s/member\" is %s; this pgbalancer joins as a new member", directory_.c_str(),
+            log_at(LogLevel::warning, "\"{}/member\" is {}; this pgbalancer joins as a new member", directory_,
                    record ? "from another pgbalancer_node_id" : "damaged");
         }
         forget();
@@ -277,21 +225,21 @@ class WatchdogProcess final : private Surroundings {
     void forget() {
         std::error_code failure;
         for (const char *name : {"member", "agreed", "log"}) {
-            std::filesystem::remove_all(directory_ + "/" + name, failure);
+            std::filesystem::remove_all(fmt::format("{}/{}", directory_, name), failure);
         }
         std::filesystem::create_directories(directory_ + "/log", failure);
     }
 
     // ---- Shutdown ----
 
-    void finish(int exit_code) {
-        if (exit_code_) {
+    void finish(int code) override {
+        if (exiting()) {
             return;
         }
-        exit_code_ = exit_code;
+        ControlLoop::finish(code);
         shared_.watchdog().leads_until_us = 0;
-        tick_.arm<&WatchdogProcess::stop>(&loop_, kLongestEnd, this);
-        if (Consensus *engine = participant_->engine(); engine != nullptr) {
+        tick_.arm<&WatchdogProcess::stop>(&loop_, kStopTimeout, this);
+        if (Consensus *engine = core_->engine(); engine != nullptr) {
             engine->stop([this] { close_network(); });
         } else {
             close_network();
@@ -314,17 +262,16 @@ class WatchdogProcess final : private Surroundings {
     ControlChannel control_;
     std::vector<int> listeners_;
     SharedState &shared_;
-    const int bell_;
-    const std::vector<int> worker_bells_;
+    const int wakeup_;
+    const std::vector<int> worker_wakeups_;
     uv_loop_t loop_;
     std::unique_ptr<PeerNetwork> network_;
-    std::optional<Participant> participant_;
+    std::optional<WatchdogCore> core_;
     UvHandle<uv_poll_t> control_event_;
-    UvHandle<uv_poll_t> bell_event_;
+    UvHandle<uv_poll_t> wakeup_event_;
     UvHandle<uv_prepare_t> before_waiting_;
     UvTimer tick_;
     bool forgets_ = false;
-    std::optional<int> exit_code_;
 };
 
 } // namespace

@@ -2,8 +2,7 @@
 //
 // The first byte chooses the side, the lines after it are the peer's messages. {N} stands for the nonce of the login,
 // which a peer learns and a fuzzer cannot guess. Entries are verifiers of two iterations, so that nothing is slow.
-#include "child/auth/auth_scram.h"
-#include "child/auth/auth_scram_message.h"
+#include "child/login/scram.h"
 
 #include <cstdlib>
 #include <vector>
@@ -50,9 +49,9 @@ std::string with_nonce(std::string text, std::string_view message) {
     return text;
 }
 
-// `end_point`: of a server whose clients are encrypted.
-void attack_server(Fixture &fixture, const std::vector<std::string> &messages, std::string_view end_point) {
-    ScramServer server("alice", &fixture.secret, fixture.cache, end_point);
+// `channel_binding_data`: of a server whose clients are encrypted.
+void attack_server(Fixture &fixture, const std::vector<std::string> &messages, std::string_view channel_binding_data) {
+    ScramServer server("alice", &fixture.secret, fixture.cache, channel_binding_data);
     std::string challenge;
     for (size_t i = 0; i < messages.size(); i++) {
         const std::string message = with_nonce(messages[i], challenge);
@@ -92,16 +91,12 @@ void attack_client(Fixture &fixture, const std::vector<std::string> &messages) {
 // What is accepted is within the message and within its bounds.
 void parse(std::string_view message, bool bound) {
     const auto first = parse_client_first(message, bound ? ScramBinding::chosen : ScramBinding::none);
-    if (const auto *parsed = std::get_if<ClientFirst>(&first)) {
-        if (!message.ends_with(parsed->bare) || parsed->nonce.size() > message.size()) {
-            abort();
-        }
+    if (first && (!message.ends_with(first->bare) || first->nonce.size() > message.size())) {
+        abort();
     }
     const auto final = parse_client_final(message, bound ? 'p' : 'n', "hash");
-    if (const auto *parsed = std::get_if<ClientFinal>(&final)) {
-        if (!message.starts_with(parsed->without_proof) || parsed->without_proof.size() >= message.size()) {
-            abort();
-        }
+    if (final && (!message.starts_with(final->without_proof) || final->without_proof.size() >= message.size())) {
+        abort();
     }
     const auto server_first = parse_server_first(message, "abc");
     if (server_first &&

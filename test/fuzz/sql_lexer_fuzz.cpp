@@ -1,8 +1,7 @@
 // The lexer and what hangs on it: reads nothing outside the text, and a text keeps its fingerprint under what may not
 // matter. The input's first byte chooses the settings.
-#include "sql/canonical_text.h"
 #include "sql/fingerprint.h"
-#include "sql/routing_hint.h"
+#include "sql/statement_text.h"
 #include "sql/token_scanner.h"
 
 #include <cstdint>
@@ -48,7 +47,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (size == 0) {
         return 0;
     }
-    const LexRules rules{.standard_conforming_strings = (data[0] & 1) == 0, .ascii_is_ascii = (data[0] & 2) == 0};
+    const LexRules rules{.standard_conforming_strings = (data[0] & 1) == 0, .ascii_safe_encoding = (data[0] & 2) == 0};
     const std::vector<char> exact(data + 1, data + size); // a heap block with nothing readable around it
     const std::string_view sql(exact.data(), exact.size());
 

@@ -1,10 +1,9 @@
-// Strangers at the port where peers call, and peers that send nonsense: nobody gets in without the key, and what is
-// read means the same when it is written down again.
+// Fuzzes the watchdog's TLS handshake and its peer protocol. No handshake succeeds without the key, and a parsed
+// message means the same when it is written again.
 //
-// The first byte says who speaks: a caller (A), who is called (C), or a peer that has proved himself (P).
-#include "watchdog/transport/greeting_policy.h"
-#include "watchdog/transport/peer_credentials.h"
-#include "watchdog/transport/peer_frames.h"
+// The first byte selects the sender: a connecting peer (A), an accepting peer (C), or else an authenticated peer.
+#include "watchdog/peer_protocol.h"
+#include "watchdog/peer_tls.h"
 
 #include <algorithm>
 #include <cstdlib>
@@ -13,7 +12,7 @@ namespace {
 
 using namespace pgbalancer;
 
-constexpr size_t kMostFrameBytes = 300;
+constexpr size_t kMaxFrameBytes = 300;
 
 void require(bool holds) {
     if (!holds) {
@@ -57,8 +56,8 @@ std::vector<std::string> frames_of(std::string_view text, size_t piece) {
         reader.add(text.substr(0, piece));
         std::string_view frame;
         FrameReader::Found found{};
-        while ((found = reader.next(kMostFrameBytes, frame)) == FrameReader::Found::frame) {
-            require(frame.size() <= kMostFrameBytes);
+        while ((found = reader.next(kMaxFrameBytes, frame)) == FrameReader::Found::frame) {
+            require(frame.size() <= kMaxFrameBytes);
             frames.emplace_back(frame);
         }
         if (found == FrameReader::Found::too_long) {
@@ -72,7 +71,7 @@ void read_frame(const Fixture &fixture, const std::string &frame) {
     if (const auto hello = Hello::from_text(frame); hello && hello->protocol == kPeerProtocol) {
         const auto again = Hello::from_text(hello->text());
         require(again && again->text() == hello->text());
-        if (judge_hello(*hello, 1, fixture.peers).empty()) {
+        if (check_hello(*hello, 1, fixture.peers).empty()) {
             require(hello->from == 0 && hello->to == 1);
         }
     }

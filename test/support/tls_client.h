@@ -1,7 +1,7 @@
 // tls_client.h: a client's end of TLS, bytes in and out, and what the other end shows.
 #pragma once
 
-#include "common/c_handle.h"
+#include "common/unique_fd.h"
 #include "support/memory_file.h"
 #include "support/own_certificate.h"
 
@@ -55,7 +55,7 @@ class TlsClient {
         BIO_read(SSL_get_wbio(ssl_.get()), out.data(), static_cast<int>(out.size()));
         return out;
     }
-    bool shake_hands() { return SSL_do_handshake(ssl_.get()) == 1; }
+    bool do_handshake() { return SSL_do_handshake(ssl_.get()) == 1; }
     void say(std::string_view bytes) {
         if (!bytes.empty()) {
             (void)SSL_write(ssl_.get(), bytes.data(), static_cast<int>(bytes.size()));

@@ -1,27 +1,28 @@
 // pool.h: the server connections of one worker, and the sessions that wait for one.
 //
-// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
-// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
-// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
-// slot (slot_policy.h), and a busy lane cannot starve a lane without connections. Not every connection fits every
-// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
-// that fits an existing one. During a hold, all sessions that need the node wait (pool_hold.cpp). Single-threaded;
-// nothing blocks.
+// A Pool is shared by all sessions of one (database, server user). A Subpool is a pool's connections to one node. Pools
+// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a
+// subpool, waiting sessions are served in arrival order. Between subpools, an idle connection is closed when another
+// subpool needs its slot (yields_slot), and a busy subpool cannot starve a subpool without connections. Not every
+// connection fits every session (ServerConnection::fits), so a session whose connection is still being opened can be
+// overtaken by a session that fits an existing one. During a hold, all sessions that need the node wait
+// (pool_pause.cpp). Single-threaded; nothing blocks.
+//
+// Pools has five source files, because all of its work changes the same slots and queues: pool.cpp (lending),
+// pool_opening.cpp, pool_pause.cpp, pool_login_checks.cpp and pool_queries.cpp.
 #pragma once
 
-#include "child/pool/login_check.h"
-#include "child/pool/slot_policy.h"
-#include "child/pool/waiter.h"
-#include "child/server/account.h"
-#include "child/server/departures.h"
-#include "child/server/lender.h"
+#include "child/base/write_right_policy.h"
+#include "child/server/server_closing.h"
 #include "child/server/server_connection.h"
+#include "child/server/server_login.h"
+#include "child/state/database.h"
 #include "child/state/parameter_set.h"
-#include "child/state/write_right_policy.h"
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "shm/shared_state.h"
 
+#include <algorithm>
 #include <cstdint>
 #include <deque>
 #include <map>
@@ -32,7 +33,117 @@
 
 namespace pgbalancer {
 
+class Pool;
+class ServingWorker;
+class Session;
 class Worker;
+
+// -- Whether an unused server connection is closed for another subpool when all of a worker's slots are taken.
+//
+// Closing a connection and opening another costs far more than a transaction. If a waiting subpool could take any
+// briefly idle connection, busy subpools would constantly take slots from each other. So subpools converge to equal
+// shares, and beyond that a slot moves only after its connection has been idle for a while. These functions are pure.
+
+// A connection that has been idle this long gives its slot to any subpool that needs one.
+inline constexpr int64_t kYieldWhenIdleMs = 100;
+
+// Whether an idle connection gives its slot to a subpool with waiters. `has` counts the connections of its own subpool,
+// itself included, and `needy_has` those of the waiting subpool. Both include connections that are being opened.
+constexpr bool yields_slot(int has, int needy_has, int64_t idle_ms) {
+    return needy_has == 0 || has > needy_has + 1 || idle_ms >= kYieldWhenIdleMs;
+}
+
+// How long a subpool's first waiter may be overtaken by the waiters of a subpool that keeps its connections busy.
+inline constexpr int64_t kMaxOvertakenMs = 50;
+
+// Between the subpools of one pool, demand moves back and forth with the lag of the standbys. A connection there counts
+// as idle only after this time, or when a session of the other subpool has waited for kMaxOvertakenMs.
+inline constexpr int64_t kIdleInPoolMs = 2000;
+constexpr int64_t idle_within_pool(int64_t idle_ms, int64_t needy_waited_ms) {
+    return idle_ms >= kIdleInPoolMs || needy_waited_ms >= kMaxOvertakenMs ? idle_ms : 0;
+}
+
+// How long a busy subpool leaves room at a full server to others. A subpool that was refused tries again within two
+// ticks.
+inline constexpr int64_t kYieldMs = 300;
+
+// A subpool's claim to a slot.
+struct SlotClaim {
+    int connections = 0;    // including connections that are being opened
+    int64_t waited_ms = -1; // how long the subpool's first waiter has waited; -1 if no session waits
+};
+
+// Which of two subpools with waiters gets a slot first: the one with fewer connections, then the one that has waited
+// longer.
+constexpr bool comes_before(SlotClaim one, SlotClaim other) {
+    return one.connections != other.connections ? one.connections < other.connections : one.waited_ms > other.waited_ms;
+}
+
+// Whether a connection that `owner` has just released is closed to make room for `needy`. The length of the owner's
+// queue counts only for its last connection: otherwise a pool with many clients would make all pools wait as long.
+constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
+    if (!yields_slot(owner.connections, needy.connections, 0)) {
+        return false;
+    }
+    if (owner.waited_ms < 0) {
+        return true;
+    }
+    if (owner.connections == 1) {
+        return needy.waited_ms >= owner.waited_ms + kMaxOvertakenMs;
+    }
+    // A subpool that has connections first waits for kMaxOvertakenMs, because one of its own may be free sooner.
+    return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs;
+}
+
+// How long an accepted login admits new clients. SECURITY.md promises ten seconds.
+inline constexpr int64_t kLoginValidMs = 8000;
+// If the last result is older than this, a new client starts the next check. The client waits for that check only if
+// the result is also older than kLoginValidMs.
+inline constexpr int64_t kLoginRecheckMs = 5000;
+
+// Whether one node still accepts the logins of one pool.
+//
+// PostgreSQL looks at pg_hba.conf, the password, LOGIN, CONNECT and connection limits only when a connection is opened.
+// A new client that is served by pooled connections would escape all of that. So it is admitted only if the server has
+// accepted a login of its pool in the last seconds. Every connection that the pool opens counts. If there was none, a
+// *login check* opens a connection for this purpose alone and closes it again.
+//
+// A member of each Subpool; Pools runs the checks (pool_login_checks.cpp). Times are Worker::now_ms().
+struct LoginCheck {
+    enum class Result : uint8_t {
+        none,
+        accepted,
+        refused,
+        full, // the server has no free connection, and the subpool has no open one
+    };
+    enum class Stage : uint8_t {
+        none,
+        logs_in,
+        // The server is full or does not answer the login, so the check reads the catalog over a pooled connection.
+        awaits_connection,
+        reads_catalog,
+    };
+
+    bool is_newer_than(int64_t ms) const { return result != Result::none && as_of_ms >= ms; }
+    // The result of a login that began earlier than the last one is ignored.
+    void note(Result found, int64_t login_began_ms) {
+        if (login_began_ms >= as_of_ms) {
+            result = found;
+            as_of_ms = login_began_ms;
+        }
+    }
+
+    Result result = Result::none;
+    int64_t as_of_ms = 0; // when the login that gave `result` began
+    std::string refusal;  // with Result::refused: body of the ErrorResponse
+
+    // -- The check in progress, or the last one.
+    Stage stage = Stage::none;
+    bool blocks_reads = false; // reads avoid this standby: a client was admitted without a recent result from it
+    int64_t began_ms = 0;
+    std::unique_ptr<ServerConnection> connection; // exists during Stage::logs_in
+    std::string failure;                          // why the check's login failed: body of an ErrorResponse
+};
 
 // The delay before the next attempt after a connection to the primary could not be opened, or was lost. For a standby,
 // see kRetryStandbyMs in pool_opening.cpp.
@@ -41,20 +152,18 @@ inline constexpr int64_t kRetryRefusedMs = 2000; // longer after a refused login
 // If a login takes longer than this, the worker reports the node as suspect, long before connect_timeout.
 inline constexpr int64_t kSlowLoginMs = 1000;
 
-class Pool;
-
 // The connections of one pool to one node, and the sessions that wait for one of them.
-struct Lane {
+struct Subpool {
     Pool *pool = nullptr;
     int node = -1;                        // index in the node table; -1 stands for the primary until one is known
     std::vector<ServerConnection *> idle; // most recently used last
-    std::deque<Waiter *> waiters;
+    std::deque<Session *> waiters;
     int open = 0; // number of connections, including those being opened
     int opening = 0;
-    int inspecting = 0;           // connections that are free again soon; see pool_inspection.cpp
+    int inspecting = 0;           // connections that are free again soon; see pool_queries.cpp
     int64_t retry_ms = 0;         // no connection is opened before this time
     int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
-    int64_t room_wanted_ms = 0;   // when want_room() last asked for room under a role's or database's limit
+    int64_t room_wanted_ms = 0;   // when request_room() last asked for room under a role's or database's limit
     bool yields = false;          // until retry_ms, close the next released connection to make room
     std::string last_error;
     LoginCheck check;
@@ -63,9 +172,53 @@ struct Lane {
     bool served() const { return static_cast<size_t>(opening) + static_cast<size_t>(inspecting) >= waiters.size(); }
 };
 
-class Pool final : public Account {
+// The connections of one database and user on all nodes, and what their sessions share.
+class Pool {
   public:
     Pool(std::string database, std::string user, Database &known, int nodes);
+    Pool(const Pool &) = delete;
+    Pool &operator=(const Pool &) = delete;
+
+    const std::string &database() const { return database_; }
+    const std::string &user() const { return user_; }
+    Database &database_state() { return known_; }
+    const Database &database_state() const { return known_; }
+
+    // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
+    ParameterSetRef reported_for(const ParameterSetRef &startup) const;
+    void remember_reported(const ParameterSetRef &startup, const ParameterSetRef &reported);
+    void forget_reported_with(std::string_view startup_setting);
+
+    // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
+    // startup settings, and no session needs a connection with startup settings.
+    bool plain() const { return plain_; }
+    void mark_not_plain() { plain_ = false; }
+
+    // The default_transaction_isolation that the pool's sessions start with, as read from the primary. The value is
+    // `unspecified` until the primary has answered.
+    TransactionIsolation default_isolation() const { return default_isolation_; }
+    bool wants_default_isolation() const {
+        return default_isolation_ == TransactionIsolation::unspecified && isolation_reader_ == nullptr;
+    }
+    void set_isolation_reader(const ServerConnection &of) { isolation_reader_ = &of; }
+    void take_default_isolation(const ServerConnection &from, std::string_view value);
+
+    // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
+    // connection to a standby gets the new defaults only after the standby has replayed that change.
+    int64_t defaults_us() const { return defaults_us_; }
+    void note_defaults_changed(int64_t when_us) { defaults_us_ = std::max(defaults_us_, when_us); }
+    // Drops the cached defaults, because the servers now give other values to new sessions.
+    void forget_defaults();
+    void forget(const ServerConnection &closed) {
+        isolation_reader_ = isolation_reader_ == &closed ? nullptr : isolation_reader_;
+    }
+
+    // Names of the settings that a probe reads (ProbeResult::watched). The list depends on the role's privileges.
+    std::string &watched_settings() { return watched_settings_; }
+
+    // True if a server has ended one of the pool's connections because of idle_session_timeout.
+    bool has_idle_timeout() const { return has_idle_timeout_; }
+    void note_idle_timeout() { has_idle_timeout_ = true; }
 
     // Count the pool's sessions. The pool is kept as long as it has one.
     void session_added() { sessions_++; }
@@ -74,81 +227,113 @@ class Pool final : public Account {
     // Notes the digest of the secret with which a client has logged in. Returns true if it differs from the last one.
     bool note_secret(size_t digest) { return std::exchange(secret_digest_, digest) != digest; }
 
-    // Whether this pool's user can restore sequence values on another server connection (restored_numbers.h).
+    // Whether this pool's user can restore sequence values on another server connection (restored_sequences.cpp).
     enum class Restores : uint8_t { unknown, yes, no };
-    Restores restores_numbers() const { return restores_numbers_; }
+    Restores restores_sequences() const { return restores_sequences_; }
 
   private:
     friend class Pools;
-    Lane &lane(int node) { return node < 0 ? lanes_.back() : lanes_[static_cast<size_t>(node)]; }
+    Subpool &subpool(int node) { return node < 0 ? subpools_.back() : subpools_[static_cast<size_t>(node)]; }
     bool unused() const;
 
-    std::vector<Lane> lanes_; // by node, and one more for node -1
+    struct Reported {
+        ParameterSetRef startup;
+        ParameterSetRef reported;
+    };
+    static constexpr size_t kMaxReported = 64;
+
+    std::string database_;
+    std::string user_;
+    Database &known_;
+    std::vector<Reported> reported_;
+    std::string watched_settings_;
+    TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
+    const ServerConnection *isolation_reader_ = nullptr; // the connection that is reading the default isolation level
+    int64_t defaults_us_ = 0;
+    bool plain_ = true;
+    bool has_idle_timeout_ = false;
+    std::vector<Subpool> subpools_; // by node, and one more for node -1
     int sessions_ = 0;
     size_t secret_digest_ = 0;
-    Restores restores_numbers_ = Restores::unknown;
+    Restores restores_sequences_ = Restores::unknown;
 };
 
-class Pools final : public Lender {
+class Pools {
   public:
-    // `bell`: see unannounced.h.
-    Pools(Worker &worker, int slots, int bell);
+    // `wakeup`: see HeldReplies.
+    Pools(ServingWorker &worker, int slots, int wakeup);
+    Pools(const Pools &) = delete;
+    Pools &operator=(const Pools &) = delete;
     ~Pools();
+
+    // -- The services that the connections share.
+    Worker &worker() { return worker_; }
+    Resolver &resolver() { return resolver_; }
+    CancelRequests &cancels() { return cancels_; }
+    ClosingConnections &closing() { return closing_; }
+    ShutdownCheck &shutdown_check() { return shutdown_check_; }
+    HeldReplies &held_replies() { return held_replies_; }
+
+    // The primary, or the last known primary. Connections to that node stay in use until a new primary is known.
+    int primary() const { return primary_; }
 
     Pool &find_or_make(const std::string &database, const std::string &user);
     bool has_pool_of(const std::string &user) const;
 
     // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
-    // session then gets on_lease(), on_lease_failed(), or look_again() if nodes change or a standby is unreachable.
-    ServerConnection *lease(Waiter &waiter, int node);
-    // Starts opening a replication connection for this session, which is told the outcome later. Returns null if no
+    // session then gets on_lease(), on_lease_failed(), or retry_wait() if nodes change or a standby is unreachable.
+    ServerConnection *lease(Session &waiter, int node);
+    // Starts opening a replication connection for this session, which gets the outcome later. Returns null if no
     // slot is free and no idle connection can be closed, or if no primary is known.
-    ServerConnection *open_replication(Waiter &waiter, std::string startup_packet);
-    void withdraw(Waiter &waiter);
+    ServerConnection *open_replication(Session &waiter, std::string startup_packet);
+    void withdraw(Session &waiter);
 
     // -- Whether the servers still accept the logins of a pool (pool_login_checks.cpp).
     enum class Entry : uint8_t {
         admitted,
         by_lease, // the client is admitted once it has leased a server connection
-        waits,    // the client waits for a check, and gets look_again() afterwards
+        waits,    // the client waits for a check, and gets retry_wait() afterwards
         refused,  // see refusal_of()
     };
     // Decides on a client whose login began at waiting_since_ms(). `leases` means that it needs a connection anyway.
-    Entry admit(Waiter &waiter, bool leases);
+    Entry admit(Session &waiter, bool leases);
     const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
     // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
     // Reads avoid a standby that has no recent result until its check ends.
     void check_standbys(Pool &pool);
-    void on_login_rights(ServerConnection &server, bool may_log_in) override;
+    // Receives the answer to a Purpose::login_right query: whether the pool's role may still log in.
+    void on_login_rights(ServerConnection &server, bool may_log_in);
 
-    // -- Sequences (pool_sequences.cpp).
+    // -- Sequences (pool_queries.cpp).
     // Marks the session's sequence values as no longer needed on all server connections except `own`.
-    void disown(const Waiter &waiter, const ServerConnection *own = nullptr);
-    void ask_for_numbers(ServerConnection &server, const Waiter &owner, std::string sources);
-    bool fetch_numbers(const Waiter &waiter);
-    void restore_numbers(ServerConnection &server, const Waiter &owner, Asked asked);
+    void disown(const Session &waiter, const ServerConnection *own = nullptr);
+    void read_sequence_values(ServerConnection &server, const Session &owner, std::string sources);
+    bool fetch_sequence_values(const Session &waiter);
+    void restore_sequence_values(ServerConnection &server, const Session &owner, SequenceReads reads);
 
     // Whether connecting to the node has just failed and no connection is idle, or check_standbys() bars reads there.
-    bool out_of_reach(Pool &pool, int node) const;
+    bool is_unreachable(Pool &pool, int node) const;
     // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
     // pool's connections to the primary has the statement prepared.
-    bool is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const;
+    bool is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const;
 
-    // -- Holds, during which no new work may begin on a node (pool_hold.cpp).
-    bool bars(int node) const { return barred_ != Bar::nowhere && (barred_ == Bar::everywhere || node == primary_); }
+    // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
+    bool is_held(int node) const {
+        return hold_scope_ != HoldScope::nowhere && (hold_scope_ == HoldScope::everywhere || node == primary_);
+    }
     // Returns since when the node has been unavailable, because of a hold or because there is no primary. Returns 0 if
     // the node is available, even if all its connections are in use.
-    int64_t away_since_ms(int node) const {
-        return node == primary_ || barred_ == Bar::everywhere ? away_since_ms_ : 0;
+    int64_t unavailable_since_ms(int node) const {
+        return node == primary_ || hold_scope_ == HoldScope::everywhere ? unavailable_since_ms_ : 0;
     }
     // For a shutdown: whether the node will stay unavailable. False if an operation in progress will bring it back.
-    bool stays_away(int node) const;
+    bool stays_unavailable(int node) const;
     // When the last hold, or the last period without a primary, ended.
-    int64_t back_since_ms() const { return back_since_ms_; }
+    int64_t available_since_ms() const { return available_since_ms_; }
     // Returns a standby that supplies a login's ParameterStatus values while this instance is isolated, or else -1.
     int node_for_logins() const;
     // The error for a session that cannot wait any longer. `limit` is a sentence for the detail that names the limit.
-    ClientError why_away(std::string_view limit = {}) const;
+    ClientError unavailable_error(std::string_view limit = {}) const;
     // Whether this instance may not use the primary now; see write_lease.h.
     bool isolated() const { return (hold_ & kHoldIsolated) != 0; }
     // Whether this instance may not use the primary, and does not expect that to change soon.
@@ -156,58 +341,65 @@ class Pools final : public Lender {
     // Resumes the frozen connections when this instance may use the primary again.
     void thaw();
     // Whether facts common to all nodes may be read from this node: from the primary, or from any node while isolated.
-    bool may_ask(int node) const { return node == primary_ || isolated(); }
+    bool may_query_catalog_on(int node) const { return node == primary_ || isolated(); }
     // Called when the hold or the primary has changed.
-    void take_up_hold();
+    void refresh_hold();
     // Called between two turns of the loop. Refuses newly waiting sessions that exceed the hold's limits, and reports
     // to the supervisor when no work is running on the held nodes any more.
-    void settle_hold();
+    void enforce_hold();
 
     // Ends the lease of a connection that its session no longer needs, and returns the connection to the pool.
     void take_back(ServerConnection &server);
 
-    // -- From server connections (lender.h).
-    void on_opened(ServerConnection &server) override;
-    void on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable) override;
-    void give_back(ServerConnection &server) override;
-    void on_closed(ServerConnection &server) override;
-    void depart(ServerConnection &server, UniqueFd fd, bool finishes) override;
-    void on_departed(int slot) override;
-    void doubt() override;
-    bool on_numbers(ServerConnection &server, const std::string *numbers) override;
-    void on_numbers_lost() override { saving_--; }
-    void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) override;
-    void on_inspected(ServerConnection &server, const Error *error) override;
+    // -- Calls from server connections.
+    void on_opened(ServerConnection &server);
+    // `report_body` is an ErrorResponse body. `unreachable` means that the server was not reached; a retry may succeed.
+    void on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable);
+    // Called when the connection becomes idle, or when the last cancel request for an idle connection has ended.
+    void give_back(ServerConnection &server);
+    void on_closed(ServerConnection &server);
+    void on_process_exited(int slot); // a slot of closing() has become free
+    // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
+    // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
+    void suspect_primary_connections();
+    // Receives the sequence values read from the connection before they are discarded, or the result of restoring such
+    // values. `values` is null if the query failed. Returns false if another query for the values was sent.
+    bool on_sequence_values(ServerConnection &server, const std::string *values);
+    void on_sequence_query_lost() { saving_--; }
+    void on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered);
+    // Called when a Purpose::inspection query has ended. `error` is null if the query succeeded.
+    void on_inspected(ServerConnection &server, const Error *error);
 
-    // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
-    void take_function_answer(ServerConnection &server, FunctionAnswer answer);
+    // Takes the answer to the function check that was sent on this connection (pool_queries.cpp).
+    void take_function_check_result(ServerConnection &server, FunctionCheckResult answer);
 
-    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_facts.cpp).
+    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_queries.cpp).
     void outdate_facts();
 
     // Called between two turns of the loop. Frees the connections that were closed.
     void reap();
     void tick(int64_t now_ms);
     void on_nodes_changed();
-    // -- Replacing outdated connections (pool_renewal.cpp).
+    // -- Replacing outdated connections (pool_opening.cpp).
     void renew(const std::vector<SharedState::Renewed> &wanted);
-    // Closes unwanted() connections that can now be replaced. Called on each tick, and after each topology refresh.
-    void expire_unwanted();
+    // Closes awaits_replacement() connections that can now be replaced. Called on each tick, and after each topology
+    // refresh.
+    void replace_postponed();
     // Whether the connection predates a server's last configuration reload, so that its reported settings may be old.
-    bool may_be_behind(const ServerConnection &server) const;
+    bool predates_config_reload(const ServerConnection &server) const;
 
     // Closes the connection that has been idle longest, to make room at a full server.
     void close_oldest_idle();
-    // Makes room at a full server: a lane that has no idle connection closes the next connection that is released.
+    // Makes room at a full server: a subpool that has no idle connection closes the next connection that is released.
     void yield_busy_connections();
     void close_all();
 
-    bool anyone_waits_for(const ServerConnection &server) const {
-        return waiting_ > 0 && !lane_of(server).waiters.empty();
+    bool has_waiters_for(const ServerConnection &server) const {
+        return waiting_ > 0 && !subpool_of(server).waiters.empty();
     }
-    // A session waits for this connection, or for its slot.
+    // Whether a session waits for this connection, or for its slot.
     bool is_wanted(const ServerConnection &server) {
-        return !lane_of(server).waiters.empty() || lane_taking_over(lane_of(server)) != nullptr;
+        return !subpool_of(server).waiters.empty() || subpool_taking_over(subpool_of(server)) != nullptr;
     }
     int open_connections() const { return open_; }
     // Whether the primary was unreachable or full within the last second.
@@ -215,70 +407,124 @@ class Pools final : public Lender {
     // Opens one connection to the primary for sessions that may arrive, unless the pool already has one.
     void open_ahead(const std::string &database, const std::string &user);
     size_t waiting() const { return waiting_; }
-    ServerConnection *at(int slot) override { return slots_[static_cast<size_t>(slot)].get(); }
+    ServerConnection *at(int slot) { return slots_[static_cast<size_t>(slot)].get(); } // null if the slot is empty
     int slot_count() const { return static_cast<int>(slots_.size()); }
 
   private:
-    static Lane &lane_of(const ServerConnection &server) {
-        return static_cast<Pool &>(server.account()).lane(server.node());
+    static Subpool &subpool_of(const ServerConnection &server) { return server.pool().subpool(server.node()); }
+    template <class Visit> void for_each_subpool(Visit visit) {
+        for (const auto &[key, pool] : pools_) {
+            for (Subpool &subpool : pool->subpools_) {
+                visit(subpool);
+            }
+        }
     }
-    // Returns the session that has leased the connection, or null if there is none.
-    static Waiter *waiter_of(const ServerConnection &server) { return static_cast<Waiter *>(server.lessee()); }
-    void open_for(Lane &lane);
-    bool open_one(Lane &lane);
-    ServerConnection &open_slot(Lane &lane);
-    const Waiter *first_unserved(const Lane &lane) const;
-    template <class MayGo> ServerConnection *oldest_idle(MayGo may_go) const;
-    ServerConnection *idle_elsewhere(const Lane &needy) const;
-    void close_unsuitable(const Lane &lane);
-    bool has_limit_of_zero(const Pool &pool, const ServerReport &said) const;
-    void want_room(Lane &lane, const ServerReport &said) const;
-    bool make_room(const Lane &for_whom, bool at_any_price);
-    bool serve(Lane &hungry, Lane &released);
-    bool serve_other(ServerConnection &server, Lane &released);
-    SlotClaim claim_of(const Lane &lane) const;
-    Lane *neediest_lane();
-    Lane *lane_taking_over(const Lane &owner);
+    // `visit` may close the connection, or open others.
+    template <class Visit> void for_each_connection(Visit visit) {
+        for (const auto &server : slots_) {
+            if (server != nullptr) {
+                visit(*server);
+            }
+        }
+    }
+    template <class Visit> void for_each_connection_to(int node, Visit visit) {
+        for (const auto &server : slots_) {
+            if (server != nullptr && server->node() == node) {
+                visit(*server);
+            }
+        }
+    }
+    // Empties the queues of the subpools for which `concerned` is true. Their sessions choose a node again.
+    template <class Concerned> void reroute_waiters(Concerned concerned) {
+        std::vector<Session *> waiters;
+        for_each_subpool([&](Subpool &subpool) {
+            if (concerned(subpool)) {
+                waiters.insert(waiters.end(), subpool.waiters.begin(), subpool.waiters.end());
+                waiting_ -= subpool.waiters.size();
+                subpool.waiters.clear();
+            }
+        });
+        reroute(waiters);
+    }
+
+    // pool.cpp
+    Session *session_at(uint32_t index) const; // null if the session no longer exists
+    bool give_up_slot(ServerConnection &server, Subpool &released);
+    SlotClaim claim_of(const Subpool &subpool) const;
+    Subpool *neediest_subpool();
+    Subpool *subpool_taking_over(const Subpool &owner);
     void open_for_all();
-    bool serves(int node) const;
-    bool has_moved(const ServerConnection &server) const;
-    void lose(int node);
-    void believe_again();
-    void release();
-    void send_waiters_away();
+    void fail_late_waiters(Subpool &subpool, int64_t now_ms);
+    void give_to(ServerConnection &server, Subpool &subpool);
+    void serve_from_idle(Subpool &subpool);
+    size_t choose_idle(const Subpool &subpool, const Session &waiter) const;
+    size_t choose_waiter(const Subpool &subpool, const ServerConnection &server) const;
+    bool awaits_sequence_connection(const Subpool &subpool, const Session &waiter) const {
+        return saving_ > 0 && sequence_connection_is_busy(subpool, waiter);
+    }
+    bool sequence_connection_is_busy(const Subpool &subpool, const Session &waiter) const;
+    bool could_open(const Subpool &subpool) const;
+    void forget_unused();
+    void publish_counts();
+    void find_longest_wait();
+    void count_waiting();
+    int free_slot() const;
+    void hand_over(ServerConnection &server, Subpool &subpool, size_t waiter_index);
+    void report_slow_login(int node, int64_t began_ms, int64_t now_ms);
+    void flush_output();
+
+    // pool_opening.cpp
+    void open_for(Subpool &subpool);
+    bool open_one(Subpool &subpool);
+    ServerConnection &open_slot(Subpool &subpool);
+    const Session *first_unserved(const Subpool &subpool) const;
+    template <class MayClose> ServerConnection *oldest_idle(MayClose may_close) const;
+    ServerConnection *idle_elsewhere(const Subpool &needy) const;
+    void close_unsuitable(const Subpool &subpool);
+    bool has_limit_of_zero(const Pool &pool, const ServerReport &server_error) const;
+    void request_room(Subpool &subpool, const ServerReport &server_error) const;
+    bool make_room(const Subpool &needy, bool force);
     void make_room_at_server(uint64_t whose);
     void expire(ServerConnection &server);
     void expire_aged(int64_t now_ms);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
-    bool lacks_defaults(const Lane &lane) const;
-    Entry decide_entry(Pool &pool, int64_t came_ms, bool leases);
-    Entry decide_at_primary(Lane &lane, int64_t came_ms, bool leases);
-    bool has_recent_result(Lane &lane, int64_t came_ms);
-    void wake_unchecked();
-    bool may_check(int node) const;
-    void begin_check(Lane &lane);
-    void close_check_connection(Lane &lane);
-    void on_check_failed(Lane &lane, std::string_view report_body, bool unreachable);
-    void find_connection_for_check(Lane &lane);
-    void read_login_rights(ServerConnection &server);
-    void end_check(Lane &lane, LoginCheck::Result result);
-    void watch_checks(int64_t now_ms);
-    void leave_primary();
-    void freeze_primary();
+    bool lacks_defaults(const Subpool &subpool) const;
+    void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
+
+    // pool_pause.cpp
+    bool serves(int node) const;
+    bool has_moved(const ServerConnection &server) const;
+    void lose(int node);
+    void resume_connecting();
+    void release();
+    void close_idle_on_primary();
     void lose_undelivered();
     void avoid_silent_nodes(int64_t now_ms);
-    void read_elsewhere(int node);
-    bool complies() const;
-    void admit_newcomers();
+    void reroute_reads(int node);
+    bool held_nodes_are_idle() const;
+    void enforce_hold_limits();
     void count_held();
-    void end_hopeless_reads();
-    void send_elsewhere(std::vector<Waiter *> &waiters);
-    void fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth);
-    void fail_late_waiters(Lane &lane, int64_t now_ms);
-    void give_to(ServerConnection &server, Lane &lane);
-    void serve_from_idle(Lane &lane);
-    bool ask_for_defaults(ServerConnection &server);
+    void abort_reads_on_unused_nodes();
+    void reroute(std::vector<Session *> &waiters);
+
+    // pool_login_checks.cpp
+    Entry decide_entry(Pool &pool, int64_t connected_ms, bool leases);
+    Entry decide_at_primary(Subpool &subpool, int64_t connected_ms, bool leases);
+    bool has_recent_result(Subpool &subpool, int64_t connected_ms);
+    void wake_awaiting_check();
+    bool may_check(int node) const;
+    void begin_check(Subpool &subpool);
+    void close_check_connection(Subpool &subpool);
+    void on_check_failed(Subpool &subpool, std::string_view report_body, bool unreachable);
+    void find_connection_for_check(Subpool &subpool);
+    void read_login_rights(ServerConnection &server);
+    void end_check(Subpool &subpool, LoginCheck::Result result);
+    void watch_checks(int64_t now_ms);
+
+    // pool_queries.cpp
+    bool query_default_isolation(ServerConnection &server);
     void use_idle_for_facts(ServerConnection &server);
+    static void outdate_facts(Database &known);
     void want_outdated_facts();
     bool inspect(ServerConnection &server);
     [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
@@ -286,76 +532,55 @@ class Pools final : public Lender {
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);
     void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
-    size_t choose_idle(const Lane &lane, const Waiter &waiter) const;
-    size_t choose_waiter(const Lane &lane, const ServerConnection &server) const;
-    bool awaits_own(const Lane &lane, const Waiter &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }
-    bool own_is_busy(const Lane &lane, const Waiter &waiter) const;
-    bool could_open(const Lane &lane) const;
-    template <class Visit> void for_each_lane(Visit visit) {
-        for (const auto &[key, pool] : pools_) {
-            for (Lane &lane : pool->lanes_) {
-                visit(lane);
-            }
-        }
+    void release_sequence_pins(const Subpool &needy);
+    Session *owner_of(const ServerConnection &server) const;
+    Session *owner_of(const SequenceQuery &question) const;
+    bool save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner);
+    bool save_sequences(ServerConnection &server, const Session *next) {
+        return server.sequence_state().any() && save_sequences_for_owner(server, next);
     }
-    // Empties the queues of the lanes for which `concerned` is true. Their sessions choose a node again.
-    template <class Concerned> void send_waiters_of(Concerned concerned) {
-        std::vector<Waiter *> waiters;
-        for_each_lane([&](Lane &lane) {
-            if (concerned(lane)) {
-                waiters.insert(waiters.end(), lane.waiters.begin(), lane.waiters.end());
-                waiting_ -= lane.waiters.size();
-                lane.waiters.clear();
-            }
-        });
-        send_elsewhere(waiters);
-    }
-    void forget_unused();
-    void count();
-    void find_longest_wait();
-    void count_waiting();
-    void part_from_sequences(const Lane &needy);
-    Waiter *owner_of(const ServerConnection &server) const;
-    Waiter *owner_of(const NumbersAhead &question) const;
-    bool ask_ahead_of(const Waiter &next, ServerConnection &server, const Waiter &owner);
-    bool save_numbers(ServerConnection &server, const Waiter *next) {
-        return server.drawn_here().any() && ask_owner_for_numbers(server, next);
-    }
-    void on_restored(ServerConnection &server, const NumbersAsked &asked, const std::string *text);
-    bool ask_owner_for_numbers(ServerConnection &server, const Waiter *next);
+    void on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text);
+    bool save_sequences_for_owner(ServerConnection &server, const Session *next);
     void retire(ServerConnection &idle);
     bool is_retiring() const;
-    int free_slot() const;
+    void run_query(ServerConnection &server, std::string_view sql, Purpose purpose);
 
-    enum class Bar : uint8_t { nowhere, primary, everywhere };
+    enum class HoldScope : uint8_t { nowhere, primary, everywhere };
 
+    Worker &worker_;
+    int primary_ = -1;
+    Resolver resolver_;
+    CancelRequests cancels_;
+    ShutdownCheck shutdown_check_;
+    HeldReplies held_replies_;
     std::vector<std::unique_ptr<ServerConnection>> slots_;
-    std::vector<std::unique_ptr<ServerConnection>> graveyard_;
-    Departures departures_;
+    std::vector<std::unique_ptr<ServerConnection>> closed_;
+    ClosingConnections closing_;
     std::map<std::pair<std::string, std::string>, std::unique_ptr<Pool>, std::less<>> pools_;
     std::map<std::string, std::unique_ptr<Database>> databases_;
-    Bar barred_ = Bar::nowhere;
+    HoldScope hold_scope_ = HoldScope::nowhere;
     uint32_t last_database_ = 0;
     int open_ = 0;
     size_t waiting_ = 0;
-    bool waited_ = false;      // a session was waiting at the last tick
-    int saving_ = 0;           // connections that are saving or restoring sequence values, or being inspected
-    bool parting_due_ = false; // a session waits, and others may keep connections only for their sequence values
-    uint64_t hold_ = 0;        // SharedState::hold() as take_up_hold() last read it, plus kHoldIsolated
-    uint64_t complied_ = 0;    // the hold that was last confirmed in WorkerShm::held
+    bool waited_ = false;         // a session was waiting at the last tick
+    int saving_ = 0;              // connections that are saving or restoring sequence values, or being inspected
+    bool unpinning_due_ = false;  // a session waits, and others may keep connections only for their sequence values
+    uint64_t hold_ = 0;           // SharedState::hold() as refresh_hold() last read it, plus kHoldIsolated
+    uint64_t confirmed_hold_ = 0; // the hold that was last confirmed in WorkerShm::held
     WriteRight right_ = WriteRight::held;
     std::vector<int64_t> silent_since_ms_; // by node index: when the node was marked as silent
-    int64_t away_since_ms_ = 0;            // since when the primary is missing or barred; 0 if it is available
-    int64_t back_since_ms_ = 0;
-    int64_t slow_login_ms_ = 0;       // when a node was last reported for a slow login
-    int64_t refused_ms_ = 0;          // when the primary last refused a connection temporarily; 0 if never
-    int64_t configured_ms_ = 0;       // when a server last reloaded its configuration; 0 if no reload is known
-    bool any_unwanted_ = false;       // some connection may be ServerConnection::unwanted()
-    std::vector<Waiter *> newcomers_; // sessions that began to wait for an unavailable node in this turn
-    TimerEvent doubt_;
+    int64_t unavailable_since_ms_ = 0;     // since when the primary is missing or barred; 0 if it is available
+    int64_t available_since_ms_ = 0;
+    int64_t slow_login_ms_ = 0;           // when a node was last reported for a slow login
+    int64_t refused_ms_ = 0;              // when the primary last refused a connection temporarily; 0 if never
+    int64_t configured_ms_ = 0;           // when a server last reloaded its configuration; 0 if no reload is known
+    bool any_awaits_replacement_ = false; // some connection may be ServerConnection::awaits_replacement()
+    std::vector<Session *> newly_held_;   // sessions that began to wait for an unavailable node in this turn
+    TimerEvent reconnect_timer_;
 
-    std::vector<Lane *> checking_;                         // the lanes whose login check is in progress
-    std::vector<std::pair<uint32_t, uint64_t>> unchecked_; // index and identity of sessions that await a login check
+    std::vector<Subpool *> checking_; // the subpools whose login check is in progress
+    std::vector<std::pair<uint32_t, uint64_t>>
+        awaiting_check_; // index and identity of sessions that await a login check
     TimerEvent checked_;
 };
 

@@ -2,31 +2,108 @@
 //
 // Base class of Session and ServerConnection. The level-triggered read event stays armed. The write event is armed only
 // after EAGAIN, so normal traffic needs no event_add or event_del. Output is gathered in the worker's Outgoing. It is
-// sent with one system call per event, or together with other sockets at the end of the turn (TurnSends). Readable
-// sockets are likewise read together (TurnReceives). Only bytes that the kernel refuses are copied to `pending_`.
+// sent with one system call per event, or together with other sockets at the end of the turn (BatchedSends). Readable
+// sockets are likewise read together (BatchedReceives). Only bytes that the kernel refuses are copied to `pending_`.
 // An endpoint with pending bytes is *blocked*, and the worker stops reading the source of those bytes. With TLS, bytes
 // pass through an EncryptedStream; in sealing mode they are encrypted before they are batched or become pending.
 #pragma once
 
-#include "child/protocol/buffer.h"
-#include "child/protocol/encrypted_stream.h"
-#include "child/protocol/turn_receives.h"
-#include "child/protocol/turn_sends.h"
+#include "child/protocol/batched_io.h"
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
 #include "shm/layout.h"
+#include "shm/primitives.h"
 
 #include <array>
+#include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <span>
 #include <string>
 #include <string_view>
 #include <sys/socket.h>
+#include <sys/types.h>
 #include <sys/uio.h>
 #include <utility>
 
 namespace pgbalancer {
+
+// Bytes that could not be processed or written at once. A Buffer allocates memory only while it holds bytes, so idle
+// sessions and server connections cost none. The bytes are contiguous, so that a message can be viewed as one span.
+class Buffer {
+  public:
+    Buffer() = default;
+    ~Buffer() { clear(); }
+    Buffer(const Buffer &) = delete;
+    Buffer &operator=(const Buffer &) = delete;
+
+    bool empty() const { return begin_ == end_; }
+    size_t size() const { return end_ - begin_; }
+    std::string_view view() const { return {data_ + begin_, end_ - begin_}; }
+    void append(std::string_view bytes);
+    // Drops `n` bytes from the front, and frees the memory if nothing is left.
+    void consume(size_t n) {
+        begin_ += static_cast<uint32_t>(n);
+        if (begin_ == end_) {
+            clear();
+        }
+    }
+    void clear();
+
+  private:
+    char *data_ = nullptr;
+    uint32_t begin_ = 0;
+    uint32_t end_ = 0;
+    uint32_t capacity_ = 0;
+};
+
+// "protocol=TLSv1.3, cipher=…, bits=256", as PostgreSQL logs it. Large enough for OpenSSL's longest cipher name.
+using TlsDescription = FixedText<72>;
+
+// Maximum data bytes in an outgoing record, as in PostgreSQL. libpq may have no room for more. Older versions leave the
+// rest of a longer record inside OpenSSL, and an asynchronous client then waits on its socket forever.
+inline constexpr size_t kTlsRecordBytes = 8192;
+
+// The interface through which an Endpoint reads and writes an encrypted connection.
+//
+// OpenSSL or the kernel does the encryption (tls_stream.h). read() and write() behave like recv() and
+// send(): they return -1 and set errno, and EAGAIN means to wait for the socket. In "sealing" mode the stream only
+// converts between bytes and TLS records, and the endpoint does the socket I/O. The Endpoint owns the stream and
+// destroys it before the descriptor, which the stream does not close.
+class EncryptedStream {
+  public:
+    EncryptedStream() = default;
+    EncryptedStream(const EncryptedStream &) = delete;
+    EncryptedStream &operator=(const EncryptedStream &) = delete;
+    virtual ~EncryptedStream() = default;
+
+    virtual ssize_t read(std::span<char> room) = 0;
+    virtual ssize_t write(std::span<const iovec> parts) = 0; // may write only a part, like send()
+    // True if read() may return more at once, even though the socket is not readable.
+    bool has_unread() const { return unread_; }
+    // Switches to sealing mode, which the next three functions need. Returns false if the stream cannot seal.
+    virtual bool begin_sealing() { return false; }
+    // Encrypts the bytes and appends the TLS records to the string. Returns false on failure.
+    [[nodiscard]] virtual bool seal(std::span<const iovec>, std::string &) { return false; }
+    // Like read(), but decrypts bytes that the caller has received. The output span must hold those plus one record.
+    virtual ssize_t open(std::span<const char>, std::span<char>) { return -1; }
+    // Returns the records that TLS itself generated in reply to input. The caller must send them.
+    virtual std::string take_replies() { return {}; }
+
+    // Describes the last failure. An empty string means that the peer has closed the connection.
+    virtual std::string problem() const = 0;
+    // True if all written bytes have reached the socket, so that closing it loses nothing. Otherwise the caller must
+    // wait until the socket is writable.
+    virtual bool is_flushed() const { return true; }
+    // Sends the TLS close_notify alert.
+    virtual void send_close_notify() = 0;
+    virtual std::string description() const = 0;
+    // Returns what another process needs to take over this socket (KernelTls), or null if the socket cannot move.
+    virtual const TlsDescription *kernel_description() const { return nullptr; }
+
+  protected:
+    bool unread_ = false;
+};
 
 class Endpoint {
   public:
@@ -48,22 +125,24 @@ class Endpoint {
 
     // gather() enables batching: short sends wait for the end of the turn, and the socket may be read with others.
     // send_at_once() disables batching again and sends what is waiting.
-    void gather(TurnSends &sends) {
-        turn_sends_ = &sends;
+    void gather(BatchedSends &sends) {
+        batched_sends_ = &sends;
         sealed_ = sealed_ || (tls_ != nullptr && !blocked() && tls_->begin_sealing());
     }
     void send_at_once() {
-        if (TurnSends *sends = std::exchange(turn_sends_, nullptr); sends != nullptr && waits_) {
+        if (BatchedSends *sends = std::exchange(batched_sends_, nullptr); sends != nullptr && waits_) {
             sends->deliver();
         }
     }
     bool waits_to_send() const { return waits_; }
     // Adds this readable socket to the turn's batched read. Returns true if on_received() will follow in this turn.
-    bool read_with_others(TurnReceives &receives) {
-        return turn_sends_ != nullptr && (tls_ == nullptr || (sealed_ && !tls_->has_unread())) && receives.add(*this);
+    bool join_read_batch(BatchedReceives &receives) {
+        return batched_sends_ != nullptr && (tls_ == nullptr || (sealed_ && !tls_->has_unread())) &&
+               receives.add(*this);
     }
     // Delivers a batched read; `result` is as in SocketRing::Transfer. The bytes have left the socket, even if the
-    // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If reads_much(), more may wait.
+    // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If last_read_was_large(), more
+    // may wait.
     virtual void on_received(const char *bytes, ssize_t result) = 0;
 
     // Called when a send has broken the connection, or the kernel has refused bytes. After a refusal it must arm
@@ -75,7 +154,7 @@ class Endpoint {
     // These behave like recv() and send(), through TLS if the connection is encrypted.
     ssize_t receive(std::span<char> room) {
         const ssize_t n = tls_ == nullptr ? recv(fd_.get(), room.data(), room.size(), 0) : receive_encrypted(room);
-        reads_much_ = n > TurnReceives::kPlaceBytes;
+        last_read_was_large_ = n > BatchedReceives::kBytesPerSocket;
         return n;
     }
     ssize_t transmit(std::span<const iovec> parts) {
@@ -83,31 +162,31 @@ class Endpoint {
                    ? send(fd_.get(), parts[0].iov_base, parts[0].iov_len, MSG_NOSIGNAL)
                    : transmit_parts(parts);
     }
-    bool reads_much() const { return reads_much_; }
+    bool last_read_was_large() const { return last_read_was_large_; }
     ssize_t receive_encrypted(std::span<char> room);
     ssize_t transmit_parts(std::span<const iovec> parts);
     // True if closing the socket now loses no written bytes. Otherwise wait until the socket is writable.
-    bool has_left() const { return tls_ == nullptr || tls_->has_left(); }
+    bool is_flushed() const { return tls_ == nullptr || tls_->is_flushed(); }
 
     friend class Outgoing;
-    friend class TurnSends;
-    friend class TurnReceives;
+    friend class BatchedSends;
+    friend class BatchedReceives;
     // Handles the outcome of a batched send. `result` is as in SocketRing::Transfer.
     void on_sent(std::string_view bytes, ssize_t result, CounterShm *written);
     // Passes a batched read to on_received(). TLS records are first decrypted into `room`.
-    void hand_over(const SocketRing::Transfer &received, std::span<char> room);
-    void send_answers();
-    TurnSends *turn_sends_ = nullptr; // null if sends are not batched
+    void deliver_received(const SocketRing::Transfer &received, std::span<char> room);
+    void send_tls_replies();
+    BatchedSends *batched_sends_ = nullptr; // null if sends are not batched
     UniqueFd fd_;
     std::unique_ptr<EncryptedStream> tls_; // null if the connection is not encrypted
     IoEvent io_;                           // declared after fd_, so that it is destroyed first
     Buffer pending_;
     bool broken_ = false;
     bool frozen_ = false;
-    bool waits_ = false; // turn_sends_ holds bytes for this endpoint
-    bool is_read_with_others_ = false;
-    bool reads_much_ = false; // the last read was too large for a batched read
-    bool sealed_ = false;     // output is turned into TLS records before it is batched, pending or sent
+    bool waits_ = false; // batched_sends_ holds bytes for this endpoint
+    bool in_read_batch_ = false;
+    bool last_read_was_large_ = false; // the last read was too large for a batched read
+    bool sealed_ = false;              // output is turned into TLS records before it is batched, pending or sent
 };
 
 // Gathers the output for one endpoint at a time. Bytes that stay valid until the flush are not copied. A worker has one
@@ -142,8 +221,8 @@ class Outgoing {
     void add_part(Endpoint &to, std::string_view bytes);
     void send_gathered();
     std::span<iovec> seal(Endpoint &to, std::span<iovec> parts);
-    bool leave_to_turn(Endpoint &to, std::span<const iovec> parts);
-    void begin_anew();
+    bool add_to_batch(Endpoint &to, std::span<const iovec> parts);
+    void reset();
 
     static constexpr size_t kMaxParts = 64; // far below IOV_MAX
     static constexpr size_t kArenaBytes = 16384;

@@ -19,7 +19,7 @@ constexpr uint32_t kMaxStartupBytes = 10000; // without the length word
 
 struct EncryptionRequest {
     uint32_t code; // SSLRequest or GSSENCRequest
-    bool of_ssl() const;
+    bool is_ssl() const;
 };
 struct CancelRequest {
     uint32_t pid;
@@ -33,14 +33,14 @@ struct StartupMessage {
     std::string replication_value; // as the client gave it
     // All other parameters as settings: first those from `options`, then the packet's own in the order sent.
     std::vector<std::pair<std::string, std::string>> settings;
-    ClientWishes wishes;
+    ClientOptions client_options;
     std::string raw_options;                           // for a replication connection
     std::vector<std::string> unknown_protocol_options; // `_pq_.*`: answered with NegotiateProtocolVersion
 };
 using FirstPacket = std::variant<EncryptionRequest, CancelRequest, StartupMessage>;
 
-// For an error without a SQLSTATE, the connection is closed without a message, as in PostgreSQL. Such packets come from
-// port probes, and from drivers that give up and send Terminate.
+// The functions below may return an error without a SQLSTATE. The connection is then closed without a message, as in
+// PostgreSQL. Such packets come from port probes, and from drivers that give up and send Terminate.
 
 // The error message for a PROXY header where a startup packet was expected. Only trusted proxies may send one.
 inline constexpr std::string_view kProxyHeader = "received a PROXY protocol header";

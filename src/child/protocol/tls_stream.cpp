@@ -1,19 +1,109 @@
 #include "child/protocol/tls_stream.h"
 
-#include "child/protocol/kernel_tls.h"
-#include "child/protocol/tls_acceptor.h"
-#include "child/protocol/tls_connector.h"
+#include "child/credentials.h"
+#include "child/protocol/wire.h"
+#include "common/result.h"
+#include "common/tls_credentials.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <arpa/inet.h>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
+#include <linux/tls.h>
+#include <netinet/tcp.h>
+#include <openssl/bio.h>
 #include <openssl/err.h>
 #include <openssl/x509v3.h>
-#include <utility>
+#include <poll.h>
+#include <sys/socket.h>
 
 namespace pgbalancer {
+
+// ---- TLS records in memory ----
+
+struct TlsRecords::Callbacks {
+    static TlsRecords &of(BIO *bio) { return *static_cast<TlsRecords *>(BIO_get_data(bio)); }
+
+    static int read(BIO *bio, char *room, int size) {
+        TlsRecords &records = of(bio);
+        BIO_clear_retry_flags(bio);
+        const auto most = static_cast<size_t>(size);
+        if (!records.arrived_.empty()) {
+            const size_t n = std::min(most, records.arrived_.size());
+            memcpy(room, records.arrived_.data(), n);
+            records.arrived_ = records.arrived_.subspan(n);
+            return static_cast<int>(n);
+        }
+        if (records.arrived_.data() != nullptr) { // the offered bytes are used up; do not read the socket again
+            errno = EAGAIN;
+            BIO_set_retry_read(bio);
+            return -1;
+        }
+        const ssize_t n = recv(records.fd_, room, most, 0);
+        records.ended_ = n == 0;
+        if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
+            BIO_set_retry_read(bio);
+        }
+        return static_cast<int>(n);
+    }
+
+    static int write(BIO *bio, const char *bytes, int size) {
+        TlsRecords &records = of(bio);
+        BIO_clear_retry_flags(bio);
+        (records.out_ != nullptr ? *records.out_ : records.rest_).append(bytes, static_cast<size_t>(size));
+        return size;
+    }
+
+    static long control(BIO *bio, int what, long, void *) {
+        switch (what) {
+        case BIO_CTRL_FLUSH: return 1;
+        case BIO_CTRL_EOF: return of(bio).ended_ ? 1 : 0;
+        default: return 0;
+        }
+    }
+
+    static const BIO_METHOD *method() {
+        static const CHandle<BIO_METHOD, BIO_meth_free> made = [] {
+            CHandle<BIO_METHOD, BIO_meth_free> method(
+                BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "records of many sockets"));
+            if (method && (BIO_meth_set_read(method.get(), read) != 1 || BIO_meth_set_write(method.get(), write) != 1 ||
+                           BIO_meth_set_ctrl(method.get(), control) != 1)) {
+                method = nullptr;
+            }
+            return method;
+        }();
+        return made.get();
+    }
+};
+
+BIO *TlsRecords::make_bio() {
+    const BIO_METHOD *method = Callbacks::method();
+    BIO *bio = method == nullptr ? nullptr : BIO_new(method);
+    if (bio != nullptr) {
+        BIO_set_data(bio, this);
+        BIO_set_init(bio, 1);
+    }
+    return bio;
+}
+
+void TlsRecords::write_to(std::string *out) {
+    out_ = out;
+    if (out != nullptr && !rest_.empty()) {
+        out->append(rest_);
+        rest_ = {};
+    }
+}
+
+void TlsRecords::send_rest() {
+    if (!rest_.empty()) {
+        (void)send(fd_, rest_.data(), rest_.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
+        rest_ = {};
+    }
+}
+
+// ---- TLS by OpenSSL ----
 
 namespace {
 
@@ -37,7 +127,7 @@ std::string distinguished_name(const X509_NAME *name) {
 
 } // namespace
 
-void TlsStream::Free::operator()(ssl_st *ssl) const { SSL_free(ssl); }
+void TlsStream::Free::operator()(SSL *ssl) const { SSL_free(ssl); }
 
 TlsStream::TlsStream(TlsAcceptorRef acceptor, int fd) : acceptor_(std::move(acceptor)) {
     ssl_.reset(SSL_new(acceptor_->context()));
@@ -62,7 +152,7 @@ TlsStream::TlsStream(const TlsConnector &connector, int fd) {
 
 TlsStream::~TlsStream() = default;
 
-TlsStream::Progress TlsStream::shake_hands() {
+TlsStream::Progress TlsStream::do_handshake() {
     ERR_clear_error();
     errno = 0;
     const int result = SSL_do_handshake(ssl_.get());
@@ -76,9 +166,9 @@ TlsStream::Progress TlsStream::shake_hands() {
     case SSL_ERROR_SSL: break;
     default: return Progress::failed; // a network failure
     }
-    problem_ = tls_problem();
+    problem_ = last_tls_error();
     if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
-        problem_ += std::string(": ") + X509_verify_cert_error_string(verdict);
+        problem_ += fmt::format(": {}", X509_verify_cert_error_string(verdict));
     }
     return Progress::failed;
 }
@@ -92,9 +182,9 @@ std::unique_ptr<EncryptedStream> TlsStream::give_to_kernel() {
         SSL_set_read_ahead(ssl_.get(), receives ? 0 : 1);
         return nullptr;
     }
-    EncryptionTerms terms;
-    terms.set(description());
-    return std::make_unique<KernelTls>(SSL_get_fd(ssl_.get()), terms);
+    TlsDescription kernel_description;
+    kernel_description.set(description());
+    return std::make_unique<KernelTls>(SSL_get_fd(ssl_.get()), kernel_description);
 }
 
 // Translates a failed SSL call into the result and errno of recv() or send(). After the handshake, a read never waits
@@ -117,10 +207,10 @@ ssize_t TlsStream::read(std::span<char> room) {
         errno = 0;
         const int result = SSL_read_ex(ssl_.get(), room.data() + total, room.size() - total, &size);
         if (result != 1) {
-            const ssize_t said = outcome(result);
+            const ssize_t failure = outcome(result);
             // If an error or end of file follows the bytes read, the next call reports it.
-            unread_ = total > 0 && !(said < 0 && errno == EAGAIN);
-            return total > 0 ? static_cast<ssize_t>(total) : said;
+            unread_ = total > 0 && !(failure < 0 && errno == EAGAIN);
+            return total > 0 ? static_cast<ssize_t>(total) : failure;
         }
         total += size;
         unread_ = SSL_has_pending(ssl_.get()) == 1 || (records_ != nullptr && records_->has_arrived());
@@ -205,7 +295,7 @@ ssize_t TlsStream::open(std::span<const char> arrived, std::span<char> room) {
     return n;
 }
 
-void TlsStream::say_goodbye() {
+void TlsStream::send_close_notify() {
     if (SSL_is_init_finished(ssl_.get()) == 1) {
         ERR_clear_error();
         (void)SSL_shutdown(ssl_.get());
@@ -215,7 +305,7 @@ void TlsStream::say_goodbye() {
     }
 }
 
-bool TlsStream::agreed_on_protocol() const {
+bool TlsStream::negotiated_alpn() const {
     const unsigned char *name = nullptr;
     unsigned size = 0;
     SSL_get0_alpn_selected(ssl_.get(), &name, &size);
@@ -224,13 +314,13 @@ bool TlsStream::agreed_on_protocol() const {
 
 std::string TlsStream::description() const {
     const SSL_CIPHER *cipher = SSL_get_current_cipher(ssl_.get());
-    return std::string("protocol=") + SSL_get_version(ssl_.get()) + ", cipher=" + SSL_CIPHER_get_name(cipher) +
-           ", bits=" + std::to_string(SSL_CIPHER_get_bits(cipher, nullptr));
+    return fmt::format("protocol={}, cipher={}, bits={}", SSL_get_version(ssl_.get()), SSL_CIPHER_get_name(cipher),
+                       SSL_CIPHER_get_bits(cipher, nullptr));
 }
 
 std::unique_ptr<EncryptedClient> TlsStream::client() {
     auto client = std::make_unique<EncryptedClient>();
-    client->end_point = acceptor_->end_point();
+    client->channel_binding_data = acceptor_->channel_binding_data();
     const X509 *certificate = SSL_get0_peer_certificate(ssl_.get());
     if (certificate == nullptr || SSL_get_verify_result(ssl_.get()) != X509_V_OK) {
         return client;
@@ -246,6 +336,215 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
         return nullptr;
     }
     return client;
+}
+
+// ---- Negotiation with a server ----
+
+TlsNegotiation::Step TlsNegotiation::resume() {
+    if (stream_ != nullptr) {
+        return do_handshake();
+    }
+    return asked_ ? read_response() : send_request();
+}
+
+TlsNegotiation::Step TlsNegotiation::fail(std::string why, Step how) {
+    problem_ = std::move(why);
+    return how;
+}
+
+TlsNegotiation::Step TlsNegotiation::send_request() {
+    std::string request;
+    MessageWriter w(request);
+    w.begin_untyped().u32(kSslRequestCode).end();
+    // An empty socket buffer takes these eight bytes unless the socket is broken.
+    if (send(fd_, request.data(), request.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(request.size())) {
+        return fail(fmt::format("could not send SSL negotiation packet: {}", strerror(errno)), Step::lost);
+    }
+    asked_ = true;
+    return Step::wants_to_read;
+}
+
+TlsNegotiation::Step TlsNegotiation::read_response() {
+    char answer = 0;
+    // Read only one byte. Later bytes must go to OpenSSL, so that unencrypted data is never accepted as a reply.
+    const ssize_t n = recv(fd_, &answer, 1, 0);
+    if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK || errno == EINTR)) {
+        return Step::wants_to_read;
+    }
+    if (n <= 0) {
+        return fail("server closed the connection unexpectedly", Step::lost);
+    }
+    switch (answer) {
+    case 'S': stream_ = std::make_unique<TlsStream>(with_, fd_); return do_handshake();
+    case 'N':
+        return with_.mode() == SslMode::prefer ? Step::plain
+                                               : fail("server does not support SSL, but SSL was required");
+    default: return fail("received invalid response to SSL negotiation");
+    }
+}
+
+TlsNegotiation::Step TlsNegotiation::do_handshake() {
+    switch (stream_->do_handshake()) {
+    case TlsStream::Progress::wants_to_read: return Step::wants_to_read;
+    case TlsStream::Progress::wants_to_write: return Step::wants_to_write;
+    case TlsStream::Progress::done: return Step::encrypted;
+    case TlsStream::Progress::failed: break;
+    }
+    const std::string &why = stream_->problem();
+    return why.empty() ? fail("server closed the connection during the SSL handshake", Step::lost)
+                       : fail("SSL error: " + why);
+}
+
+// ---- TLS by the kernel ----
+
+namespace {
+
+// OpenSSL 3.5.7. Older versions could send wrong data after a partial write (see OpenSSL's change log).
+constexpr unsigned long kOpenSslNeeded = 0x30500070;
+
+constexpr size_t kMaxRecordParts = 64; // maximum number of parts in one record
+
+// RFC 8446, B.1 to B.3
+constexpr uint8_t kAlert = 21;
+constexpr uint8_t kHandshake = 22;
+constexpr uint8_t kData = 23;
+constexpr uint8_t kWarning = 1;
+constexpr uint8_t kCloseNotify = 0;
+constexpr uint8_t kUserCanceled = 90;
+constexpr uint8_t kKeyUpdate = 24;
+
+// Buffer for the control message that carries a record's type.
+union RecordType {
+    cmsghdr header;
+    char bytes[CMSG_SPACE(sizeof(uint8_t))];
+};
+
+} // namespace
+
+TlsRecord classify_record(uint8_t type, std::string_view content) {
+    if (type == kData) {
+        return TlsRecord::nothing; // an empty data record
+    }
+    if (type != kAlert || content.size() != 2) {
+        return TlsRecord::refused;
+    }
+    const auto level = static_cast<uint8_t>(content[0]);
+    const auto what = static_cast<uint8_t>(content[1]);
+    if (what == kCloseNotify) {
+        return TlsRecord::end;
+    }
+    return level == kWarning || what == kUserCanceled ? TlsRecord::nothing : TlsRecord::refused;
+}
+
+std::string describe_refused(uint8_t type, uint8_t first) {
+    if (type == kAlert) {
+        return fmt::format("TLS alert {}", SSL_alert_desc_string_long(first));
+    }
+    if (type == kData) {
+        return "could not decrypt a TLS record";
+    }
+    return type == kHandshake && first == kKeyUpdate
+               ? "a TLS key update requires ssl_ktls = off"
+               : fmt::format("a TLS record of type {} requires ssl_ktls = off", type);
+}
+
+ssize_t KernelTls::read(std::span<char> room) {
+    iovec part{room.data(), room.size()};
+    RecordType type;
+    msghdr message{};
+    message.msg_iov = &part;
+    message.msg_iovlen = 1;
+    message.msg_control = &type;
+    message.msg_controllen = sizeof type;
+    const ssize_t n = recvmsg(fd_, &message, 0);
+    if (n < 0) {
+        record_ = errno == EBADMSG ? kData : 0;
+        return n;
+    }
+    const cmsghdr *control = CMSG_FIRSTHDR(&message);
+    if (control == nullptr || control->cmsg_level != SOL_TLS || control->cmsg_type != TLS_GET_RECORD_TYPE) {
+        return n; // end of file without close_notify
+    }
+    const uint8_t record = *CMSG_DATA(control);
+    if (record == kData && n > 0) {
+        return n;
+    }
+    const std::string_view content(room.data(), static_cast<size_t>(n));
+    switch (classify_record(record, content)) {
+    case TlsRecord::end: return 0;
+    case TlsRecord::nothing: errno = EAGAIN; return -1;
+    case TlsRecord::refused: break;
+    }
+    record_ = record;
+    first_byte_ =
+        content.empty() ? uint8_t{0} : static_cast<uint8_t>(record == kAlert ? content.back() : content.front());
+    errno = EPROTO;
+    return -1;
+}
+
+// The kernel ends a record with each call, so this function sends at most kTlsRecordBytes at a time.
+ssize_t KernelTls::write(std::span<const iovec> parts) {
+    iovec record[kMaxRecordParts];
+    size_t count = 0;
+    for (size_t room = kTlsRecordBytes; room > 0 && count < std::min(parts.size(), kMaxRecordParts); count++) {
+        record[count] = {parts[count].iov_base, std::min(parts[count].iov_len, room)};
+        room -= record[count].iov_len;
+    }
+    msghdr message{};
+    message.msg_iov = record;
+    message.msg_iovlen = count;
+    return sendmsg(fd_, &message, MSG_NOSIGNAL);
+}
+
+std::string KernelTls::problem() const { return record_ == 0 ? std::string() : describe_refused(record_, first_byte_); }
+
+// The kernel reports bytes as sent once it has encrypted them. Bytes that did not fit into the socket buffer are lost
+// if the socket is closed or shut down. A writable socket has no such bytes.
+bool KernelTls::is_flushed() const {
+    pollfd state{.fd = fd_, .events = POLLOUT, .revents = 0};
+    return poll(&state, 1, 0) != 0;
+}
+
+void KernelTls::send_close_notify() {
+    char alert[] = {kWarning, kCloseNotify};
+    iovec part{alert, sizeof alert};
+    RecordType type{};
+    msghdr message{};
+    message.msg_iov = &part;
+    message.msg_iovlen = 1;
+    message.msg_control = &type;
+    message.msg_controllen = sizeof type;
+    type.header.cmsg_level = SOL_TLS;
+    type.header.cmsg_type = TLS_SET_RECORD_TYPE;
+    type.header.cmsg_len = CMSG_LEN(sizeof kAlert);
+    *CMSG_DATA(&type.header) = kAlert;
+    (void)sendmsg(fd_, &message, MSG_NOSIGNAL);
+}
+
+std::string KernelTls::description() const { return fmt::format("{}, ktls", description_.view()); }
+
+std::string missing_for_kernel_tls(unsigned long openssl, int refusal) {
+    if (openssl < kOpenSslNeeded) {
+        return fmt::format("OpenSSL 3.5.7 or later is required, but pgbalancer uses {}",
+                           OpenSSL_version(OPENSSL_VERSION_STRING));
+    }
+    if (refusal == ENOENT) {
+        return "the kernel module tls is not loaded; run \"modprobe tls\" and add the line \"tls\" to "
+               "/etc/modules-load.d/tls.conf";
+    }
+    return refusal == ENOTCONN ? std::string() : fmt::format("could not enable kernel TLS: {}", strerror(refusal));
+}
+
+std::string why_no_kernel_tls(const Config &config) {
+    if (!config.ssl_ktls || config.ssl == ClientEncryption::off) {
+        return {};
+    }
+    const UniqueFd probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+    const int refusal = setsockopt(probe.get(), SOL_TCP, TCP_ULP, "tls", sizeof "tls") == 0 ? 0 : errno;
+    const std::string missing = missing_for_kernel_tls(OpenSSL_version_num(), refusal);
+    return missing.empty()
+               ? missing
+               : fmt::format("ssl_ktls: client connections are encrypted by OpenSSL, not by the kernel: {}", missing);
 }
 
 } // namespace pgbalancer

@@ -7,7 +7,6 @@
 #include <cstdint>
 #include <cstring>
 #include <endian.h>
-#include <optional>
 #include <string>
 #include <string_view>
 
@@ -166,7 +165,7 @@ struct ServerReport {
     std::string_view routine; // the function in the server's source that raised the report
     bool fatal() const { return severity == "FATAL" || severity == "PANIC"; }
     // True if the session is not at fault: the server process was terminated, has crashed, or refuses logins for now.
-    bool goes_down() const {
+    bool is_server_going_down() const {
         return sqlstate.starts_with("57P0") ? sqlstate != "57P04" && sqlstate != "57P05" : severity == "PANIC";
     }
 };
@@ -192,5 +191,14 @@ void append_ready(std::string &out, char transaction_status);
 void append_command_complete(std::string &out, std::string_view tag);
 void append_parameter_status(std::string &out, std::string_view name, std::string_view value);
 void append_query(std::string &out, std::string_view text);
+
+// ---- Text in the client's encoding (manual: Character Set Support) ----
+
+inline bool is_ascii(char c) { return static_cast<unsigned char>(c) < 0x80; }
+
+// Converts `text` from UTF-8 to `encoding`, a value of client_encoding as a server reports it. Invalid bytes and
+// characters that the encoding lacks become '?'. For non-ASCII text, the C library may read a file from disk.
+// For SQL_ASCII, the text is returned unchanged.
+std::string in_client_encoding(std::string_view text, std::string_view encoding);
 
 } // namespace pgbalancer

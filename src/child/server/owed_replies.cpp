@@ -4,24 +4,24 @@ namespace pgbalancer {
 
 namespace {
 
-// Returns the new ToldEnd after a statement with this command tag (empty if it has none). The tag ROLLBACK may also
+// Returns the new ReportedEnd after a statement with this command tag (empty if it has none). The tag ROLLBACK may also
 // mean a rollback to a savepoint; only the statement's text or ReadyForQuery shows the difference.
-OwedReplies::ToldEnd told_end_by(std::string_view tag, OwedReplies::ToldEnd before) {
-    using ToldEnd = OwedReplies::ToldEnd;
+OwedReplies::ReportedEnd reported_end_after(std::string_view tag, OwedReplies::ReportedEnd before) {
+    using ReportedEnd = OwedReplies::ReportedEnd;
     if (tag.starts_with("COMMIT") || tag.starts_with("ROLLBACK") || tag.starts_with("PREPARE TRANSACTION")) {
-        return ToldEnd::last;
+        return ReportedEnd::last;
     }
     if (tag.starts_with("BEGIN") || tag.starts_with("START TRANSACTION")) {
-        return ToldEnd::no;
+        return ReportedEnd::no;
     }
-    return before == ToldEnd::last ? ToldEnd::before : before;
+    return before == ReportedEnd::last ? ReportedEnd::before : before;
 }
 
 } // namespace
 
 // -- Called when messages are sent.
 
-uint32_t OwedReplies::add_note(Note note) {
+uint32_t OwedReplies::add_note(ReplyNote note) {
     if (++last_note_ == kBoundNote) {
         last_note_ = 1;
     }
@@ -94,7 +94,7 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
     if (at == notes_.end() || client == nullptr) {
         return;
     }
-    const Note note = std::move(at->second);
+    const ReplyNote note = std::move(at->second);
     notes_.erase(at);
     if (!note.unnamed) {
         statements_.set_shape(*note.statement, shape);
@@ -113,7 +113,7 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
 OwedReplies::Violation OwedReplies::end_statement(std::string_view tag) {
     if (next_purpose() == Purpose::client) {
         rolled_back_ = rolled_back_ || tag.starts_with("ROLLBACK");
-        told_end_ = told_end_by(tag, told_end_);
+        reported_end_ = reported_end_after(tag, reported_end_);
     }
     if (!expected_.empty() && expected_.front().reply == Reply::execute) {
         expected_.pop();
@@ -140,7 +140,7 @@ OwedReplies::Violation OwedReplies::end_batch(std::string_view body, ClientState
     }
     transaction_status_ = status;
     copying_in_ = false;
-    told_end_ = ToldEnd::no;
+    reported_end_ = ReportedEnd::no;
     completed_ = 0;
     return nullptr;
 }
@@ -185,7 +185,7 @@ Expectation OwedReplies::fail_first() {
     return failed;
 }
 
-const std::string *OwedReplies::told_instead() const {
+const std::string *OwedReplies::substitute_error() const {
     const auto note = notes_.find(expected_.front().note);
     return note == notes_.end() || note->second.substitute.empty() ? nullptr : &note->second.substitute;
 }
@@ -246,9 +246,9 @@ void OwedReplies::undo_first(size_t count, bool query_too, ClientStatements *cli
     // own unnamed statement.
     const bool dropped = expected_.front().note == kUnnamedNote;
     const bool by_client = expected_.front().purpose == Purpose::client;
-    ClientStatement nobodys;
+    ClientStatement unused;
     unnamed_changes_.take_back(changes, {.clients = query_too || (dropped && by_client), .servers = dropped},
-                               client != nullptr ? client->unnamed() : nobodys, unnamed_);
+                               client != nullptr ? client->unnamed() : unused, unnamed_);
 }
 
 // Undoes what was assumed for one message that failed or was skipped.
@@ -257,7 +257,7 @@ void OwedReplies::undo(const Expectation &skipped, ClientStatements *client) {
     if (at == notes_.end()) {
         return;
     }
-    const Note note = std::move(at->second);
+    const ReplyNote note = std::move(at->second);
     notes_.erase(at);
     switch (skipped.reply) {
     case Reply::parse:
@@ -282,14 +282,14 @@ void OwedReplies::undo(const Expectation &skipped, ClientStatements *client) {
     }
 }
 
-void OwedReplies::take_back_all(ClientStatements *client) {
+void OwedReplies::undo_all(ClientStatements *client) {
     if (client != nullptr) {
         undo_first(expected_.size(), false, client);
     }
     notes_.clear();
 }
 
-void OwedReplies::end_account() {
+void OwedReplies::reset_lease_state() {
     rolled_back_ = false;
     if (!notes_.empty()) {
         notes_.clear(); // a note can be large, and the next lease creates its own

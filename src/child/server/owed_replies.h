@@ -5,10 +5,8 @@
 // the server reported last. Base class of ServerConnection, which sends and receives the messages. Pure: no I/O.
 #pragma once
 
-#include "child/protocol/expectation.h"
-#include "child/state/client_statements.h"
+#include "child/protocol/pipeline.h"
 #include "child/state/prepared_statement.h"
-#include "child/state/statements_under_way.h"
 
 #include <cstddef>
 #include <cstdint>
@@ -39,7 +37,7 @@ class OwedReplies {
     void stop_skipping() { skipping_ = false; }
     // The number of the batch that the next message belongs to.
     uint32_t batch() const { return batch_; }
-    uint32_t add_note(Note note);
+    uint32_t add_note(ReplyNote note);
     // Records the client's statement name for a Bind. Returns the note to pass to expect() for that Bind.
     uint32_t add_bound(std::string_view name) {
         bound_.push(name);
@@ -67,8 +65,8 @@ class OwedReplies {
     // Whether a command tag since the last ReadyForQuery told the client that a transaction has ended or was rolled
     // back to a savepoint. `last` means that it was the latest tag, and `before` that other statements followed.
     // A later BEGIN or START TRANSACTION sets it back to `no`.
-    enum class ToldEnd : uint8_t { no, last, before };
-    ToldEnd told_end() const { return told_end_; }
+    enum class ReportedEnd : uint8_t { no, last, before };
+    ReportedEnd reported_end() const { return reported_end_; }
     // The number of statements of the current Query that have completed.
     uint32_t completed() const { return completed_; }
 
@@ -78,7 +76,7 @@ class OwedReplies {
     // The server's unnamed statement, which may belong to another session.
     const Unnamed &unnamed() const { return unnamed_; }
     // True if an earlier batch changes the unnamed statement and has not been answered yet.
-    bool unnamed_undecided() const { return unnamed_changes_.in_doubt(batch_); }
+    bool unnamed_undecided() const { return unnamed_changes_.is_undecided_in(batch_); }
     // Sets the unnamed statement without a way to undo it. Only for messages that the server cannot skip.
     void set_unnamed(Unnamed now) { unnamed_ = std::move(now); }
     // Records that the next message changes the unnamed statement, and returns the note to pass to expect() for it.
@@ -89,11 +87,11 @@ class OwedReplies {
     }
     // True if neither the client nor the server has an unnamed statement, however the pending messages end.
     bool surely_no_unnamed(const ClientStatement &clients) const {
-        return !clients.statement && !clients.materialised && !unnamed_.exists && unnamed_changes_.empty();
+        return !clients.statement && !clients.has_client_name && !unnamed_.exists && unnamed_changes_.empty();
     }
 
   protected:
-    explicit OwedReplies(size_t most_statements) : statements_(most_statements) {}
+    explicit OwedReplies(size_t max_statements) : statements_(max_statements) {}
     ~OwedReplies() = default;
 
     // -- Called when replies arrive. `client` points to the leasing session's statements; null if there is no session.
@@ -130,7 +128,7 @@ class OwedReplies {
     // Handles ErrorResponse: returns the first queue entry, which has failed. The queue must not be empty.
     Expectation fail_first();
     // Returns the whole ErrorResponse that replaces the server's error for the failed entry, or null if there is none.
-    const std::string *told_instead() const;
+    const std::string *substitute_error() const;
     // Returns the client's name for the statement of the failed entry, or an empty string.
     std::string_view failed_name() const;
     // After an extended-protocol error, drops the entries that the server skips up to the next Sync. Returns true if
@@ -138,10 +136,10 @@ class OwedReplies {
     bool skip_to_sync(ClientStatements *client);
 
     // Undoes the assumptions of all pending entries, because their replies will never arrive.
-    void take_back_all(ClientStatements *client);
+    void undo_all(ClientStatements *client);
     void forget_owed() { expected_.clear(); }
     // Clears the state of the finished lease, so that it does not affect the next session.
-    void end_account();
+    void reset_lease_state();
 
   private:
     static constexpr size_t kMaxExpected = 4096;
@@ -161,7 +159,7 @@ class OwedReplies {
     void undo(const Expectation &skipped, ClientStatements *client);
 
     ExpectationQueue expected_;
-    std::unordered_map<uint32_t, Note> notes_;
+    std::unordered_map<uint32_t, ReplyNote> notes_;
     ServerStatements statements_;
     Unnamed unnamed_;
     UnnamedChanges unnamed_changes_;
@@ -171,7 +169,7 @@ class OwedReplies {
     uint32_t batch_ = 0;
     uint32_t completed_ = 0;
     char transaction_status_ = 'I';
-    ToldEnd told_end_ = ToldEnd::no;
+    ReportedEnd reported_end_ = ReportedEnd::no;
     bool asked_to_flush_ = false;
     bool open_batch_ = false;
     bool skipping_ = false;

@@ -1,13 +1,13 @@
 #include "child/server/server_connection.h"
 
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
-#include "child/server/preparing.h"
+#include "child/pool/pool.h"
+#include "child/server/statement_replay.h"
+#include "child/session/session.h"
 #include "common/clock.h"
+#include "common/descriptors.h"
 #include "common/log.h"
-#include "common/pattern.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -23,7 +23,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A connection idle for less time is assumed safe from idle_session_timeout, unless its account has hit that timeout.
+// A connection idle for less time is assumed safe from idle_session_timeout, unless its pool has hit that timeout.
 constexpr int64_t kShortIdleMs = 10;
 
 FunctionFilter name_filter(const std::vector<std::string> &expressions) {
@@ -34,18 +34,20 @@ FunctionFilter name_filter(const std::vector<std::string> &expressions) {
 
 } // namespace
 
-ServerConnection::ServerConnection(Lender &lender, Account &account, int slot, int node)
-    : OwedReplies(static_cast<size_t>(lender.worker().config().prepared_statement_cache_size)), lender_(lender),
-      worker_(lender.worker()), out_(worker_.to_servers()), account_(account), slot_(slot), node_(node),
-      age_share_(static_cast<uint8_t>(worker_.dice().roll())), opened_ms_(worker_.now_ms()),
-      copies_after_ms_(account.has_idle_timeout() ? 0 : kShortIdleMs), established_(worker_.no_settings()),
-      shown_(worker_, slot) {}
+ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
+    : OwedReplies(static_cast<size_t>(pools.worker().config().prepared_statement_cache_size)), pools_(pools),
+      worker_(pools.worker()), out_(worker_.to_servers()), pool_(pool), slot_(slot), node_(node),
+      age_share_(static_cast<uint8_t>(worker_.rng().next())), opened_ms_(worker_.now_ms()),
+      copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), settings_(worker_.no_settings()),
+      unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
+      published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
+      created_us_(wall_now_us()) {}
 
 ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
 void ServerConnection::on_io(short what) {
     if (state_ == State::closed ||
-        (what == EV_READ && state_ == State::leased && read_with_others(worker_.turn_receives()))) {
+        (what == EV_READ && state_ == State::leased && join_read_batch(worker_.batched_receives()))) {
         return;
     }
     if (state_ == State::connecting) {
@@ -53,7 +55,7 @@ void ServerConnection::on_io(short what) {
         socklen_t size = sizeof error;
         getsockopt(fd_.get(), SOL_SOCKET, SO_ERROR, &error, &size);
         if (error != 0) {
-            fail_login(std::string("could not connect to server: ") + strerror(error), "08001");
+            fail_login(fmt::format("could not connect to server: {}", strerror(error)), "08001");
             return;
         }
         on_connected();
@@ -65,7 +67,7 @@ void ServerConnection::on_io(short what) {
     }
     if ((what & EV_WRITE) != 0) {
         if (worker_.write_lease().watched()) {
-            worker_.write_lease().look();
+            worker_.write_lease().refresh();
             if (state_ == State::closed || frozen()) {
                 return; // the node may no longer be the primary
             }
@@ -76,8 +78,8 @@ void ServerConnection::on_io(short what) {
         }
         if (!blocked()) {
             wait_for(EV_READ);
-            if (lessee_ != nullptr) {
-                lessee_->on_server_unblocked();
+            if (session_ != nullptr) {
+                session_->resume(Wait::server);
             }
         }
     }
@@ -120,7 +122,7 @@ void ServerConnection::on_blocked() {
 }
 
 void ServerConnection::read_some() {
-    if (lessee_ != nullptr && lessee_->blocked()) {
+    if (session_ != nullptr && session_->blocked()) {
         // The client is not reading its replies. Stop reading too, so that the kernel slows down the server.
         wait_for(blocked() ? EV_WRITE : short{0});
         return;
@@ -128,7 +130,7 @@ void ServerConnection::read_some() {
     char *scratch = worker_.server_scratch();
     const ssize_t n = receive({scratch, Worker::kScratchBytes});
     if (n > 0) {
-        take_in({scratch, static_cast<size_t>(n)});
+        on_input({scratch, static_cast<size_t>(n)});
     } else {
         on_nothing_read(n);
     }
@@ -136,12 +138,12 @@ void ServerConnection::read_some() {
 
 void ServerConnection::on_received(const char *bytes, ssize_t result) {
     if (result > 0) {
-        take_in({bytes, static_cast<size_t>(result)});
+        on_input({bytes, static_cast<size_t>(result)});
     } else if (result != -EINTR) {
         errno = static_cast<int>(-result);
         on_nothing_read(result);
     }
-    if ((result == -EINTR || reads_much()) && state_ != State::closed) {
+    if ((result == -EINTR || last_read_was_large()) && state_ != State::closed) {
         read_some();
     }
     read_more_soon();
@@ -157,7 +159,7 @@ void ServerConnection::on_nothing_read(ssize_t n) {
     on_broken();
 }
 
-void ServerConnection::take_in(std::string_view fresh) {
+void ServerConnection::on_input(std::string_view fresh) {
     if (cancel_in_flight() && state_ == State::leased) {
         // Hold the reply until cancel_finished(). Otherwise the signal could cancel the client's next statement.
         in_.append(fresh);
@@ -165,11 +167,11 @@ void ServerConnection::take_in(std::string_view fresh) {
         return;
     }
     if (worker_.write_lease().watched()) {
-        worker_.write_lease().look();
+        worker_.write_lease().refresh();
         if (state_ == State::closed) {
             return; // the node may no longer be the primary, so its replies must not reach a client
         }
-        if (frozen() || must_wait_for_others()) {
+        if (frozen() || must_await_announcement()) {
             in_.append(fresh);
             return;
         }
@@ -178,19 +180,20 @@ void ServerConnection::take_in(std::string_view fresh) {
 }
 
 // Returns true if the input must be held, because it may acknowledge a write that other pgbalancers must know of first.
-// go_on() is called once they know.
-bool ServerConnection::must_wait_for_others() {
-    if (lessee_ == nullptr || !lessee_->changes_data() || !worker_.announces() || worker_.announcement().stands()) {
+// resume() is called once they know.
+bool ServerConnection::must_await_announcement() {
+    if (session_ == nullptr || !session_->this_lease.changes_data() || !worker_.announces() ||
+        worker_.announcement().is_valid()) {
         return false;
     }
-    lender_.unannounced().hold(*this);
+    pools_.held_replies().hold(*this);
     wait_for(blocked() ? EV_WRITE : short{0});
     return true;
 }
 
-void ServerConnection::go_on() {
-    const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in take_in()
-    if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_wait_for_others()) {
+void ServerConnection::resume() {
+    const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in on_input()
+    if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_await_announcement()) {
         return;
     }
     read_buffered({});
@@ -206,10 +209,10 @@ void ServerConnection::freeze() {
         return;
     }
     frozen_ = true;
-    worker_.turn_sends().take_back(*this);
+    worker_.batched_sends().take_back(*this);
     worker_.to_servers().flush(); // moves the gathered output to the pending buffer
     wait_for(0);
-    lessee_->on_server_blocked();
+    session_->pause_input(Wait::server);
 }
 
 void ServerConnection::thaw() {
@@ -221,16 +224,16 @@ void ServerConnection::thaw() {
         return;
     }
     resume_reading();
-    if (lessee_ != nullptr && !blocked()) {
-        lessee_->on_server_unblocked();
+    if (session_ != nullptr && !blocked()) {
+        session_->resume(Wait::server);
     }
-    go_on();
+    resume();
 }
 
 int ServerConnection::node_number() const {
     const std::vector<BackendConfig> &nodes = worker_.config().backends;
-    const auto place = static_cast<size_t>(node_);
-    return place < nodes.size() ? nodes[place].id : node_;
+    const auto index = static_cast<size_t>(node_);
+    return index < nodes.size() ? nodes[index].id : node_;
 }
 
 bool ServerConnection::has_undelivered() const {
@@ -238,7 +241,7 @@ bool ServerConnection::has_undelivered() const {
     return address_.family() != AF_UNIX && ioctl(fd_.get(), SIOCOUTQ, &bytes) == 0 && bytes > 0;
 }
 
-bool ServerConnection::is_unheard() const {
+bool ServerConnection::is_unresponsive() const {
     constexpr unsigned kAgain = 2; // two retransmissions take about 0.6 s in a local network
     tcp_info info{};
     socklen_t size = sizeof info;
@@ -271,23 +274,23 @@ void ServerConnection::resume_reading() {
 
 void ServerConnection::on_broken() {
     send_at_once();
-    if (state_ < State::idle) {
+    if (is_opening()) {
         fail_login("server closed the connection unexpectedly", "08006");
         return;
     }
     if (state_ != State::idle) {
-        log_at(LogLevel::warning, "node %d: server connection (process %u) lost while in use", node_number(),
+        log_at(LogLevel::warning, "node {}: server connection (process {}) lost while in use", node_number(),
                server_pid_);
         worker_.report_suspect(node_);
-        if (node_ == lender_.primary()) { // reads on a lost standby are simply retried
-            lender_.doubt();
+        if (node_ == pools_.primary()) { // reads on a lost standby are simply retried
+            pools_.suspect_primary_connections();
         }
     }
-    if (end_ == End::told) {
+    if (end_ == End::fatal_reported) {
         close(); // the server's fatal error has already been handled
         return;
     }
-    if (!ask_survival()) {
+    if (!check_for_shutdown()) {
         lose();
     }
 }
@@ -302,30 +305,31 @@ void ServerConnection::lose() {
 }
 
 void ServerConnection::protocol_violation(const char *what) {
-    log_at(LogLevel::error, "node %d: protocol violation by server process %u: %s", node_number(), server_pid_, what);
+    log_at(LogLevel::error, "node {}: protocol violation by server process {}: {}", node_number(), server_pid_, what);
+    const std::string message = fmt::format("protocol violation by server: {}", what);
     if (state_ == State::authenticating) {
-        fail_login(std::string("protocol violation by server: ") + what, "08P01");
+        fail_login(message, "08P01");
         return;
     }
     std::string why;
-    append_error(why, "FATAL", "08P01", std::string("protocol violation by server: ") + what);
+    append_error(why, "FATAL", "08P01", message);
     close(why);
 }
 
-void ServerConnection::close(std::string_view why) { close_after(lessee_, why); }
+void ServerConnection::close(std::string_view why) { close_after(session_, why); }
 
 // Closes the connection. `last` is the session for which the server may still be working, or null.
-void ServerConnection::close_after(const Lessee *last, std::string_view why) {
+void ServerConnection::close_after(const Session *last, std::string_view why) {
     if (state_ == State::closed) {
         return;
     }
     worker_.to_clients().flush();
     worker_.to_servers().flush();
-    worker_.turn_receives().forget(*this);
+    worker_.batched_receives().forget(*this);
     send_at_once();
-    const bool polite = state_ == State::idle && !broken();
-    const bool works = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
-    const bool finishes = works && last != nullptr && last->is_worth_finishing(*this);
+    const bool sends_terminate = state_ == State::idle && !broken();
+    const bool is_working = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
+    const bool finishes = is_working && last != nullptr && last->should_finish_after_disconnect(*this);
     if (state_ >= State::idle && !is_login_check()) {
         bump(worker_.shared().node_counters(worker_.index(), node_).closings);
     }
@@ -333,60 +337,61 @@ void ServerConnection::close_after(const Lessee *last, std::string_view why) {
     if (opening_ != nullptr) {
         opening_->resolving.cancel();
     }
-    if (polite) {
+    if (sends_terminate) {
         static constexpr char kTerminate[] = {'X', 0, 0, 0, 4};
         out_.add(*this, {kTerminate, sizeof kTerminate});
         out_.flush();
     }
     io_.disarm();
     unread_.disarm();
-    if (works) {
-        lender_.depart(*this, std::move(fd_), finishes);
+    if (is_working) {
+        publish_lease();
+        pools_.closing().add(*this, std::move(fd_), finishes);
     }
     tls_.reset();
     fd_.reset();
     worker_.to_servers().forget(*this);
-    lender_.cancels().forget(*this);
-    lender_.survival().forget(*this);
+    pools_.cancels().forget(*this);
+    pools_.shutdown_check().forget(*this);
     if (expected().owes(Purpose::facts)) {
-        account_.known().abandon_facts();
+        pool_.database_state().abandon_facts();
     }
-    if (expected().owes(Purpose::numbers)) {
-        lender_.on_numbers_lost();
+    if (expected().owes(Purpose::sequence_values)) {
+        pools_.on_sequence_query_lost();
     }
     pending_.clear();
     in_.clear();
-    take_back_all(clients());
-    if (!works) {
-        shown_.clear();
+    undo_all(clients());
+    if (!is_working) {
+        published_.clear();
     }
-    Lessee *lessee = std::exchange(lessee_, nullptr);
-    lender_.on_closed(*this);
-    if (lessee != nullptr) {
-        lessee->on_server_closed(*this, mid_reply() ? std::string_view() : why);
+    Session *session = std::exchange(session_, nullptr);
+    pools_.on_closed(*this);
+    if (session != nullptr) {
+        session->on_server_closed(*this, mid_reply() ? std::string_view() : why);
     }
     forget_owed();
 }
 
 void ServerConnection::close_unopened() {
-    lessee_ = nullptr;
+    session_ = nullptr;
     close();
 }
 
 // -- The lease.
 
-void ServerConnection::lease_to(Lessee &lessee) {
-    lessee_ = &lessee;
+void ServerConnection::lease_to(Session &session) {
+    session_ = &session;
     unanswered_ = false;
     input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     state_ = State::leased;
-    if (shown_.count_lease() > 0) {
+    if (leases_++ > 0) {
         bump(worker_.counters().reuses);
     }
     publish_lease();
 }
 
-void ServerConnection::begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read) {
+void ServerConnection::begin_input_copy(const char *first, const DeferredTransaction &transaction, bool is_read) {
     if (expected().owes(Purpose::client) || transaction_status() != 'I') {
         input_.give_up(); // the lease began with another message, such as one that is too large to be kept
         return;
@@ -407,45 +412,46 @@ void ServerConnection::copy_input(std::string_view handled) {
 }
 
 void ServerConnection::end_lease() {
-    lessee_ = nullptr;
+    session_ = nullptr;
     if (guard_ != nullptr) {
         guard_->end();
     }
     state_ = State::idle;
     idle_since_ms_ = worker_.now_ms();
     batch_began_ms_ = 0;
-    end_account();
+    reset_lease_state();
     resume_reading();
     publish_lease();
 }
 
 void ServerConnection::end_inspection() {
     state_ = State::idle;
-    end_account();
+    reset_lease_state();
     publish_lease();
 }
 
-void ServerConnection::return_to_lender() {
+void ServerConnection::return_to_pool() {
     end_lease();
-    lender_.give_back(*this);
+    pools_.give_back(*this);
 }
 
 void ServerConnection::abandon() {
-    Lessee *lessee = std::exchange(lessee_, nullptr);
+    Session *session = std::exchange(session_, nullptr);
     if (state_ == State::closed) {
         return;
     }
-    const bool settled = quiet() && ahead_.settings == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
-    if (pass_through_ || !settled || broken() || lessee == nullptr || lessee->mid_message()) {
+    const bool settled = quiet() && settings_ahead_ == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
+    if (pass_through_ || !settled || broken() || session == nullptr || session->buffer.forwards()) {
         // Work is in progress, so close the connection. The server would see the same with a directly connected client.
-        close_after(lessee, {});
+        close_after(session, {});
         return;
     }
     state_ = State::internal;
     publish_lease();
     resume_reading();
-    const bool discards = lessee->pins() != 0 || lessee->unsettled() || !(settings() == lessee->settings());
-    if (lessee->leaves_unknown_state() || (discards && established_.has_login_settings())) {
+    const bool discards =
+        session->pins() != 0 || session->this_lease.may_leave_state() || !(settings() == session->settings.now());
+    if (session->leaves_unknown_state() || (discards && settings_.has_login_settings())) {
         close(); // no statement can undo the session's state
         return;
     }
@@ -456,7 +462,7 @@ void ServerConnection::abandon() {
         send_internal_query("DISCARD ALL", Purpose::discard);
     }
     if (quiet()) {
-        return_to_lender();
+        return_to_pool();
         return;
     }
     worker_.to_servers().flush();
@@ -467,13 +473,13 @@ void ServerConnection::cancel_finished() {
         return;
     }
     if (state_ == State::idle) {
-        lender_.give_back(*this);
+        pools_.give_back(*this);
         return;
     }
     if (worker_.write_lease().watched()) {
-        worker_.write_lease().look(); // check the write lease before forwarding, as in take_in()
+        worker_.write_lease().refresh(); // check the write lease before forwarding, as in on_input()
     }
-    go_on();
+    resume();
 }
 
 // -- Sending.
@@ -484,7 +490,7 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     send_copy(message);
     expect(Reply::query, purpose);
     set_unnamed({}); // a Query destroys the unnamed statement
-    begin_own_question(purpose);
+    begin_own_query(purpose);
 }
 
 void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose) {
@@ -493,19 +499,20 @@ void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef>
     }
     send_sync();
     expect(Reply::sync, purpose);
-    begin_own_question(purpose);
+    begin_own_query(purpose);
 }
 
-bool ServerConnection::ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question) {
+bool ServerConnection::send_sequence_query_ahead(std::span<const PreparedStatementRef> statements,
+                                                 SequenceQuery question) {
     const auto is_prepared = [this](const auto &statement) { return this->statements().touch(*statement) != nullptr; };
-    if (ahead_.any() || !std::ranges::all_of(statements, is_prepared)) {
+    if (has_sent_ahead() || !std::ranges::all_of(statements, is_prepared)) {
         return false;
     }
     for (const PreparedStatementRef &statement : statements) {
         send_execute(*this, statement->server_name());
     }
     send_sync();
-    ahead_.numbers = std::make_unique<NumbersAhead>(std::move(question));
+    query_ahead_ = std::make_unique<SequenceQuery>(std::move(question));
     return true;
 }
 
@@ -515,7 +522,7 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
         MessageWriter(parse).begin('P').string("").string(text).u16(0).end();
         send_copy(parse);
         send_execute(*this, {});
-        ahead_.settings++;
+        settings_ahead_++;
     };
     run("BEGIN");
     std::ranges::for_each(statements, run);
@@ -523,10 +530,10 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
     set_unnamed({.exists = true, .statement = {}});
 }
 
-void ServerConnection::begin_own_question(Purpose purpose) {
-    own_answer_.begin(purpose);
+void ServerConnection::begin_own_query(Purpose purpose) {
+    own_result_.begin(purpose);
     if (purpose == Purpose::facts) {
-        account_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
+        pool_.database_state().facts.begin(name_filter(worker_.config().stateless_function_list));
     }
     if (state_ == State::idle) { // no session holds the connection, so the query is the pool's
         state_ = State::internal;
@@ -534,37 +541,99 @@ void ServerConnection::begin_own_question(Purpose purpose) {
     }
 }
 
-bool ServerConnection::fits(const Lessee &lessee) const {
-    return established_.fits({.birth = lessee.needed_birth(),
-                              .at_start = lessee.startup_settings(),
-                              .now = lessee.settings(),
-                              .no_temp_schema = established_.has_temp_schema() && lessee.searches_temp_schema()});
+bool ServerConnection::fits(const Session &session) const {
+    return settings_.fits({.startup = required_startup_settings(session),
+                           .at_start = session.settings.at_start(),
+                           .now = session.settings.now(),
+                           .no_temp_schema = settings_.has_temp_schema() && session.settings.searches_temp_schema()});
 }
 
-bool ServerConnection::has_numbers_of(const Lessee &lessee) const {
-    return drawn_here_.are_last_of(lessee.sequence_user());
+bool ServerConnection::has_sequences_of(const Session &session) const {
+    return sequence_state_.holds_latest_of(session.sequences.user(session));
 }
 
 void ServerConnection::note_temp_schema() {
-    established_.note_temp_schema();
-    account_.not_plain();
+    settings_.note_temp_schema();
+    pool_.mark_not_plain();
 }
 
-void ServerConnection::publish_lessee() {
-    if (lessee_ != nullptr && lessee_->logged_in() && shown_.lessee() != lessee_->identity()) {
-        publish_info(pin_reason_text(lessee_->pins()));
+void ServerConnection::publish_session() {
+    if (session_ != nullptr && session_->logged_in() && published_session_ != session_->identity()) {
+        publish_info(pin_reason_text(session_->pins()));
     }
 }
 
 void ServerConnection::set_settings(ParameterSetRef settings) {
-    if (established_.set(std::move(settings))) {
-        account_.not_plain();
+    if (settings_.set(std::move(settings))) {
+        pool_.mark_not_plain();
     }
 }
 
 void ServerConnection::note_custom_setting(const std::string &name) {
-    if (established_.note_custom(name)) {
-        account_.not_plain();
+    if (settings_.note_custom(name)) {
+        pool_.mark_not_plain();
+    }
+}
+
+// -- Shared memory.
+
+void ServerConnection::publish_info(std::string_view pinned_reason) {
+    ConnectionInfo info;
+    info.node = node_;
+    info.server_pid = static_cast<int32_t>(server_pid_);
+    info.create_time_us = created_us_;
+    info.database.set(pool_.database());
+    info.user.set(pool_.user());
+    info.pinned_reason.set(pinned_reason);
+    published_session_ = session_ != nullptr ? session_->identity() : 0;
+    if (session_ != nullptr) {
+        info.client_address.set(session_->client_address());
+        info.client_encryption.set(session_->encryption());
+        const std::string *user = session_->login.client_user();
+        info.client_user.set(user != nullptr ? *user : pool_.user());
+        if (const std::string *name = session_->settings.application_name()) {
+            info.application_name.set(*name);
+        }
+    }
+    published_.publish(info);
+}
+
+void ServerConnection::publish_lease() {
+    ConnectionLease lease;
+    switch (state_) {
+    case State::resolving:
+    case State::connecting:
+    case State::encrypting:
+    case State::authenticating: lease.state = ConnectionState::connecting; break;
+    case State::idle: lease.state = ConnectionState::idle; break;
+    case State::internal: lease.state = ConnectionState::active; break;
+    case State::leased:
+        lease.state = session_ != nullptr && session_->pins() != 0 ? ConnectionState::pinned : ConnectionState::active;
+        break;
+    case State::closed: lease.state = ConnectionState::closing; break;
+    }
+    lease.session = session_ != nullptr ? session_->index() : 0;
+    lease.lease_time_us = worker_.now_us();
+    lease.uses = leases_;
+    published_.publish(lease);
+}
+
+void HeldReplies::start() {
+    if (wakeup_ >= 0) {
+        event_.arm<&HeldReplies::on_wakeup>(pools_.worker().loop(), wakeup_, EV_READ, this);
+    }
+}
+
+void HeldReplies::on_wakeup(short) {
+    clear_wakeup(wakeup_);
+    resume();
+}
+
+void HeldReplies::resume() {
+    for (const int slot : std::exchange(held_, {})) {
+        if (ServerConnection *server = pools_.at(slot)) {
+            server->resume(); // harmless if another connection has taken the slot by now
+        }
     }
 }
 

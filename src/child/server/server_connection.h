@@ -2,27 +2,22 @@
 //
 // ServerConnection speaks the protocol to the server. It connects, logs in, forwards replies to the session's client
 // without copying them, and keeps the replies to pgbalancer's own queries. Its parts track the pending replies
-// (owed_replies.h) and the settings (established.h). The worker's Pools owns the connection and frees it at the end of
-// the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
+// (owed_replies.h) and the settings (connection_state.h). The worker's Pools owns the connection and frees it at the
+// end of the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
 //
 // The class has many members. State that makes sense alone has its own class; the rest is the life cycle of one socket.
 #pragma once
 
 #include "child/protocol/endpoint.h"
 #include "child/protocol/wire.h"
-#include "child/server/drawn_here.h"
-#include "child/server/established.h"
-#include "child/server/input_copy.h"
-#include "child/server/opening.h"
+#include "child/server/connection_state.h"
 #include "child/server/owed_replies.h"
-#include "child/server/own_answer.h"
-#include "child/server/resolver.h"
-#include "child/server/sent_ahead.h"
-#include "child/server/shown_connection.h"
-#include "child/state/changed_tables.h"
-#include "child/state/loss_policy.h"
+#include "child/server/server_login.h"
+#include "child/session/lease.h"
+#include "child/session/server_loss.h"
+#include "child/session/standby_reads.h"
 #include "child/state/parameter_set.h"
-#include "child/state/read_guard.h"
+#include "common/event_loop.h"
 #include "shm/layout.h"
 
 #include <cstdint>
@@ -35,17 +30,17 @@
 
 namespace pgbalancer {
 
-class Account;
-class Lender;
-class Lessee;
+class Pool;
+class Pools;
+class Session;
 class Worker;
 
-// The function checks and the login probe of one connection (pool_inspection.cpp).
+// The function checks and the login probe of one connection (pool_queries.cpp).
 struct Inspection {
     int64_t next_ms = 0;         // until this time the connection is lent without checking whether an inspection is due
-    FunctionQuestion question;   // the running function check, alone or with a probe
+    FunctionCheckQuery question; // the running function check, alone or with a probe
     bool under_way = false;      // the pool waits for an answer
-    bool numbers_wanted = false; // a session asked for the connection's sequence values during the inspection
+    bool sequences_wanted = false;  // a session asked for the connection's sequence values during the inspection
     int64_t replace_ms = INT64_MAX; // at this time the connection is closed, as if by connection_max_age
     bool discard_due = false;       // a changed function may have left state on the connection
     bool just_checked = false;      // lend it even if more DDL has run, so that sessions do not wait for the DDL to end
@@ -60,15 +55,15 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // The slot of a connection that only tests whether the server accepts a login. It is never lent or listed.
     static constexpr int kNoSlot = -1;
 
-    ServerConnection(Lender &lender, Account &account, int slot, int node);
+    ServerConnection(Pools &pools, Pool &pool, int slot, int node);
     ~ServerConnection();
 
-    // Both functions start to connect and log in, and report the outcome to the pool. `birth` holds the startup
+    // Both functions start to connect and log in, and report the outcome to the pool. `startup` holds the startup
     // settings to log in with, as statements (setting_statement); it may be empty. `startup_packet` is sent as it is.
-    void open(const NodeSnapshot &node, const ParameterSetRef &birth);
+    void open(const NodeSnapshot &node, const ParameterSetRef &startup);
     void open_replication(const NodeSnapshot &node, std::string startup_packet);
     // Assigns a replication connection to its session before the connection is open.
-    void bind_replication(Lessee &lessee) { lessee_ = &lessee; }
+    void bind_replication(Session &session) { session_ = &session; }
     // Closes the connection without notifying a session. The pool calls it when a login has failed or is abandoned.
     void close_unopened();
     // Makes the login fail with this reason. Does nothing if the connection has already logged in.
@@ -76,7 +71,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Closes the connection now. Its session receives `why`, a whole ErrorResponse or an empty string.
     void close(std::string_view why = {});
     // Closes the connection because its server is down or is treated as down. The session decides what that means for
-    // its client (session_loss.cpp).
+    // its client (server_loss.cpp).
     void lose();
     // Like lose(), but pgbalancer itself drops the connection. So there is no reason to suspect that the running
     // statement has crashed the server.
@@ -86,20 +81,25 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     }
     bool given_up() const { return end_ == End::given_up; }
     bool lost() const { return end_ >= End::lost; }
-    // Whether the server process was terminated, and whether its server is still running (survival.h).
-    Farewell farewell() const { return farewell_; }
-    const std::string &last_words() const { return last_words_; } // body of the ErrorResponse
-    void on_survival(bool goes_on);
+    // Whether the server process was terminated, and whether its server is still running (server_closing.h).
+    Termination termination() const { return termination_; }
+    const std::string &fatal_error() const { return fatal_error_; } // body of the ErrorResponse
+    void on_shutdown_checked(bool is_running);
     const ResolvedAddress &address() const { return address_; }
 
     State state() const { return state_; }
-    Account &account() const { return account_; }
+    bool is_opening() const { return state_ < State::idle; }
+    bool is_idle() const { return state_ == State::idle; }
+    bool is_internal() const { return state_ == State::internal; } // runs a query of the pool
+    // True if the connection can be lent or closed now: it is idle, and no cancel request for it is in flight.
+    bool is_free() const { return is_idle() && !cancel_in_flight(); }
+    Pool &pool() const { return pool_; }
     int slot() const { return slot_; }
     bool is_login_check() const { return slot_ == kNoSlot; }
     int node() const { return node_; }
     // The node's number as users see it. It can differ from node(), the index, after a configuration change.
     int node_number() const;
-    Lessee *lessee() const { return lessee_; }
+    Session *session() const { return session_; }
     uint32_t server_pid() const { return server_pid_; }
     uint32_t server_secret() const { return server_secret_; }
     int64_t opened_ms() const { return opened_ms_; }
@@ -109,10 +109,10 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void mark_stale() { reuse_ = Reuse::no; }
     // True if the connection is to be replaced as soon as a new one can be opened. Either its standby had not replayed
     // the latest defaults of the role or database at login, or it has expired while its server refuses logins.
-    bool unwanted() const { return reuse_ == Reuse::until_replaced; }
-    void set_unwanted() { reuse_ = stale() ? Reuse::no : Reuse::until_replaced; }
-    // Returns this connection's age limit, 75 to 100 % of `most`, so that connections do not all expire together.
-    int64_t share_of(int64_t most) const { return most - most / 4 * age_share_ / 256; }
+    bool awaits_replacement() const { return reuse_ == Reuse::until_replaced; }
+    void mark_for_replacement() { reuse_ = stale() ? Reuse::no : Reuse::until_replaced; }
+    // Returns this connection's age limit, 75 to 100 % of `max_age`, so that connections do not all expire together.
+    int64_t age_limit(int64_t max_age) const { return max_age - max_age / 4 * age_share_ / 256; }
     const std::string &host() const { return node_host_; }
     bool encrypted() const { return tls_ != nullptr; }
     bool cancel_in_flight() const { return cancels_in_flight_ > 0; }
@@ -120,8 +120,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void cancel_finished();
 
     // -- The lease.
-    void lease_to(Lessee &lessee);
-    // Ends the lease and makes the connection idle. The caller must then give it back to the lender.
+    void lease_to(Session &session);
+    // Ends the lease and makes the connection idle. The caller must then give it back to the pools.
     void end_lease();
     // Makes the connection idle after an inspection, which does not count as use for connection_life_time.
     void end_inspection();
@@ -146,11 +146,13 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     }
     // True if the connection runs a query of the pool that may be abandoned; such a query may be waiting for a lock. A
     // query for a session's sequence values is never dispensable.
-    bool runs_dispensable_query() const { return state_ == State::internal && !expected().owes(Purpose::numbers); }
+    bool runs_dispensable_query() const {
+        return state_ == State::internal && !expected().owes(Purpose::sequence_values);
+    }
     // True if the client has received only part of a message, so it would misread any other message sent now.
     bool mid_reply() const { return pass_through_ || (rest_bytes_ > 0 && forward_rest_); }
 
-    // -- Reads that can still be retried on another node (read_guard.h).
+    // -- Reads that can still be retried on another node (ReadGuard).
     // Starts a read on a standby. `batch` is the client's whole request; none of it may have been forwarded yet.
     ReadGuard &begin_read(std::string_view batch);
     // Keeps a copy of a read on the primary, for a retry as long as the server has not answered.
@@ -163,11 +165,11 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Returns null if no guarded read is running.
     ReadGuard *read_guard() { return guard_ != nullptr && guard_->active() ? guard_.get() : nullptr; }
 
-    // -- The server's idle_session_timeout (input_copy.h).
+    // -- The server's idle_session_timeout (see InputCopy).
     // True if the connection was idle for a while before this lease, and the client has sent nothing on it yet.
     bool may_time_out() const { return input_.is_wanted(); }
     // `first` is the message about to be sent. `is_read` says that keep_read() has been called for it.
-    void begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read);
+    void begin_input_copy(const char *first, const DeferredTransaction &transaction, bool is_read);
     bool copies_input() const { return input_.is_on(); }
     void copy_input(std::string_view handled);
     // Returns the copied input if the timeout ended the connection before the server read any of it; otherwise null.
@@ -177,57 +179,64 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void send_internal_query(std::string_view sql, Purpose purpose);
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
-    // Sends a query for sequence values ahead of the session's messages (sent_ahead.h). The connection must be quiet().
-    // Returns false and sends nothing if a statement is not prepared here, or earlier replies sent ahead are pending.
-    bool ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question);
-    const NumbersAhead *numbers_ahead() const { return ahead_.numbers.get(); }
-    void send_settings_ahead(const std::vector<std::string> &statements);
-    // Rows (kind, name, value) collected by the last probe.
-    ProbeResult take_probe() { return own_answer_.take_probe(); }
+    // Returns the result of the last probe.
+    ProbeResult take_probe() { return own_result_.take_probe(); }
 
-    // -- The settings of this connection (established.h).
-    const ParameterSetRef &settings() const { return established_.now(); }
+    // -- Statements that go to the server in front of a session's first message. They cost no round trip: the session
+    // does not wait for their replies, and these are not among the OwedReplies. The replies arrive first, and
+    // take_reply_ahead() takes them out of the stream. There are two kinds, in this order.
+    // Asks for the sequence value that the previous session has drawn. The query is a batch with its own Sync, so its
+    // failure does not concern the session. The connection must be quiet(). Returns false and sends nothing if a
+    // statement is not prepared here, or earlier replies sent ahead are pending.
+    bool send_sequence_query_ahead(std::span<const PreparedStatementRef> statements, SequenceQuery query);
+    const SequenceQuery *sequence_query_ahead() const { return query_ahead_.get(); }
+    // Sends the session's settings, between BEGIN and COMMIT and without a Sync. If one fails, the server skips the
+    // session's statement, which therefore never runs with wrong settings.
+    void send_settings_ahead(const std::vector<std::string> &statements);
+
+    // -- The settings of this connection.
+    const ParameterSetRef &settings() const { return settings_.now(); }
     void set_settings(ParameterSetRef settings);
-    const ParameterSetRef &born_with() const { return established_.born_with(); }
-    bool fits(const Lessee &lessee) const;
+    const ParameterSetRef &startup_settings() const { return settings_.startup_settings(); }
+    bool fits(const Session &session) const;
     void note_custom_setting(const std::string &name);
     void note_temp_schema();
-    const std::string *digest() const { return established_.digest(); }
-    void note_digest(std::string digest) { established_.note_digest(std::move(digest)); }
-    const ParameterSetRef &reported() const { return established_.reported(); }
+    const std::string *digest() const { return settings_.digest(); }
+    void note_digest(std::string digest) { settings_.note_digest(std::move(digest)); }
+    const ParameterSetRef &reported() const { return settings_.reported(); }
     // Returns the value that the server reported for a setting at login, or null if it reported none.
-    const std::string *reported_at_login(std::string_view name) const {
-        return established_.reported_first()->find(name);
-    }
+    const std::string *reported_at_login(std::string_view name) const { return settings_.reported_first()->find(name); }
 
-    Established &established() { return established_; }
+    ConnectionSettings &connection_settings() { return settings_; }
     Inspection &inspection() { return inspection_; }
-    bool was_leased() const { return shown_.was_leased(); }
+    bool was_leased() const { return leases_ > 0; }
     // The client user of the last lease if server_user_map gave it another server user; else empty.
     std::string &mapped_user() { return mapped_user_; }
 
     ChangedTables &changed_tables() { return changed_tables_; }
-    DrawnHere &drawn_here() { return drawn_here_; } // which session owns the connection's sequence values
-    const DrawnHere &drawn_here() const { return drawn_here_; }
-    bool has_numbers_of(const Lessee &lessee) const;
+    SequenceState &sequence_state() { return sequence_state_; } // which session owns the connection's sequence values
+    const SequenceState &sequence_state() const { return sequence_state_; }
+    bool has_sequences_of(const Session &session) const;
 
-    // -- Shown to operators.
-    void publish_info(std::string_view pinned_reason) { shown_.show(*this, pinned_reason); }
-    void publish_lease() { shown_.show_lease(*this); }
+    // -- Published in shared memory, for SHOW POOL_PROCESSES and the REST API.
+    // Publishes the connection's details and its session. This is slow, so it is called rarely.
+    void publish_info(std::string_view pinned_reason);
+    // Publishes the lease state. Called whenever that state changes.
+    void publish_lease();
     // Called periodically. Publishes the leasing session's details if the session has changed.
-    void publish_lessee();
+    void publish_session();
 
     // Resumes reading from the server, once the client can take bytes again.
     void resume_reading();
     // Processes input that was received earlier and held back.
-    void go_on();
+    void resume();
     // freeze() stops a leased connection's traffic in both directions until thaw(). Both may be called at any time.
     void freeze();
     void thaw();
     // True if the server's host has not yet acknowledged all bytes written to the socket.
     bool has_undelivered() const;
     // True if the server's host does not acknowledge TCP retransmissions. A server that is only busy does not count.
-    bool is_unheard() const;
+    bool is_unresponsive() const;
     // True if the running request is a read that another server can still answer.
     bool can_be_read_elsewhere() const {
         return unanswered_read() != nullptr || (guard_ != nullptr && guard_->may_run_again());
@@ -238,33 +247,27 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // How the connection ends.
     enum class End : uint8_t {
         none,
-        told,    // the server has sent a fatal error, which was forwarded, or withheld so that a read can be retried
-        awaited, // the process has exited; the session is notified after the survival check
+        fatal_reported, // the server has sent a fatal error, which was forwarded, or withheld so that a read can be
+                        // retried
+        awaited,        // the process has exited; the session is notified after the shutdown check
         lost,
         given_up,
     };
 
-    void on_resolved(const ResolvedAddress *address, const std::string &error);
-    friend class Resolver;
-    void start_connect(const ResolvedAddress &address);
     void on_io(short what);
-    void on_connected();
-    void encrypt();
-    void log_in();
-    bool try_otherwise(std::string_view refusal = {});
     void read_some();
     void on_received(const char *bytes, ssize_t result) override;
-    void take_in(std::string_view fresh);
+    void on_input(std::string_view fresh);
     void on_nothing_read(ssize_t n);
     void read_buffered(std::string_view fresh);
-    bool must_wait_for_others();
+    bool must_await_announcement();
     size_t process(std::string_view data);
     void protocol_violation(const char *what);
-    void close_after(const Lessee *last, std::string_view why);
-    void return_to_lender(); // called when pgbalancer's own queries have finished
+    void close_after(const Session *last, std::string_view why);
+    void return_to_pool(); // called when pgbalancer's own queries have finished
     void on_broken();
-    bool ask_survival();
-    bool left_unread() const;
+    bool check_for_shutdown();
+    bool was_reset() const;
     void on_blocked() override;
     void wait_for(short what) {
         if (io_.interest() != what) {
@@ -275,14 +278,19 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void read_more_soon();
     void on_unread();
 
-    // Connecting and logging in (server_opening.cpp)
-    void begin_opening(const NodeSnapshot &node);
+    // Connecting and logging in (server_login.cpp)
+    void begin_opening(const NodeSnapshot &node, std::string startup_packet, std::string_view pinned_reason);
     std::unique_ptr<Opening> make_opening(std::string startup_packet) const;
     std::unique_ptr<Opening> make_opening_again(std::string_view refusal);
-    void begin_login();
-    void ask_for_password();
+    void request_password();
     void on_password(short what);
     bool try_another_password(std::string_view sqlstate, std::string_view refusal);
+    void resolve_host();
+    void start_connect(const ResolvedAddress &address);
+    void on_connected();
+    void encrypt();
+    void log_in();
+    bool retry_with_other_encryption(std::string_view refusal = {});
     size_t process_login(std::string_view data);
     // `cause` follows the message in the log, and is the detail for the client.
     void fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause = {},
@@ -292,53 +300,54 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // Replies (server_replies.cpp). These run for every message, so they are marked inline despite their length.
     inline size_t take_message(std::string_view data);
-    inline size_t let_pass(MessageHeader header, std::string_view data, bool for_client);
-    inline size_t pass_rest(std::string_view data);
+    inline size_t stream_message(MessageHeader header, std::string_view data, bool for_client);
+    inline size_t stream_rest(std::string_view data);
     inline void take_whole(char type, std::string_view message, bool for_client);
-    // The on_*() functions and tell_failure() return true if the message is to be forwarded. The other tell_*()
+    // The on_*() functions and report_batch_error() return true if the message is to be forwarded. The send_with_*()
     // functions return true if they have sent a replacement. `for_client` says that the reply belongs to the client.
     bool on_message(char type, std::string_view body, bool for_client);
     bool on_error(std::string_view body, bool for_client);
-    bool on_last_words(const ServerReport &report, std::string_view body);
+    bool on_fatal_error(const ServerReport &report, std::string_view body);
     bool on_query_failed(Purpose purpose, const ServerReport &report, std::string_view body);
     bool on_batch_failed(const ServerReport &report, std::string_view body);
-    bool tell_failure(const ServerReport &report, std::string_view body);
-    bool tell_with_hint(const ServerReport &report, std::string_view body);
-    bool tell_renamed(std::string_view body);
+    bool report_batch_error(const ServerReport &report, std::string_view body);
+    bool send_with_hint(const ServerReport &report, std::string_view body);
+    bool send_with_client_name(std::string_view body);
     bool on_description(char type, std::string_view body);
     bool on_ready(std::string_view body);
     bool on_parameter_status(std::string_view body);
     [[gnu::cold]] void pass_notification(std::string_view body, bool for_client);
     bool accept(Violation violation);
     void count_batch();
-    bool is_last_warning(std::string_view body) const;
+    bool is_exit_warning(std::string_view body) const;
     void settle_local_replies();
     ClientStatements *clients() const; // the leasing session's statements; null if there is no session
 
-    // Reads (server_reads.cpp)
+    // Reads on a standby (server_replies.cpp)
     bool holding() const { return guard_ != nullptr && guard_->holding(); }
     bool muted() const { return guard_ != nullptr && guard_->refused(); }
     void pass(char type, std::string_view message);
     void release_held();
     bool refuse_read(const ServerReport &report, bool ours = false);
-    std::string_view told_value(std::string_view name, std::string_view value) const;
+    std::string_view client_visible_value(std::string_view name, std::string_view value) const;
 
-    // Replies to pgbalancer's own queries (server_own_replies.cpp)
-    void begin_own_question(Purpose purpose);
+    // Replies to pgbalancer's own queries (server_replies.cpp)
+    void begin_own_query(Purpose purpose);
+    bool has_sent_ahead() const { return query_ahead_ != nullptr || settings_ahead_ != 0; }
     bool take_reply_ahead(char type, std::string_view body);
-    void take_numbers_ahead(char type, std::string_view body);
+    void take_sequence_reply_ahead(char type, std::string_view body);
     void on_settings_refused(const ServerReport &report, std::string_view body);
-    void on_own_answer(Purpose purpose);
+    void on_own_query_end(Purpose purpose);
     void on_cleaned_up(bool failed, bool discarded);
     void on_facts(bool failed);
-    void on_numbers(bool failed);
+    void on_sequence_values(bool failed);
 
     // Owners
-    Lender &lender_;
+    Pools &pools_;
     Worker &worker_;
     Outgoing &out_; // the worker's buffer for output to servers
-    Account &account_;
-    Lessee *lessee_ = nullptr;
+    Pool &pool_;
+    Session *session_ = nullptr;
     int slot_;
 
     // The server
@@ -353,21 +362,22 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     State state_ = State::resolving;
     Reuse reuse_ = Reuse::yes;
     End end_ = End::none;
-    Farewell farewell_ = Farewell::none;
+    Termination termination_ = Termination::none;
     uint8_t age_share_;
     uint32_t cancels_in_flight_ = 0;
     int64_t opened_ms_;
     int64_t idle_since_ms_ = 0;
-    std::string last_words_;
+    std::string fatal_error_;
 
     // Traffic
-    bool pass_through_ = false;  // replication: bytes are forwarded without tracking replies
-    bool forward_rest_ = false;  // the rest of the current message goes to the client
-    bool unanswered_ = false;    // the client has no reply yet to kept_read_ or input_
-    bool timed_out_ = false;     // the server's idle_session_timeout has ended the connection
-    uint64_t rest_bytes_ = 0;    // bytes of the current message that are still to come
-    int64_t batch_began_ms_ = 0; // 0 if no batch of a client is running
-    SentAhead ahead_;
+    bool pass_through_ = false;                  // replication: bytes are forwarded without tracking replies
+    bool forward_rest_ = false;                  // the rest of the current message goes to the client
+    bool unanswered_ = false;                    // the client has no reply yet to kept_read_ or input_
+    bool timed_out_ = false;                     // the server's idle_session_timeout has ended the connection
+    uint64_t rest_bytes_ = 0;                    // bytes of the current message that are still to come
+    int64_t batch_began_ms_ = 0;                 // 0 if no batch of a client is running
+    std::unique_ptr<SequenceQuery> query_ahead_; // set until that query's ReadyForQuery arrives
+    uint32_t settings_ahead_ = 0;                // statements sent by send_settings_ahead() that have not completed
     Buffer in_;
     std::string kept_read_;
     InputCopy input_;
@@ -375,15 +385,42 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::unique_ptr<ReadGuard> guard_;
 
     // State on the server
-    Established established_;
+    ConnectionSettings settings_;
     Inspection inspection_;
     std::string mapped_user_;
-    DrawnHere drawn_here_;
+    SequenceState sequence_state_;
     ChangedTables changed_tables_;
-    OwnAnswer own_answer_;
-    ShownConnection shown_;
+    OwnQueryResult own_result_;
     std::unique_ptr<Opening> opening_; // null after the login
     TimerEvent unread_;                // triggers a read of bytes that OpenSSL has buffered
+
+    // Shared memory
+    std::unique_ptr<ConnectionSlotShm> unlisted_; // private stand-in for a connection that has no slot
+    ConnectionSlotShm &published_;
+    const int64_t created_us_;
+    uint64_t published_session_ = 0; // identity of the session that publish_info() last saw, or 0
+    uint64_t leases_ = 0;
+};
+
+// HeldReplies lists server connections whose replies are held until the other pgbalancers know that this one is writing
+// (Announcement in write_lease.h). One per worker; nothing blocks.
+class HeldReplies {
+  public:
+    // `wakeup` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
+    HeldReplies(Pools &pools, int wakeup) : pools_(pools), wakeup_(wakeup) {}
+    void start();
+
+    // Calls server.resume() once the announcement is in force. Holding a connection twice is harmless.
+    void hold(const ServerConnection &server) { held_.push_back(server.slot()); }
+    void resume();
+
+  private:
+    void on_wakeup(short what);
+
+    Pools &pools_;
+    const int wakeup_;
+    IoEvent event_;
+    std::vector<int> held_; // slots of server connections
 };
 
 } // namespace pgbalancer

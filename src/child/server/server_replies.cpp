@@ -1,13 +1,14 @@
 // server_replies.cpp: how a ServerConnection handles the server's replies. A message is either streamed to the client
 // unchanged, or buffered whole and parsed. Replies to pgbalancer's own messages are not forwarded.
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 #include "common/log.h"
+#include "common/text.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -33,7 +34,7 @@ bool is_payload(char type) {
 }
 
 // True for NoticeResponse, which can arrive while no request is pending.
-bool is_news(char type) { return type == 'N'; }
+bool is_notice(char type) { return type == 'N'; }
 
 // CommandComplete, EmptyQueryResponse, PortalSuspended.
 bool ends_statement(char type) { return type == 'C' || type == 'I' || type == 's'; }
@@ -51,15 +52,15 @@ size_t ServerConnection::process(std::string_view data) {
         }
     }
     if (pass_through_ && pos < data.size()) {
-        if (lessee_ == nullptr) {
+        if (session_ == nullptr) {
             return pos;
         }
-        worker_.to_clients().add(*lessee_, data.substr(pos));
+        worker_.to_clients().add(*session_, data.substr(pos));
         worker_.to_clients().flush();
         return data.size();
     }
     while (pos < data.size()) {
-        const size_t taken = rest_bytes_ > 0 ? pass_rest(data.substr(pos)) : take_message(data.substr(pos));
+        const size_t taken = rest_bytes_ > 0 ? stream_rest(data.substr(pos)) : take_message(data.substr(pos));
         if (state_ == State::closed) {
             return pos;
         }
@@ -69,8 +70,8 @@ size_t ServerConnection::process(std::string_view data) {
         pos += taken;
     }
     worker_.to_clients().flush();
-    if (lessee_ != nullptr) {
-        lessee_->on_replies_drained();
+    if (session_ != nullptr) {
+        session_->on_replies_drained();
     }
     return pos;
 }
@@ -86,7 +87,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         return 0;
     }
     const bool whole = data.size() >= header.total();
-    if (ahead_.any() && header.total() <= kMaxWholeBytes) [[unlikely]] {
+    if (has_sent_ahead() && header.total() <= kMaxWholeBytes) [[unlikely]] {
         if (!whole || take_reply_ahead(header.type, data.substr(kHeaderBytes, header.body()))) {
             return whole ? header.total() : 0;
         }
@@ -105,13 +106,13 @@ size_t ServerConnection::take_message(std::string_view data) {
             return whole ? header.total() : 0;
         }
     }
-    if (header.type == 'N' && !ours && whole && is_last_warning(data.substr(kHeaderBytes, header.body()))) {
+    if (header.type == 'N' && !ours && whole && is_exit_warning(data.substr(kHeaderBytes, header.body()))) {
         return header.total();
     }
     // A message that began before the lease is not forwarded, even if it ends during the lease.
-    const bool for_client = lessee_ != nullptr && !ours && !muted();
+    const bool for_client = session_ != nullptr && !ours && !muted();
     if (is_payload(header.type) && !(ours && header.type == 'D')) {
-        return let_pass(header, data, for_client);
+        return stream_message(header, data, for_client);
     }
     if (header.type == 'E' && header.total() > kMaxErrorHead) {
         // An error can quote text of any length. Parse only its start, which has the needed fields; stream the rest.
@@ -120,7 +121,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         }
         forward_rest_ = on_error(data.substr(kHeaderBytes, kMaxErrorHead - kHeaderBytes), for_client);
         rest_bytes_ = header.total();
-        return pass_rest(data);
+        return stream_rest(data);
     }
     if (!whole) {
         if (header.total() > kMaxWholeBytes) {
@@ -132,51 +133,51 @@ size_t ServerConnection::take_message(std::string_view data) {
     return header.total();
 }
 
-size_t ServerConnection::let_pass(MessageHeader header, std::string_view data, bool for_client) {
-    if (expected().empty() && !is_news(header.type)) {
+size_t ServerConnection::stream_message(MessageHeader header, std::string_view data, bool for_client) {
+    if (expected().empty() && !is_notice(header.type)) {
         protocol_violation("data received while no request was pending");
         return 0;
     }
-    if (for_client && header.type == 'D' && header.length > lessee_->most_row_bytes()) {
+    if (for_client && header.type == 'D' && header.length > session_->options.max_row_bytes()) {
         forward_rest_ = false;
-        lessee_->end({"54000",
-                      "a row is larger than pgbalancer.max_row_size",
-                      {},
-                      "Select fewer or shorter columns, or raise pgbalancer.max_row_size."});
+        session_->end({"54000",
+                       "a row is larger than pgbalancer.max_row_size",
+                       {},
+                       "Select fewer or shorter columns, or raise pgbalancer.max_row_size."});
         return 0;
     }
-    unanswered_ = unanswered_ && (!for_client || is_news(header.type));
+    unanswered_ = unanswered_ && (!for_client || is_notice(header.type));
     forward_rest_ = for_client;
     rest_bytes_ = header.total();
-    return pass_rest(data);
+    return stream_rest(data);
 }
 
-size_t ServerConnection::pass_rest(std::string_view data) {
+size_t ServerConnection::stream_rest(std::string_view data) {
     const size_t n = std::min<uint64_t>(rest_bytes_, data.size());
-    if (forward_rest_ && lessee_ != nullptr) {
-        worker_.to_clients().add(*lessee_, data.substr(0, n));
+    if (forward_rest_ && session_ != nullptr) {
+        worker_.to_clients().add(*session_, data.substr(0, n));
     }
     rest_bytes_ -= n;
     return n;
 }
 
 void ServerConnection::take_whole(char type, std::string_view message, bool for_client) {
-    if (on_message(type, message.substr(kHeaderBytes), for_client) && lessee_ != nullptr) {
+    if (on_message(type, message.substr(kHeaderBytes), for_client) && session_ != nullptr) {
         pass(type, message);
     }
     if (guard_ != nullptr && for_client && ends_statement(type)) {
         guard_->complete();
     }
-    if (lessee_ != nullptr && lessee_->lease_ends()) {
+    if (session_ != nullptr && session_->this_lease.ends) {
         worker_.to_clients().flush();
-        lessee_->finish_lease();
+        session_->finish_lease();
     }
 }
 
 // True for the warning that each server process sends before it exits after a crash or an immediate shutdown, but only
 // if the session survives. That warning is not forwarded, because the client's own connection stays open.
-bool ServerConnection::is_last_warning(std::string_view body) const {
-    if (lessee_ == nullptr || !lessee_->outlives_server()) {
+bool ServerConnection::is_exit_warning(std::string_view body) const {
+    if (session_ == nullptr || !session_->outlives_server()) {
         return false;
     }
     const ServerReport report = read_report(body);
@@ -194,22 +195,22 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case '1': return accept(complete(Reply::parse, clients())) && for_client;
     case '2': return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
-    case 'D': own_answer_.add_row(next_purpose(), body, account_.known()); return false;
+    case 'D': own_result_.add_row(next_purpose(), body, pool_.database_state()); return false;
     case 't':
     case 'T':
     case 'n': return on_description(type, body) && for_client;
     case 'C':
         // The session needs the command tag only if a statement may have left state behind.
-        if (lessee_ != nullptr && lessee_->unsettled() && next_purpose() == Purpose::client) {
-            lessee_->on_command_complete(until_nul(body));
+        if (session_ != nullptr && session_->this_lease.may_leave_state() && next_purpose() == Purpose::client) {
+            session_->on_command_complete(until_nul(body));
         }
         return accept(end_statement(body)) && for_client;
     case 'I': // EmptyQueryResponse
     case 's': // PortalSuspended
         return accept(end_statement({})) && for_client;
     case 'G':
-        if (begin_copy_in() && lessee_ != nullptr) {
-            lessee_->on_copy_in();
+        if (begin_copy_in() && session_ != nullptr) {
+            session_->on_server_needs_input();
         }
         return for_client;
     case 'H':
@@ -225,15 +226,15 @@ bool ServerConnection::accept(Violation violation) {
     return violation == nullptr;
 }
 
-ClientStatements *ServerConnection::clients() const { return lessee_ != nullptr ? &lessee_->statements() : nullptr; }
+ClientStatements *ServerConnection::clients() const { return session_ != nullptr ? &session_->statements : nullptr; }
 
 bool ServerConnection::on_description(char type, std::string_view body) {
     const bool compared = next_purpose() == Purpose::compare && type != 't';
     if (!accept(describe(type, body, clients()))) {
         return false;
     }
-    if (compared && lessee_ != nullptr) {
-        lessee_->on_exchange_done(Purpose::compare, nullptr, {});
+    if (compared && session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::compare, nullptr, {});
     }
     return true;
 }
@@ -246,13 +247,13 @@ bool ServerConnection::on_parameter_status(std::string_view body) {
         protocol_violation("malformed ParameterStatus");
         return false;
     }
-    const std::string_view told = told_value(name, value);
-    established_.report(worker_.parameters().with(*reported(), name, told));
-    return lessee_ != nullptr && told == value && lessee_->on_parameter_status(name, value);
+    const std::string_view visible_value = client_visible_value(name, value);
+    settings_.report(worker_.parameters().with(*reported(), name, visible_value));
+    return session_ != nullptr && visible_value == value && note_parameter_status(*session_, name, value);
 }
 
-// Clients recognize their own notifications by the process id that they were told at login. A session that listens also
-// gets those that come amid the answer to a statement of pgbalancer's.
+// Clients recognize their own notifications by the process id that they got at login. A listening session also gets
+// notifications that arrive during the answer to one of pgbalancer's own queries.
 void ServerConnection::pass_notification(std::string_view body, bool for_client) {
     FieldReader fields(body);
     const uint32_t sender = fields.u32();
@@ -260,14 +261,14 @@ void ServerConnection::pass_notification(std::string_view body, bool for_client)
         protocol_violation("malformed NotificationResponse");
         return;
     }
-    if (for_client || (lessee_ != nullptr && lessee_->logged_in() && !muted())) {
+    if (for_client || (session_ != nullptr && session_->logged_in() && !muted())) {
         std::string out;
         MessageWriter(out)
             .begin('A')
-            .u32(sender == server_pid_ ? lessee_->told_pid() : sender)
+            .u32(sender == server_pid_ ? session_->registration.pid() : sender)
             .bytes(fields.rest())
             .end();
-        worker_.to_clients().add_copy(*lessee_, out);
+        worker_.to_clients().add_copy(*session_, out);
     }
 }
 
@@ -277,18 +278,18 @@ bool ServerConnection::on_ready(std::string_view body) {
         return false;
     }
     if (purpose != Purpose::client) {
-        on_own_answer(purpose);
+        on_own_query_end(purpose);
         return false;
     }
     count_batch();
-    if (lessee_ == nullptr) {
+    if (session_ == nullptr) {
         return false;
     }
     if (muted()) {
-        lessee_->on_read_refused();
+        on_read_refused(*session_);
         return false;
     }
-    return lessee_->on_ready(transaction_status());
+    return session_->on_ready(transaction_status());
 }
 
 // Updates the metrics when a client's batch has ended. The next batch may already have been sent.
@@ -302,8 +303,8 @@ void ServerConnection::count_batch() {
     }
     if (take_rolled_back() && !muted()) { // a read that is retried is counted on the other node
         bump(worker_.counters().rollbacks);
-        if (lessee_ != nullptr) {
-            lessee_->on_rollback();
+        if (session_ != nullptr) {
+            session_->options.on_rollback(*session_);
         }
     }
 }
@@ -313,16 +314,17 @@ void ServerConnection::count_batch() {
 bool ServerConnection::on_error(std::string_view body, bool for_client) {
     const ServerReport report = read_report(body);
     if (report.fatal()) {
-        return on_last_words(report, body);
+        return on_fatal_error(report, body);
     }
     if (expected().empty()) {
-        log_at(LogLevel::warning, "node %d: server process %u sent an error while no request was pending: %.*s",
-               node_number(), server_pid_, static_cast<int>(report.message.size()), report.message.data());
+        log_at(LogLevel::warning, "node {}: server process {} sent an error while no request was pending: {}",
+               node_number(), server_pid_, report.message);
         return for_client;
     }
     const Expectation failed = fail_first();
-    if (!ends_with_ready(failed.reply) && (failed.purpose == Purpose::probe || failed.purpose == Purpose::numbers)) {
-        own_answer_.note_error(report, body);
+    if (!ends_with_ready(failed.reply) &&
+        (failed.purpose == Purpose::probe || failed.purpose == Purpose::sequence_values)) {
+        own_result_.note_error(report, body);
         if (report.sqlstate == "26000") {
             mark_stale(); // a function has deallocated statements
         }
@@ -334,41 +336,40 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
 }
 
 // Handles a FATAL or PANIC error, which is the server process's last message.
-bool ServerConnection::on_last_words(const ServerReport &report, std::string_view body) {
+bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_view body) {
     timed_out_ = report.sqlstate == "57P05";
     if (timed_out_) {
-        account_.note_idle_timeout();
+        pool_.note_idle_timeout();
     }
     // A terminated idle connection suggests that all sessions of the database were terminated. DROP DATABASE then does
     // not wait for idle clients.
-    if (report.sqlstate == "57P01" && lessee_ == nullptr) {
-        worker_.shared().note_termination(account_.database());
+    if (report.sqlstate == "57P01" && session_ == nullptr) {
+        worker_.shared().note_termination(pool_.database());
     }
-    if (lessee_ == nullptr) {
+    if (session_ == nullptr) {
         close(); // close now, before a session leases the connection
         return false;
     }
     // The timeout hit while the connection was idle in the pool, so neither the session nor the node is at fault.
-    if (timed_out_ && (lessee_->outlives_server() || !lessee_->logged_in())) {
-        farewell_ = Farewell::with_its_server; // marks unanswered work as not committed
+    if (timed_out_ && (session_->outlives_server() || !session_->logged_in())) {
+        termination_ = Termination::with_server_shutdown; // marks unanswered work as not committed
         lose();
         return false;
     }
     NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), node_);
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
-    const bool outlived = report.goes_down() && lessee_->outlives_server();
+    const bool outlived = report.is_server_going_down() && session_->outlives_server();
     if (outlived) {
-        log_at(LogLevel::info, "node %d: server process %u is exiting: %.*s", node_number(), server_pid_,
-               static_cast<int>(report.message.size()), report.message.data());
+        log_at(LogLevel::info, "node {}: server process {} is exiting: {}", node_number(), server_pid_, report.message);
     }
     if (outlived && report.sqlstate == "57P01") {
-        farewell_ = Farewell::with_its_server; // unless the survival check finds the server running
-        last_words_ = body;
+        termination_ = Termination::with_server_shutdown; // unless the shutdown check finds the server running
+        fatal_error_ = body;
         return false;
     }
     const bool refused = refuse_read(report);
     if (refused || !outlived) { // otherwise the session handles the end as a lost connection
-        end_ = End::told;
+        end_ = End::fatal_reported;
     }
     if (refused || outlived) {
         return false;
@@ -380,69 +381,69 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
 // Handles an error in a Query, FunctionCall or Sync. ReadyForQuery follows, and the server skips nothing.
 bool ServerConnection::on_query_failed(Purpose purpose, const ServerReport &report, std::string_view body) {
     if (purpose != Purpose::client) {
-        own_answer_.note_error(report, body);
+        own_result_.note_error(report, body);
         return false;
     }
     if (refuse_read(report)) {
         return false;
     }
-    if (lessee_ == nullptr) {
+    if (session_ == nullptr) {
         return true;
     }
-    lessee_->on_error(report);
-    return !tell_with_hint(report, body);
+    session_->on_error(report);
+    return !send_with_hint(report, body);
 }
 
 // Handles an error in the extended protocol. The server skips the following messages up to Sync.
 bool ServerConnection::on_batch_failed(const ServerReport &report, std::string_view body) {
-    const bool as_it_is = tell_failure(report, body);
+    const bool forward_unchanged = report_batch_error(report, body);
     // A session that waits for a comparison of result types has sent nothing after it, so that entry is the last.
     const bool comparing = expected().back().purpose == Purpose::compare;
-    if (skip_to_sync(clients()) && (lessee_ == nullptr || lessee_->may_send_sync())) {
+    if (skip_to_sync(clients()) && (session_ == nullptr || session_->may_send_sync())) {
         send_sync();
     }
-    if (skipping() && lessee_ != nullptr) {
-        lessee_->on_skipping();
+    if (skipping() && session_ != nullptr) {
+        session_->on_server_needs_input();
     }
-    if (comparing && lessee_ != nullptr) {
-        lessee_->on_exchange_done(Purpose::compare, nullptr, {});
+    if (comparing && session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::compare, nullptr, {});
     }
-    return as_it_is;
+    return forward_unchanged;
 }
 
 // Reports a batch's error to the client, even if pgbalancer sent the failed message (BEGIN, a lazy Parse). Returns true
 // if the caller must forward the server's error unchanged.
-bool ServerConnection::tell_failure(const ServerReport &report, std::string_view body) {
-    const std::string *instead = told_instead();
+bool ServerConnection::report_batch_error(const ServerReport &report, std::string_view body) {
+    const std::string *instead = substitute_error();
     const bool refused = instead == nullptr
                              ? refuse_read(report)
                              : refuse_read(read_report(std::string_view(*instead).substr(kHeaderBytes)), true);
-    if (refused || lessee_ == nullptr) {
+    if (refused || session_ == nullptr) {
         return false;
     }
     if (instead != nullptr) {
-        worker_.to_clients().add_copy(*lessee_, *instead);
+        worker_.to_clients().add_copy(*session_, *instead);
     }
-    lessee_->on_error(report);
-    return instead == nullptr && !tell_renamed(body) && !tell_with_hint(report, body);
+    session_->on_error(report);
+    return instead == nullptr && !send_with_client_name(body) && !send_with_hint(report, body);
 }
 
 // Sends the error with the session's hint added, and returns true if it did. Such hints explain errors that a direct
 // connection would not get.
-bool ServerConnection::tell_with_hint(const ServerReport &report, std::string_view body) {
-    const std::string_view hint = lessee_->hint_on(report);
+bool ServerConnection::send_with_hint(const ServerReport &report, std::string_view body) {
+    const std::string_view hint = session_->sequences.hint_on(report);
     if (hint.empty() || !body.ends_with('\0')) {
         return false;
     }
     body.remove_suffix(1);
     std::string hinted;
     MessageWriter(hinted).begin('E').bytes(body).u8('H').string(hint).u8(0).end();
-    worker_.to_clients().add_copy(*lessee_, hinted);
+    worker_.to_clients().add_copy(*session_, hinted);
     return true;
 }
 
 // If the error contains pgbalancer's name of a statement, sends it with the client's name instead and returns true.
-bool ServerConnection::tell_renamed(std::string_view body) {
+bool ServerConnection::send_with_client_name(std::string_view body) {
     const size_t at = body.find(kServerStatementPrefix);
     if (at == std::string_view::npos || body.size() + kHeaderBytes >= kMaxErrorHead) {
         return false;
@@ -454,14 +455,14 @@ bool ServerConnection::tell_renamed(std::string_view body) {
     }
     std::string renamed;
     MessageWriter(renamed).begin('E').bytes(body.substr(0, at)).bytes(name).bytes(body.substr(end)).end();
-    worker_.to_clients().add_copy(*lessee_, renamed);
+    worker_.to_clients().add_copy(*session_, renamed);
     return true;
 }
 
 // -- Replies that pgbalancer gives itself.
 
 void ServerConnection::settle_local_replies() {
-    for (size_t closed = take_local(clients()); closed > 0 && lessee_ != nullptr; closed--) {
+    for (size_t closed = take_local(clients()); closed > 0 && session_ != nullptr; closed--) {
         pass('3', {kCloseComplete, sizeof kCloseComplete});
     }
 }
@@ -474,5 +475,192 @@ void ServerConnection::deliver_local_replies() {
 void ServerConnection::send_sync() { send_copy({kSync, sizeof kSync}); }
 
 void ServerConnection::send_flush() { send_copy({kFlush, sizeof kFlush}); }
+
+// -- Replies to statements that were sent ahead.
+
+// Returns false if the message is not a reply to a statement sent ahead. The caller then handles it as usual.
+bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
+    const std::string_view replies = query_ahead_ != nullptr ? "2DCNEZ" : "12DCNE";
+    if (replies.find(type) == std::string_view::npos || (type == 'E' && read_report(body).fatal())) {
+        return false;
+    }
+    if (query_ahead_ != nullptr) {
+        take_sequence_reply_ahead(type, body);
+    } else if (type == 'C') {
+        settings_ahead_--;
+    } else if (type == 'E') {
+        on_settings_refused(read_report(body), body);
+    }
+    return true;
+}
+
+void ServerConnection::take_sequence_reply_ahead(char type, std::string_view body) {
+    SequenceQuery &question = *query_ahead_;
+    if (type == 'D') {
+        append_columns(body, question.answer);
+    } else if (type == 'E') {
+        const ServerReport report = read_report(body);
+        question.failed = true;
+        question.no_value_yet = report.sqlstate == "55000" && report.routine == "currval_oid";
+        if (report.sqlstate == "26000") {
+            mark_stale(); // a function has deallocated statements
+        }
+    } else if (type == 'Z') {
+        const std::unique_ptr<SequenceQuery> answered = std::move(query_ahead_);
+        pools_.on_sequence_query_ahead(*this, *answered);
+    }
+}
+
+// Handles an error in the settings sent ahead. The server skips the session's messages and is in a failed transaction.
+void ServerConnection::on_settings_refused(const ServerReport &report, std::string_view body) {
+    if (session_ == nullptr || report.sqlstate == "57014") { // a cancel request must not end the session
+        give_up();
+        return;
+    }
+    const Error error{std::string(report.message), std::string(report.sqlstate)};
+    on_own_query_done(*session_, Purpose::settings, &error, body);
+    close();
+}
+
+// -- Replies to queries that a session or the pool waits for.
+
+void ServerConnection::on_own_query_end(Purpose purpose) {
+    const bool failed = own_result_.take_failed();
+    switch (purpose) {
+    case Purpose::cleanup:
+    case Purpose::discard: on_cleaned_up(failed, purpose == Purpose::discard); return;
+    case Purpose::defaults:
+        pool_.take_default_isolation(*this, failed ? std::string() : own_result_.take_value());
+        return_to_pool();
+        return;
+    case Purpose::login_right: // a role that cannot read the catalog still counts as allowed to log in
+        pools_.on_login_rights(*this, own_result_.take_value() != "f");
+        return_to_pool();
+        return;
+    case Purpose::facts: on_facts(failed); return;
+    case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_result_.error() : nullptr); return;
+    case Purpose::sequence_values: on_sequence_values(failed); return;
+    case Purpose::ticket:
+    case Purpose::check: {
+        const std::string answer = own_result_.take_value();
+        if (session_ != nullptr && purpose == Purpose::ticket) {
+            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_result_.error());
+        } else if (session_ != nullptr) {
+            on_privilege_check(*session_, failed ? nullptr : &answer, own_result_.error());
+        }
+        return;
+    }
+    default: {
+        const std::string report = own_result_.take_report();
+        if (session_ != nullptr) {
+            on_own_query_done(*session_, purpose, failed ? &own_result_.error() : nullptr, report);
+        }
+        return;
+    }
+    }
+}
+
+void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
+    if (!failed && !expected().empty()) {
+        return; // wait for the DISCARD ALL that follows the ROLLBACK
+    }
+    if (failed || transaction_status() != 'I') {
+        close();
+        return;
+    }
+    if (discarded) {
+        settings_.discard_all();
+        sequence_state_.forget();
+        sequence_state_.note_temporary(false);
+        forget_statements();
+    }
+    publish_info({});
+    return_to_pool();
+}
+
+void ServerConnection::on_facts(bool failed) {
+    Database &known = pool_.database_state();
+    if (failed) {
+        known.abandon_facts();
+        known.retry_ms = worker_.now_ms() + 1000;
+        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", pool_.database(),
+               own_result_.error().message);
+    } else {
+        const std::string before(known.facts.implicit_function());
+        known.finish_facts(worker_.now_ms());
+        if (const std::string_view now = known.facts.implicit_function(); !now.empty() && now != before) {
+            log_at(LogLevel::warning,
+                   "database {}: all statements run on the primary, because a cast or operator for builtin types calls "
+                   "the volatile function {}",
+                   pool_.database(), visible(now));
+        }
+    }
+    return_to_pool();
+}
+
+void ServerConnection::on_sequence_values(bool failed) {
+    const std::string values = own_result_.take_value();
+    if (!pools_.on_sequence_values(*this, failed ? nullptr : &values)) {
+        return;
+    }
+    if (session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::sequence_values, nullptr, {});
+    } else {
+        return_to_pool();
+    }
+}
+
+// -- Reads on a standby. The replies are held back while the read can still be retried on the primary (ReadGuard),
+// and the client does not learn that the server is a standby.
+
+ReadGuard &ServerConnection::begin_read(std::string_view batch) {
+    if (guard_ == nullptr) {
+        guard_ = std::make_unique<ReadGuard>();
+    }
+    guard_->begin(batch);
+    return *guard_;
+}
+
+// Forwards a message to the client, or adds it to the replies that are held back. Requires a session.
+void ServerConnection::pass(char type, std::string_view message) {
+    if (holding() && type != 'S') {
+        if (guard_->hold(message)) {
+            return;
+        }
+        release_held();
+    }
+    unanswered_ = false;
+    worker_.to_clients().add(*session_, message);
+}
+
+void ServerConnection::release_held() {
+    if (session_ != nullptr && !guard_->held().empty()) {
+        worker_.to_clients().add_copy(*session_, guard_->held());
+    }
+    guard_->release();
+}
+
+// Returns true if the standby's error is withheld, because the read will be retried on the primary. Otherwise releases
+// the held replies ahead of the error. `ours` means that pgbalancer raised the error, which concerns only this client.
+bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
+    if (!holding()) {
+        return muted();
+    }
+    const Refusal refusal = report.fatal() ? Refusal::temporary : refusal_of(report.sqlstate);
+    if (refusal == Refusal::none) {
+        release_held();
+        return false;
+    }
+    log_at(LogLevel::debug, "node {}: retrying a read on the primary after this error: {}", node_number(),
+           report.message);
+    guard_->refuse(ours ? Refusal::temporary : refusal);
+    return true;
+}
+
+// Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
+// the server connection and not the session.
+std::string_view ServerConnection::client_visible_value(std::string_view name, std::string_view value) const {
+    return name == "in_hot_standby" && node_ != pools_.primary() ? std::string_view("off") : value;
+}
 
 } // namespace pgbalancer

@@ -1,6 +1,13 @@
 #include "child/session/serving_worker.h"
 
+#include "child/login/login.h"
+#include "child/protocol/wire.h"
 #include "common/log.h"
+
+#include <algorithm>
+#include <chrono>
+#include <fmt/core.h>
+#include <sys/socket.h>
 
 namespace pgbalancer {
 
@@ -8,10 +15,39 @@ namespace {
 
 constexpr uint64_t kNeverSeen = UINT64_MAX; // a value that SharedState::changes() never has
 
+// evict_slow_login() disconnects only clients that have been logging in for at least this long.
+constexpr int64_t kSlowClientMs = 1000;
+// evict_slow_login() examines at most this many session slots. When many clients log in, a sample is enough.
+constexpr size_t kMaxExamined = 64;
+
+// Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.
+void refuse_before_startup(const UniqueFd &fd, const ClientError &error) {
+    char unread[1024]; // unread bytes would turn the close into a TCP reset, which can overtake the error
+    (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
+    std::string out;
+    append_error(out, "FATAL", error);
+    (void)send(fd.get(), out.data(), out.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+    shutdown(fd.get(), SHUT_WR);
+}
+
+ClientError too_many_logins() {
+    return {"53300", "sorry, too many clients are logging in already",
+            "pgbalancer has reached max_login_connections or max_client_conn.", "Try again later."};
+}
+
+// The most cancel requests that a worker sends to peer pgbalancers in one tick.
+constexpr int kMaxPeerCancels = 50;
+// How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
+constexpr int64_t kPeerCancelMs = 200;
+// The sender waits this much longer than connect_timeout, and then gives up: the target's worker may have died.
+constexpr int64_t kLostCancelMs = 2000;
+
+bool is_unauthenticated(const Session &session) { return session.phase() <= Phase::refused; }
+
 } // namespace
 
 ServingWorker::ServingWorker(WorkerContext context)
-    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().bell), tls_turns_(*this) {}
+    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().wakeup), tls_queue_(*this) {}
 
 ServingWorker::~ServingWorker() {
     for (auto &session : sessions_) {
@@ -20,41 +56,41 @@ ServingWorker::~ServingWorker() {
         }
     }
     pools_.close_all();
-    graveyard_.clear();
+    closed_sessions_.clear();
 }
 
 void ServingWorker::start_serving() {
-    taken_up_ = shared().changes();
-    changes_ = write_lease().watched() ? kNeverSeen : taken_up_;
-    look_at_nodes();
+    applied_ = shared().changes();
+    changes_ = write_lease().watched() ? kNeverSeen : applied_;
+    refresh_nodes();
     if (write_lease().watched()) {
-        write_lease().look();
+        write_lease().refresh();
     }
-    pools_.unannounced().start();
+    pools_.held_replies().start();
 }
 
-void ServingWorker::look_at_nodes() {
+void ServingWorker::refresh_nodes() {
     topology().refresh(shared(), config(), true);
     pools_.on_nodes_changed();
-    pools_.take_up_hold();
+    pools_.refresh_hold();
 }
 
-void ServingWorker::take_up_changes() {
+void ServingWorker::apply_changes() {
     if (write_lease().watched()) {
-        write_lease().look();
-        if (taken_up_ == shared().changes()) {
+        write_lease().refresh();
+        if (applied_ == shared().changes()) {
             return;
         }
     }
-    taken_up_ = shared().changes();
-    changes_ = write_lease().watched() ? kNeverSeen : taken_up_;
+    applied_ = shared().changes();
+    changes_ = write_lease().watched() ? kNeverSeen : applied_;
     const uint32_t version = topology().version();
     topology().refresh(shared(), config());
     if (version != topology().version()) {
         pools_.on_nodes_changed();
     }
-    pools_.expire_unwanted();
-    pools_.take_up_hold();
+    pools_.replace_postponed();
+    pools_.refresh_hold();
 }
 
 void ServingWorker::on_write_lease() {
@@ -64,7 +100,7 @@ void ServingWorker::on_write_lease() {
     if (held) { // the primary may have changed, and waiting sessions must not be sent to the old one
         pools_.on_nodes_changed();
     }
-    pools_.take_up_hold();
+    pools_.refresh_hold();
     if (held) {
         pools_.thaw();
     } else {
@@ -72,31 +108,28 @@ void ServingWorker::on_write_lease() {
     }
 }
 
-void ServingWorker::on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) {
-    Session *asker = this->session(session);
-    if (asker != nullptr && asker->identity() == identity) {
-        asker->on_fetched(answer);
+void ServingWorker::on_secret_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) {
+    if (Session *asker = find({session, identity})) {
+        asker->login.on_secret_fetched(*asker, answer);
         to_clients().flush();
     }
 }
 
-void ServingWorker::on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) {
-    Session *asker = this->session(session);
-    if (asker != nullptr && asker->identity() == identity) {
-        asker->on_looked_up(host_name);
+void ServingWorker::on_lookup_done(uint32_t session, uint64_t identity, const std::string *host_name) {
+    if (Session *asker = find({session, identity})) {
+        asker->login.on_lookup_done(*asker, host_name);
         to_clients().flush();
     }
 }
 
-void ServingWorker::on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) {
-    Session *asker = this->session(session);
-    if (asker != nullptr && asker->identity() == identity) {
-        asker->on_checked(answer);
+void ServingWorker::on_password_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) {
+    if (Session *asker = find({session, identity})) {
+        asker->login.on_password_checked(*asker, answer);
         to_clients().flush();
     }
 }
 
-std::optional<uint32_t> ServingWorker::find_place() {
+std::optional<uint32_t> ServingWorker::find_free_index() {
     if (!free_sessions_.empty()) {
         const uint32_t index = free_sessions_.back();
         free_sessions_.pop_back();
@@ -109,11 +142,18 @@ std::optional<uint32_t> ServingWorker::find_place() {
     return std::nullopt;
 }
 
+Session &ServingWorker::add_session(uint32_t index, UniqueFd fd, std::unique_ptr<Login> login) {
+    sessions_[index] = std::make_unique<Session>(*this, std::move(fd), index, std::move(login));
+    session_count_++;
+    bump(counters().sockets);
+    return *sessions_[index];
+}
+
 // Closes the session that has been silent longest among those that have not authenticated.
-void ServingWorker::end_a_stranger() {
+void ServingWorker::close_unauthenticated() {
     Session *oldest = nullptr;
     for (const auto &session : sessions_) {
-        if (session != nullptr && session->is_stranger() &&
+        if (session != nullptr && is_unauthenticated(*session) &&
             (oldest == nullptr || session->activity_ms() < oldest->activity_ms())) {
             oldest = session.get();
         }
@@ -124,21 +164,19 @@ void ServingWorker::end_a_stranger() {
 }
 
 bool ServingWorker::take_over(UniqueFd fd, std::string_view state) {
-    auto index = find_place();
+    auto index = find_free_index();
     if (!index) {
-        end_a_stranger();
-        index = find_place();
+        close_unauthenticated();
+        index = find_free_index();
     }
     if (!index) {
-        Session::lose(*this, state);
+        SessionTransfer::discard(*this, state);
         bump(counters().disconnections);
         return false;
     }
-    sessions_[*index] = std::make_unique<Session>(*this, std::move(fd), *index, nullptr);
-    session_count_++;
-    bump(counters().sockets);
-    if (!sessions_[*index]->arrive(state)) {
-        sessions_[*index]->close();
+    Session &added = add_session(*index, std::move(fd), nullptr);
+    if (!SessionTransfer::restore(added, state)) {
+        added.close();
         return false;
     }
     return true;
@@ -152,28 +190,240 @@ void ServingWorker::take_client(UniqueFd fd) {
 
 void ServingWorker::take_tls_client(UniqueFd fd, const TlsClientBody &about) {
     const auto client = about.proxied ? about.client : PeerSocket::of_peer(fd.get());
-    const auto index = client ? find_place() : std::nullopt;
+    const auto index = client ? find_free_index() : std::nullopt;
     if (!index) { // no slot is free, or the client has disconnected
         bump(counters().disconnections);
         return;
     }
-    sessions_[*index] =
-        std::make_unique<Session>(*this, std::move(fd), *index, make_login(client->address, about.has_asked));
+    Session &added = add_session(*index, std::move(fd), make_login(client->address, about.has_asked));
     if (about.proxied) {
         proxied().add(*index, *client);
     }
-    session_count_++;
-    bump(counters().sockets);
-    sessions_[*index]->begin_tls();
+    added.login.begin_tls(added);
 }
 
 void ServingWorker::session_closed(Session &session) {
     const uint32_t index = session.index();
     proxied().remove(index);
-    graveyard_.push_back(std::move(sessions_[index]));
+    closed_sessions_.push_back(std::move(sessions_[index]));
     free_sessions_.push_back(index);
     session_count_--;
     drop(counters().sockets);
+}
+
+// -- The limits on clients that are logging in, and ending slow logins to make room.
+
+ClientError too_many_clients() {
+    return {"53300", "sorry, too many clients already", "pgbalancer has reached max_client_conn.",
+            "Close unused connections, or raise max_client_conn."};
+}
+
+void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
+    bump(counters().connections);
+    const bool proxied = this->proxied().trusts(address); // behind a proxy, the client's address is not known yet
+    std::optional<ClientError> full = proxied ? std::nullopt : too_many_from(address);
+    if (!full && !has_login_slot()) {
+        full = too_many_logins();
+    }
+    const auto index = !full ? find_free_index() : std::nullopt;
+    if (!index) {
+        refuse_before_startup(fd, full ? *full : too_many_clients());
+        bump(counters().disconnections);
+        return;
+    }
+    Session &added = add_session(*index, std::move(fd), make_login(address, false));
+    if (proxied) {
+        added.login.start_proxied(added);
+    } else {
+        added.login.start_accepted(added);
+    }
+}
+
+std::unique_ptr<Login> ServingWorker::make_login(const PeerAddress &address, bool has_asked_for_tls) {
+    auto login = has_asked_for_tls ? Login::after_ssl_request(address) : std::make_unique<Login>(address);
+    login->take_slot(std::make_unique<LoginSlot>(shared(), index(), address, now_ms()));
+    return login;
+}
+
+std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &address) {
+    const int max_clients = config().max_login_connections_per_address;
+    if (max_clients == 0 || clients_logging_in(shared(), address) < static_cast<uint64_t>(max_clients)) {
+        return std::nullopt;
+    }
+    note_refusal("max_login_connections_per_address", address);
+    return ClientError{"53300", fmt::format("too many connections from {} are logging in", address.text()),
+                       "The address has reached pgbalancer's max_login_connections_per_address.", "Try again later."};
+}
+
+bool ServingWorker::are_login_slots_full() {
+    const int max_clients = config().max_login_connections;
+    return shared().logging_in_total() >=
+           static_cast<uint64_t>(max_clients == 0 ? config().max_client_conn : max_clients);
+}
+
+bool ServingWorker::is_full() {
+    return are_login_slots_full() ||
+           shared().clients_in_slot(kAllClients) >= static_cast<uint32_t>(config().max_client_conn);
+}
+
+bool ServingWorker::has_login_slot() {
+    if (!are_login_slots_full() || evict_slow_login(false)) {
+        return true;
+    }
+    note_refusal("max_login_connections", PeerAddress());
+    return false;
+}
+
+bool ServingWorker::evict_slow_login(bool counted) {
+    for (size_t i = 0; i < kMaxExamined && i < sessions_.size(); i++) {
+        next_to_evict_ = (next_to_evict_ + 1) % sessions_.size();
+        Session *session = sessions_[next_to_evict_].get();
+        if (session != nullptr && is_unauthenticated(*session) &&
+            now_ms() - session->login.connected_ms() >= kSlowClientMs &&
+            (!counted || session->phase() >= Phase::authenticating)) {
+            note_refusal(counted ? "max_client_conn" : "max_login_connections", PeerAddress());
+            session->end(too_many_logins());
+            return true;
+        }
+    }
+    return false;
+}
+
+void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) {
+    bump(counters().login_limit_refusals);
+    if (refusals_.allow()) {
+        log_at(LogLevel::warning, "{} reached: refused a client{}{} before login ({} refused so far)", limit,
+               address.is_local_socket() ? "" : " from ", address.is_local_socket() ? "" : address.text().c_str(),
+               counters().login_limit_refusals.load(std::memory_order_relaxed));
+    }
+}
+
+// -- Passing a cancel request to the worker of its session, and notifying the sender when it has taken effect.
+
+void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool terminates) {
+    const CancelBody request{
+        .worker = 0, // pass_cancel() fills in this field and the next two
+        .worker_generation = 0,
+        .session = 0,
+        .key_pid = static_cast<uint32_t>(key >> 32),
+        .key_secret = static_cast<uint32_t>(key),
+        .terminates = terminates,
+        .sender = {.identity = sender.identity(),
+                   .worker = static_cast<uint32_t>(index()),
+                   .worker_generation = shared().worker(index()).generation.load(std::memory_order_relaxed),
+                   .session = sender.index()}};
+    awaited_cancels_.push_back({request.sender, now_ms() + config().connect_timeout.count() + kLostCancelMs});
+    if (!pass_cancel(request)) {
+        retry_cancel({.request = request, .by_client = is_unauthenticated(sender)});
+    }
+}
+
+void ServingWorker::terminate_clients(std::string_view database) {
+    for (const uint64_t key : shared().cancel_keys_in(database)) {
+        CancelBody request{};
+        request.key_pid = static_cast<uint32_t>(key >> 32);
+        request.key_secret = static_cast<uint32_t>(key);
+        request.terminates = true;
+        late_cancels_.push_back({.request = request});
+    }
+    late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), std::chrono::microseconds(0), this);
+}
+
+// Retries a cancel request whose key no worker has, because the session may be in a handover. If the retry finds no
+// session either, the session has ended or belongs to another pgbalancer.
+void ServingWorker::retry_cancel(const LateCancel &cancel) {
+    late_cancels_.push_back(cancel);
+    if (!late_cancels_event_.pending()) {
+        late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), kHandoverTime, this);
+    }
+}
+
+void ServingWorker::on_late_cancels() {
+    for (const LateCancel &cancel : std::exchange(late_cancels_, {})) {
+        if (!pass_cancel(cancel.request) && !(cancel.by_client && send_to_peers(cancel.request))) {
+            on_cancel_done(cancel.request.sender);
+        }
+    }
+}
+
+bool ServingWorker::send_to_peers(const CancelBody &request) {
+    // The number of requests is limited: a client needs no login to send wrong keys, and each goes to all peers.
+    if (!config().use_watchdog || peer_cancels_ >= kMaxPeerCancels) {
+        return false;
+    }
+    peer_cancels_++;
+    for (AwaitedCancel &awaited : awaited_cancels_) {
+        if (awaited.sender.identity == request.sender.identity) {
+            awaited.until_ms = now_ms() + kPeerCancelMs;
+        }
+    }
+    return control().send_body(ControlType::remote_cancel,
+                               RemoteCancelBody{.key_pid = request.key_pid, .key_secret = request.key_secret});
+}
+
+// Delivers the request to the worker that has its session. Returns false if no session has the key.
+bool ServingWorker::pass_cancel(CancelBody request) {
+    const auto owner = shared().find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
+    if (!owner) {
+        return false;
+    }
+    request.worker = static_cast<uint32_t>(owner->worker);
+    request.worker_generation = owner->worker_generation;
+    request.session = owner->session;
+    if (owner->worker == index()) {
+        on_cancel_message(request);
+    } else if (!control().send_body(ControlType::cancel, request)) {
+        log_at(LogLevel::warning, "could not forward a cancel request to another worker");
+        on_cancel_done(request.sender);
+    }
+    return true;
+}
+
+void ServingWorker::on_cancel_message(const CancelBody &body) {
+    Session *target = session(body.session);
+    const uint64_t key = uint64_t{body.key_pid} << 32 | body.key_secret;
+    if (target == nullptr || key == 0 || target->registration.cancel_key() != key) {
+        retry_cancel({.request = body});
+    } else if (body.terminates) {
+        target->terminate();
+        on_cancel_done(body.sender);
+    } else if (!target->cancel(body.sender)) {
+        on_cancel_done(body.sender);
+    }
+}
+
+void ServingWorker::on_cancel_done(const CancelSender &sender) {
+    if (sender.identity == 0) {
+        return;
+    }
+    if (sender.worker != static_cast<uint32_t>(index())) {
+        (void)control().send_body(ControlType::cancel_done, sender); // if this message is lost, the sender times out
+        return;
+    }
+    const auto awaited = std::ranges::find_if(awaited_cancels_, [&sender](const AwaitedCancel &cancel) {
+        return cancel.sender.identity == sender.identity && cancel.sender.worker_generation == sender.worker_generation;
+    });
+    if (awaited == awaited_cancels_.end()) {
+        return;
+    }
+    awaited_cancels_.erase(awaited);
+    if (Session *waiting = find({sender.session, sender.identity})) {
+        waiting->on_cancel_done();
+        to_clients().flush();
+    }
+}
+
+void ServingWorker::tick_cancels() {
+    peer_cancels_ = 0;
+    std::vector<CancelSender> overdue;
+    for (const AwaitedCancel &awaited : awaited_cancels_) {
+        if (now_ms() >= awaited.until_ms) {
+            overdue.push_back(awaited.sender);
+        }
+    }
+    for (const CancelSender &sender : overdue) {
+        on_cancel_done(sender);
+    }
 }
 
 } // namespace pgbalancer

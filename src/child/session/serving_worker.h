@@ -5,8 +5,8 @@
 
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
+#include "child/session/client_login.h"
 #include "child/session/session.h"
-#include "child/session/tls_turns.h"
 #include "common/log.h"
 
 #include <chrono>
@@ -26,16 +26,16 @@ inline constexpr std::chrono::milliseconds kHandoverTime{5};
 class ServingWorker : public Worker {
   public:
     Pools &pools() { return pools_; }
-    TlsTurns &tls_turns() { return tls_turns_; }
+    TlsQueue &tls_queue() { return tls_queue_; }
 
     // Applies the changes that other processes have published so far. Call this whenever a client's message arrives.
     void catch_up() {
         if (shared().changes() != changes_) {
-            take_up_changes();
+            apply_changes();
         }
     }
 
-    // -- Admitting new clients (admission.cpp).
+    // -- Admitting new clients.
     void add_client(UniqueFd fd, const PeerAddress &address);
     // Returns the error to send if this address has reached max_login_connections_per_address.
     std::optional<ClientError> too_many_from(const PeerAddress &address);
@@ -43,13 +43,17 @@ class ServingWorker : public Worker {
     bool is_full();
     // Ends one session that is slow to log in, to make room. With `counted`, only a session that counts against
     // max_client_conn qualifies. Returns false if no such session was found.
-    bool relieve_door(bool counted);
+    bool evict_slow_login(bool counted);
 
     // Takes a session from another worker. Returns false if `state` is invalid or no session slot is free.
     [[nodiscard]] bool take_over(UniqueFd fd, std::string_view state);
     void session_closed(Session &session);
     Session *session(uint32_t index) { return index < sessions_.size() ? sessions_[index].get() : nullptr; }
-    uint32_t session_slots() const { return static_cast<uint32_t>(sessions_.size()); }
+    // Returns null if the session has ended.
+    Session *find(const SessionId &id) {
+        Session *found = session(id.index);
+        return found != nullptr && found->identity() == id.identity ? found : nullptr;
+    }
     // Calls `visit` for each session. `visit` may close sessions, and new sessions may be added meanwhile.
     template <class Visit> void for_each_session(Visit visit) {
         for (uint32_t i = 0; i < sessions_.size(); i++) {
@@ -64,15 +68,12 @@ class ServingWorker : public Worker {
     bool draining() const { return draining_; }
 
     // While clients should move to another worker (handover.h), each session offers itself when its transaction ends.
-    struct Offer {
-        uint32_t index;
-        uint64_t identity;
-    };
+    using Offer = SessionId;
     bool wants_offers() const { return wants_offers_; }
     void want_offers(bool wanted) { wants_offers_ = wanted; }
     void offer(const Session &session) { offered_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_offers() { return std::exchange(offered_, {}); }
-    // Queues a session that wants TLS. Handover moves it to another worker, or calls Session::begin_tls() here.
+    // Queues a session that wants TLS. Handover moves it to another worker, or calls ClientLogin::begin_tls() here.
     void offer_for_tls(const Session &session) { tls_offers_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_tls_offers() { return std::exchange(tls_offers_, {}); }
     void take_tls_client(UniqueFd fd, const TlsClientBody &about);
@@ -82,7 +83,7 @@ class ServingWorker : public Worker {
     // A client has logged in to this pool. If its password is new, the other workers need it for their open sessions.
     virtual void share_secret(Pool &pool) = 0;
 
-    // -- Cancel requests (cancel_routing.cpp).
+    // -- Cancel requests.
     // Sends a cancel request to the session with this key. The sender then gets on_cancel_done(), perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);
     void on_cancel_done(const CancelSender &sender) override;
@@ -90,28 +91,29 @@ class ServingWorker : public Worker {
     void terminate_clients(std::string_view database);
 
     void on_write_lease() override;
-    void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;
-    void on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) override;
-    void on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) override;
+    void on_secret_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;
+    void on_lookup_done(uint32_t session, uint64_t identity, const std::string *host_name) override;
+    void on_password_checked(uint32_t session, uint64_t identity, const PasswordCheckResult &answer) override;
 
   protected:
     explicit ServingWorker(WorkerContext context);
     ~ServingWorker();
 
     void start_serving();
-    void look_at_nodes(); // reads the state of all nodes, changed or not
-    void drain_from_now() { draining_ = true; }
+    void refresh_nodes(); // reads the state of all nodes, changed or not
+    void start_draining() { draining_ = true; }
     void on_cancel_message(const CancelBody &body);
     void tick_cancels();
-    void forget_closed_sessions() { graveyard_.clear(); }
+    void forget_closed_sessions() { closed_sessions_.clear(); }
 
   private:
-    void take_up_changes();
-    std::optional<uint32_t> find_place();
-    void end_a_stranger();
+    void apply_changes();
+    std::optional<uint32_t> find_free_index();
+    Session &add_session(uint32_t index, UniqueFd fd, std::unique_ptr<Login> login);
+    void close_unauthenticated();
     std::unique_ptr<Login> make_login(const PeerAddress &address, bool has_asked_for_tls);
-    bool is_door_full();
-    bool has_room_at_door();
+    bool are_login_slots_full();
+    bool has_login_slot();
     void note_refusal(const char *limit, const PeerAddress &address);
     bool pass_cancel(CancelBody request);
     struct LateCancel {
@@ -122,23 +124,23 @@ class ServingWorker : public Worker {
         CancelSender sender;
         int64_t until_ms;
     };
-    void cancel_again(const LateCancel &cancel);
+    void retry_cancel(const LateCancel &cancel);
     void on_late_cancels();
     bool send_to_peers(const CancelBody &request);
 
-    uint64_t changes_ = 0; // as taken_up_, but kNeverSeen while the write lease is watched, so catch_up() always checks
-    uint64_t taken_up_ = 0; // SharedState::changes() when the changes were last applied
+    uint64_t changes_ = 0; // as applied_, but kNeverSeen while the write lease is watched, so catch_up() always checks
+    uint64_t applied_ = 0; // SharedState::changes() when the changes were last applied
     std::vector<LateCancel> late_cancels_;
     std::vector<AwaitedCancel> awaited_cancels_;
-    int distant_cancels_ = 0; // cancel requests sent to peers since the last tick
+    int peer_cancels_ = 0; // cancel requests sent to peers since the last tick
     TimerEvent late_cancels_event_;
     Pools pools_;
-    TlsTurns tls_turns_;
+    TlsQueue tls_queue_;
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
-    std::vector<std::unique_ptr<Session>> graveyard_;
+    std::vector<std::unique_ptr<Session>> closed_sessions_;
     size_t session_count_ = 0;
-    size_t next_to_leave_ = 0; // the session slot at which relieve_door() stopped searching
+    size_t next_to_evict_ = 0; // the session slot at which evict_slow_login() stopped searching
     LogThrottle refusals_{60'000};
     uint64_t last_identity_ = 0;
     std::vector<Offer> offered_;

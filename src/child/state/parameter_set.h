@@ -1,7 +1,7 @@
 // parameter_set.h: immutable, interned sets of (name, value). Equal sets are stored once.
 //
 // Sets have two uses. A session's *settings* map a name to the SQL statement that sets the value on a server
-// connection. What a client was *told* by ParameterStatus maps a name to a value. Thousands of sessions share a few
+// connection. The settings *reported* by ParameterStatus map a name to a value. Thousands of sessions share a few
 // sets, so a session keeps one pointer, and comparing two pointers shows whether a server connection has the session's
 // settings. Single-threaded, per worker. A set must not outlive its table.
 #pragma once
@@ -39,7 +39,7 @@ class ParameterSet {
     bool empty() const { return entries_.empty(); }
     // For a set of settings: those that affect how a statement's names and literals are parsed, joined into one string.
     // Sets that agree in these settings have the same string.
-    const std::string &meaning() const { return meaning_; }
+    const std::string &parse_context() const { return parse_context_; }
     // For a set of settings: its default_transaction_isolation, or `unspecified` if the set has none.
     TransactionIsolation default_isolation() const { return default_isolation_; }
 
@@ -49,7 +49,7 @@ class ParameterSet {
     friend class ParameterSetTable;
     friend class ParameterSetRef;
     std::vector<SharedEntry> entries_;
-    std::string meaning_;
+    std::string parse_context_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
     uint64_t hash_ = 0;
     ParameterSetTable *table_ = nullptr;
@@ -116,15 +116,15 @@ class ParameterSetTable {
 // -- Settings as SQL.
 
 // Returns the isolation level named in a value of default_transaction_isolation, or in a statement that sets it.
-// Returns serializable if the level is not clear.
+// Searches for "repeatable", then for "committed" without "serial". Any other text counts as serializable.
 TransactionIsolation isolation_named(std::string_view text);
 
 std::string quote_literal(std::string_view text);
 // Quotes bytes of a startup packet with hex escapes, so that the server does not convert them from client_encoding.
 std::string unconverted_literal(std::string_view bytes);
 std::string quote_setting_name(std::string_view name);
-// Whether the setting is part of ParameterSet::meaning(). `name` must be in lower case.
-bool decides_meaning(std::string_view name);
+// Whether the setting is part of ParameterSet::parse_context(). `name` must be in lower case.
+bool affects_parsing(std::string_view name);
 // Returns the statement that sets a parameter. `value` has the form that PostgreSQL prints, or accepts at startup.
 std::string setting_statement(std::string_view name, std::string_view value);
 // Like setting_statement(), but quotes the value with unconverted_literal().
@@ -137,7 +137,7 @@ ParameterSet::Entry setting_in_statement(std::string_view statement);
 // no SET is equivalent.
 std::string without_query(std::string_view statement);
 // Statements, joined by semicolons, that turn a server connection with the settings `from` into one with `to`.
-// Empty when there is nothing to do. All of it is one implicit transaction when sent as one Query. In two parts,
+// Empty if there is nothing to do. Sent as one Query, they are one implicit transaction. There are two parts,
 // because client_encoding and standard_conforming_strings decide how the text of the others is read.
 enum class SettingsPart : uint8_t { reading, others };
 std::string settings_difference(const ParameterSet &from, const ParameterSet &to, SettingsPart part);

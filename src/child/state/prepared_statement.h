@@ -7,9 +7,14 @@
 // connection) lists what is prepared there, least recently used first. Single-threaded.
 #pragma once
 
+#include "child/protocol/pipeline.h"
+#include "child/state/parameter_set.h"
 #include "sql/statement_cache.h"
 
+#include <array>
+#include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -96,7 +101,7 @@ class PreparedStatementTable {
 
     // What a Parse depends on besides its text.
     struct Context {
-        std::string_view settings; // the session's parsing settings (ParameterSet::meaning)
+        std::string_view settings; // the session's parsing settings (ParameterSet::parse_context)
         LexRules rules;
         uint64_t catalog_generation; // grows with DDL seen by any worker
         int64_t now_ms;
@@ -132,7 +137,7 @@ struct ClientStatement {
     PreparedStatementRef statement;
     uint64_t shape = 0; // ShapeHash of the description that the client has seen; 0 if it has seen none
     uint32_t version = 0;
-    bool materialised = false; // exists on the leased server connection under the client's own name
+    bool has_client_name = false; // exists on the leased server connection under the client's own name
 
     ClientStatement() = default;
     // Refers to a statement that the client has just parsed.
@@ -144,8 +149,8 @@ struct NamedStatement : ClientStatement {
     std::string name;
     // A Close was sent. The statement is gone unless the server skips that Close.
     bool closed = false;
-    // Until the Parse or Close is answered: the numbers of its Note and of its batch. A later batch that uses this name
-    // depends on the answer.
+    // Until the Parse or Close is answered: the numbers of its ReplyNote and of its batch. A later batch that uses this
+    // name depends on the answer.
     uint32_t undecided = 0;
     uint32_t batch = 0;
 
@@ -164,15 +169,15 @@ class ServerStatements {
     struct Prepared {
         PreparedStatementRef statement;
         uint32_t version = 0;
-        uint32_t undecided = 0; // until the Parse is answered: the number of its Note (`batch` is its batch)
+        uint32_t undecided = 0; // until the Parse is answered: the number of its ReplyNote (`batch` is its batch)
         uint32_t batch = 0;
         uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
         // See reserve().
         uint64_t reserved_for = 0;
         uint32_t reserved_version = 0;
 
-        uint32_t version_for(uint64_t meaning) const {
-            return meaning != 0 && meaning == reserved_for ? reserved_version : version;
+        uint32_t version_for(uint64_t parse_context) const {
+            return parse_context != 0 && parse_context == reserved_for ? reserved_version : version;
         }
     };
     // Returns the entry, valid until the next change, and marks it most recently used. Null if it is not prepared here.
@@ -180,10 +185,10 @@ class ServerStatements {
     void add(PreparedStatementRef statement, uint32_t version, uint32_t undecided = 0, uint32_t batch = 0);
     void decide(const PreparedStatement &statement, uint32_t note);
     void set_shape(const PreparedStatement &statement, uint64_t shape);
-    // The statement is used with other settings than it was prepared with (StatementsHere::other_meaning()). The
+    // The statement is used with other settings than it was prepared with (LeaseStatements::other_parse_context()). The
     // server may parse it again at any use, which gives its literals another meaning. So from now on it has version 0
     // for all sessions with other settings, and they prepare it again.
-    void reserve(const PreparedStatement &statement, uint64_t meaning);
+    void reserve(const PreparedStatement &statement, uint64_t parse_context);
     void remove(const PreparedStatement &statement);
     // Removes and returns the least recently used statement, to be closed before another is added. The result is empty
     // while there is room.
@@ -220,6 +225,219 @@ class ShapeHash {
   private:
     void mix(uint64_t v);
     uint64_t hash_ = 0x9e3779b97f4a7c15;
+};
+
+// -- Undoing messages about prepared statements needs the following data, as long as the server may still
+// fail or skip these messages.
+//
+// An expected reply (Expectation) refers to a ReplyNote by number. Or it has the number kUnnamedNote or kBoundNote, and
+// then an entry in UnnamedChanges or BoundNames. These two queues run parallel to the queue of expected replies.
+
+// Rarely needed details of an expected reply.
+struct ReplyNote {
+    std::string name;               // the client's statement name
+    PreparedStatementRef statement; // the statement parsed, described or closed
+    uint64_t shape = 0;
+    uint32_t version = 0;
+    bool unnamed = false;     // the statement is the unnamed one
+    bool materialise = false; // the statement was being prepared under the client's own name
+    std::string substitute;   // unless empty, the ErrorResponse that the client gets instead of the server's
+};
+// Used instead of a ReplyNote for frequent messages: the message has an entry in UnnamedChanges, or in BoundNames.
+constexpr uint32_t kUnnamedNote = UINT32_MAX;
+constexpr uint32_t kBoundNote = kUnnamedNote - 1;
+
+// The unnamed statement of a client or of a server connection.
+struct Unnamed {
+    bool exists = false;
+    PreparedStatementRef statement; // null if the statement's text is not known
+    uint32_t version = 0;
+    uint64_t shape = 0;
+};
+
+// The client's and the server's unnamed statement as they were before each unanswered Parse, Close or Query.
+class UnnamedChanges {
+  public:
+    bool empty() const { return changes_.empty(); }
+    // Whether the last change is unanswered and belongs to an earlier batch, so that the server may still skip it.
+    bool is_undecided_in(uint32_t batch) const { return !changes_.empty() && changes_.back().batch != batch; }
+    void add(const ClientStatement &clients, Unnamed servers, uint32_t batch) {
+        changes_.push(
+            {{clients.statement || clients.has_client_name, clients.statement, clients.version, clients.shape},
+             std::move(servers),
+             batch});
+    }
+    // Drops the oldest change, which the server has carried out.
+    void confirm() {
+        changes_.front() = {};
+        changes_.pop();
+    }
+    // take_back() undoes the oldest `count` changes, which failed or were skipped. The earlier state goes to the next
+    // change, or else to `clients` and `servers`. `lost` says which side still loses its statement.
+    struct Lost {
+        bool clients;
+        bool servers;
+    };
+    void take_back(size_t count, Lost lost, ClientStatement &clients, Unnamed &servers);
+    // Records the description that the client has seen for `statement`. All earlier changes are already confirmed.
+    void set_shape(const PreparedStatementRef &statement, uint64_t shape);
+
+  private:
+    struct Change {
+        Unnamed clients;
+        Unnamed servers;
+        uint32_t batch = 0;
+    };
+    Ring<Change> changes_;
+};
+
+// A queue of the client's names for the statements that are being bound under pgbalancer's names.
+class BoundNames {
+  public:
+    void push(std::string_view name) { names_.append(name).push_back('\0'); }
+    std::string_view front() const { return names_.c_str() + first_; }
+    void pop();
+
+  private:
+    static constexpr size_t kKeptBytes = 4096;
+    std::string names_; // each name is followed by a NUL
+    size_t first_ = 0;
+};
+
+// One client's prepared statements under the client's own names, which servers normally never see.
+//
+// A Parse or Close takes effect here when it is sent, and is undone if the server fails or skips it. Until the reply,
+// the name is *undecided*, and a later batch that uses the name must wait. Many more messages change the unnamed
+// statement, so the server connection keeps its earlier states (UnnamedChanges).
+class ClientStatements {
+  public:
+    // Returns null if the client has no statement of this name. An empty name gives the unnamed statement's entry,
+    // which always exists but may be empty. The pointer is valid until the next change.
+    ClientStatement *find(std::string_view name) { return name.empty() ? &unnamed_ : find_named(name); }
+    // Like find(), but never returns the unnamed statement, to which SQL commands cannot refer.
+    NamedStatement *find_named(std::string_view name);
+    ClientStatement &unnamed() { return unnamed_; }
+    std::vector<NamedStatement> &named() { return named_; } // sorted
+    const std::vector<NamedStatement> &named() const { return named_; }
+    // The last Parse that was seen while a batch was scanned ahead. It is compared first when that Parse is handled.
+    PreparedStatementRef &last_scanned() { return last_scanned_; }
+
+    void define(NamedStatement statement);
+    void remove(std::string_view name);
+    void remove_named() { named_ = {}; }
+    // Copies the entry of this name for put_back(). An empty or closed entry means the client has no such statement.
+    NamedStatement copy(std::string_view name);
+    void put_back(NamedStatement &&before);
+
+    // Whether statements are prepared under the client's own names, because SQL commands (EXECUTE) may refer to them.
+    bool real_names() const { return real_names_; }
+    void use_real_names() { real_names_ = true; }
+
+    // Whether every Parse and Close has been answered, and every statement can be prepared on another connection.
+    bool settled() const;
+
+    // -- Recording the server's replies.
+    void decided(std::string_view name, uint32_t note); // the Parse or Close was answered
+    void failed(const ReplyNote &parse);                // undoes a Parse that failed or was skipped
+    void kept(const ReplyNote &close);                  // undoes a Close that was skipped
+    void described(const ReplyNote &note, uint64_t shape);
+
+  private:
+    std::vector<NamedStatement> named_;
+    ClientStatement unnamed_; // if `has_client_name` is set, the text is not known because it was too large to keep
+    PreparedStatementRef last_scanned_;
+    bool real_names_ = false;
+};
+
+// How a client's prepared statements relate to its leased server connection: what a text means
+// there, and what must be sent before a statement can be used. Discarded when the lease ends.
+class LeaseStatements {
+  public:
+    // Returns the key under which texts are parsed now: the session's private key, or else
+    // ParameterSet::parse_context().
+    const std::string &parse_context(const ParameterSet &settings) const {
+        return private_context_ ? *private_context_ : settings.parse_context();
+    }
+    // Takes a new private key, because the session has set or defined something that other sessions do not see.
+    void use_private_context();
+    bool has_private_context() const { return private_context_ != nullptr; }
+    void use_shared_context() { private_context_.reset(); }
+    // Returns the version to record when the statement is parsed here now. If it gets a private meaning that it was not
+    // defined with, the version is 0, so that it is used only once.
+    uint32_t version_of(const ClientStatement &known) const;
+
+    // Identifies the meaning that texts have now, if the statement was prepared with another one; otherwise 0. Also 0
+    // for a statement that no other session can share.
+    uint64_t other_parse_context(const PreparedStatement &statement, const ParameterSet &settings) const {
+        const std::string &now = parse_context(settings);
+        return now == statement.settings() || statement.settings().starts_with(kPrivateMark)
+                   ? 0
+                   : std::hash<std::string>()(now) | 1;
+    }
+
+    // What the session must do before a Bind or Describe of a statement.
+    enum class Need : uint8_t {
+        nothing,
+        parse,
+        parse_and_compare, // also check that the description here equals the one that the client has seen
+        compare,
+        refusal, // the descriptions differ, so the client gets an error
+    };
+    struct OnServer {
+        bool exists = false; // the statement is prepared on this connection
+        uint32_t version = 0;
+        uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
+    };
+    Need need_of(const ClientStatement &known, OnServer there);
+    // Notes that the statement waits for its comparison. The next need_of() then accepts any version of it.
+    void note_compared(const PreparedStatement &statement) { compared_ = &statement; }
+
+    // The statement name in the DEALLOCATE in progress, or null if there is none.
+    std::unique_ptr<std::string> deallocating;
+    bool begin_portal = false; // the unnamed portal may still be that of a BEGIN which the client sent as a Query
+
+  private:
+    static constexpr char kPrivateMark = '\0'; // begins a private key; no setting's name begins with a NUL
+
+    // A random parse context that keeps this lease's statements from being shared; null while they may be shared.
+    std::unique_ptr<std::string> private_context_;
+    const PreparedStatement *compared_ = nullptr;
+};
+
+// The statements that earlier Parse messages of a batch define, collected while the batch is scanned.
+//
+// The names point into the batch, which is scanned before any of its messages is handled (BatchReader).
+class ParsedAhead {
+  public:
+    // Adds or replaces a statement. Returns false if there is no room for another name.
+    bool define(std::string_view name, PreparedStatementRef statement) {
+        for (size_t i = 0; i < count_; i++) {
+            if (names_[i] == name) {
+                statements_[i] = std::move(statement);
+                return true;
+            }
+        }
+        if (count_ == names_.size()) {
+            return false;
+        }
+        names_[count_] = name;
+        statements_[count_++] = std::move(statement);
+        return true;
+    }
+    const PreparedStatementRef *find(std::string_view name) const {
+        for (size_t i = 0; i < count_; i++) {
+            if (names_[i] == name) {
+                return &statements_[i];
+            }
+        }
+        return nullptr;
+    }
+    const PreparedStatementRef *last() const { return count_ == 0 ? nullptr : &statements_[count_ - 1]; }
+
+  private:
+    std::array<std::string_view, 4> names_;
+    std::array<PreparedStatementRef, 4> statements_;
+    size_t count_ = 0;
 };
 
 } // namespace pgbalancer

@@ -1,9 +1,7 @@
 #include "child/state/probe.h"
 
-#include "child/protocol/client_encoding.h"
 #include "child/protocol/wire.h"
-#include "common/typed_text.h"
-#include "common/words.h"
+#include "common/text.h"
 #include "sql/catalog_facts.h"
 
 #include <algorithm>
@@ -37,8 +35,7 @@ std::string_view pin_reason_text(uint16_t reasons) {
 }
 
 std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts) {
-    const bool only_transient = !what.transient.empty() && !what.lasting_temporary;
-    effects &= only_transient ? kProbedEffects & ~kPinTempObject : kProbedEffects;
+    effects &= makes_only_transient_tables(what) ? kProbedEffects & ~kPinTempObject : kProbedEffects;
     if (effects == 0) {
         return {};
     }
@@ -61,7 +58,7 @@ std::string probe_cause(const Classification &what, uint32_t effects, const Cata
 void UnreadCalls::add(std::string_view name) {
     any |= std::ranges::any_of(name, [](char c) { return static_cast<unsigned char>(c) >= 0x80; });
     for (;;) {
-        if (any || names.size() == kMost) {
+        if (any || names.size() == kMaxEntries) {
             any = true;
             names.clear();
             return;
@@ -85,7 +82,7 @@ std::string setting_name_literal(const std::string &name) {
 }
 
 // Appends the queries for the session's authorization and role. The role counts as a setting.
-void append_role(std::string &sql, const ProbeQuestion &question) {
+void append_role(std::string &sql, const ProbeRequest &question) {
     sql += R"sql(
 SELECT 'authorization', '', ''
  WHERE pg_catalog.quote_ident(session_user)::pg_catalog.regrole::pg_catalog.oid OPERATOR(pg_catalog.<>) (
@@ -106,12 +103,12 @@ SELECT CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.<>) 'non
 }
 
 // Appends the queries for the settings. One scan of pg_settings takes longer than the whole rest of the probe.
-void append_settings(std::string &sql, const ProbeQuestion &question) {
+void append_settings(std::string &sql, const ProbeRequest &question) {
     sql += R"sql(
 WITH s AS MATERIALIZED (SELECT name, setting, context, source OPERATOR(pg_catalog.=) 'session' AS own FROM pg_catalog.pg_settings)
 SELECT 'setting', name, setting FROM s
  WHERE own AND name OPERATOR(pg_catalog.<>) ALL (ARRAY['transaction_isolation', 'transaction_read_only', 'transaction_deferrable')sql";
-    sql += question.patience == Patience::ours ? ", 'statement_timeout'])" : "])";
+    sql += question.timeout == ProbeTimeout::none ? ", 'statement_timeout'])" : "])";
     sql += R"sql(
 UNION ALL
 SELECT 'foreign setting', '', '' FROM s
@@ -147,7 +144,7 @@ SELECT 'watched', '', pg_catalog.string_agg(name, ',') FROM s
             THEN pg_catalog.set_config(n, '', true) IS NOT NULL END;)sql";
 }
 
-std::string digest_query(const ProbeQuestion &question) {
+std::string digest_query(const ProbeRequest &question) {
     std::string sql =
         "\nSELECT 'digest', '', pg_catalog.concat(pg_catalog.hashtextextended(v, 0), pg_catalog.hashtextextended(v, 1))"
         "\n  FROM (SELECT pg_catalog.string_agg(pg_catalog.concat(pg_catalog.current_setting(n, true)), E'\\n')"
@@ -179,9 +176,9 @@ constexpr std::string_view kStateQueries[] = {
 } // namespace
 
 // Unless it is prepared, one combined query takes up to three times as long as the same parts as separate statements.
-std::string probe_query(const ProbeQuestion &question) {
+std::string probe_query(const ProbeRequest &question) {
     std::string sql;
-    if (question.patience == Patience::ours) {
+    if (question.timeout == ProbeTimeout::none) {
         sql = "SELECT 'setting', 'statement_timeout', pg_catalog.current_setting('statement_timeout');"
               "SET LOCAL statement_timeout TO 0;";
     }
@@ -256,6 +253,66 @@ bool read_probe_row(std::string_view data_row, ProbeResult &result) {
         return read_function_row(kind, column[1], column[2], result.functions);
     }
     return true;
+}
+
+namespace {
+
+// Returns the pins that no probe can remove.
+uint16_t permanent_pins(const BoundaryView &view) {
+    uint16_t pins = view.loaded ? kPinnedByLoad : kNotPinned;
+    if ((view.effects & kMovesSequences) != 0 && view.sequences_pin) {
+        pins |= kPinnedBySequence;
+    }
+    if ((view.effects & kPinSession) != 0) {
+        pins |= kPinnedByUnknown;
+    }
+    return pins;
+}
+
+bool wants_probe(uint16_t pins, uint32_t effects) {
+    if ((pins & ~(kProbedReasons | kPinnedBySequence)) != 0) {
+        return false; // the session is pinned permanently
+    }
+    if ((pins & kProbedReasons) != 0) {
+        return (effects & (kMayUnpin | kResets | kDeallocatesAll)) != 0;
+    }
+    if (pins != kNotPinned) {
+        return false; // the probe runs when the session gives its connection up to other sessions
+    }
+    return (effects & kProbedEffects) != 0;
+}
+
+bool resets_role(const BoundaryView &view) {
+    constexpr uint32_t kDiscardAll = kResets | kDeallocatesAll;
+    return (view.effects & kDiscardAll) == kDiscardAll ||
+           (view.setting != nullptr && std::ranges::any_of(view.setting->resets, [](const std::string &name) {
+                return name == "role" || name == "session_authorization";
+            }));
+}
+
+} // namespace
+
+Boundary decide_boundary(const BoundaryView &view) {
+    using Next = Boundary::Next;
+    const PendingSetting *setting = view.setting;
+    const bool resets = setting != nullptr && !setting->resets.empty();
+    Boundary boundary{.pins = static_cast<uint16_t>(view.pins | permanent_pins(view))};
+    if (setting != nullptr && setting->alone && boundary.pins == kNotPinned &&
+        (view.effects & ~(kSetsSetting | kResets | kMayUnpin | kSetsRole)) == 0) {
+        boundary.next = view.failed ? Next::unchanged : resets ? Next::take_reset : Next::take_setting;
+        return boundary;
+    }
+    // If a RESET has removed the role, the client expects its startup role, and has not chosen to have none.
+    boundary.may_have_chosen_role = view.restores || !resets_role(view);
+    if (view.hidden_reset || wants_probe(boundary.pins, view.effects)) {
+        const bool may_be_unchanged = setting == nullptr && boundary.pins == kNotPinned &&
+                                      !(boundary.may_have_chosen_role && view.began_with_role);
+        boundary.next = may_be_unchanged ? Next::compare : Next::probe;
+    } else if (resets && !view.restores) {
+        // With several statements, the order of SET and RESET is not known, so only a probe finds the values.
+        boundary.next = !setting->alone ? Next::probe : view.failed ? Next::nothing : Next::restore;
+    }
+    return boundary;
 }
 
 } // namespace pgbalancer

@@ -1,12 +1,14 @@
-// probe.h: the probe, a query that asks the server which state a session has left on its server connection.
+// probe.h: the state that a transaction leaves on its server connection: the reasons to pin a session, when to probe,
+// and the *probe*, a query that asks the server for that state.
 //
 // Statement texts do not show all state: a function may LISTEN, create a temporary table, take an advisory lock or call
 // set_config. So the probe follows a transaction with an opaque statement. Pure: builds the query and reads its rows
 // (kind, name, value). The query qualifies names with their schema, because the client controls search_path.
 #pragma once
 
-#include "child/state/function_watch.h"
+#include "child/state/database.h"
 #include "child/state/parameter_set.h"
+#include "child/state/statement_text.h"
 #include "sql/classification.h"
 
 #include <cstdint>
@@ -44,6 +46,11 @@ std::string_view pin_reason_text(uint16_t reasons);
 inline constexpr uint32_t kProbedEffects = kOpaque | kPinListen | kPinTempObject | kPinHoldCursor | kPinAdvisoryLock |
                                            kPinPrepare | kPinSetting | kSetsSetting | kResets;
 
+// Whether all temporary objects that the statement creates are ON COMMIT DROP tables, which need no probe.
+inline bool makes_only_transient_tables(const Classification &what) {
+    return !what.transient.empty() && !what.has_lasting_temporary;
+}
+
 // Returns a readable reason why a probe follows a statement with these effects: "function public.f", "DO", "setting".
 // Returns an empty string if no probe follows.
 std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts);
@@ -54,44 +61,78 @@ struct ProbeResult {
     ParameterSet::Entries settings; // name → statement (setting_statement)
     std::string watched;            // names of the settings that a session may change, with commas between
     std::string digest;             // digest of the values of the watched and the custom settings
-    FunctionAnswer functions;       // filled in if a function check was sent with the probe
+    FunctionCheckResult functions;  // filled in if a function check was sent with the probe
 };
 
 // Functions that a session called before the catalog facts described them.
 struct UnreadCalls {
-    static constexpr size_t kMost = 32;
+    static constexpr size_t kMaxEntries = 32;
 
-    // `name` is as in Classification. More than kMost names, or a non-ASCII name, set `any`: any function may be meant.
+    // `name` is as in Classification. Too many names, or a non-ASCII name, set `any`: any function may be meant.
     void add(std::string_view name);
 
     std::vector<std::string> names; // each name with and without the prefix that may be its schema
     bool any = false;
 };
 
-// The probe's time limit. With `clients`, the client's statement_timeout applies. With `ours` there is no limit, but
+// The probe's time limit. With `of_client`, the client's statement_timeout applies. With `none` there is no limit, but
 // statement_timeout is then recorded as if the client had set it.
-enum class Patience : bool { clients, ours };
+enum class ProbeTimeout : bool { of_client, none };
 
 // Whether the probe reads all settings or only a digest of their values. The digest costs a tenth as much, and shows
 // whether the settings have changed since an earlier probe.
 enum class ProbedSettings : bool { all, digest };
 
-struct ProbeQuestion {
+struct ProbeRequest {
     const std::vector<std::string> &custom_settings; // names with a dot, which pg_settings does not list
     bool role = false; // the client started with a role, so the probe must also report that no role is set
     const UnreadCalls *calls = nullptr;
-    Patience patience = Patience::clients;
+    ProbeTimeout timeout = ProbeTimeout::of_client;
     ProbedSettings settings = ProbedSettings::all;
     std::string_view watched = {}; // ProbeResult::watched of an earlier probe; if set, the probe returns a digest
 
     // Whether the probe is a single statement, and so can be prepared.
     bool is_one_statement() const {
         return settings == ProbedSettings::digest && !watched.empty() && calls == nullptr &&
-               patience == Patience::clients;
+               timeout == ProbeTimeout::of_client;
     }
 };
-std::string probe_query(const ProbeQuestion &question);
+std::string probe_query(const ProbeRequest &question);
 // Adds one DataRow body to `result`. Returns false if it is not a row of the probe.
 bool read_probe_row(std::string_view data_row, ProbeResult &result);
+
+// -- What a session must do after a transaction has ended, before it sends ReadyForQuery. Pure.
+//
+// Statements may have left state on the server connection. The session then stays pinned to the connection, probes the
+// server for that state, or restores settings.
+
+struct BoundaryView {
+    uint16_t pins = kNotPinned; // the session's pins before this boundary
+    uint32_t effects = 0;       // of the statements since the last boundary
+    bool failed = false;        // the last statement or batch has failed
+    bool loaded = false;        // LOAD succeeded
+    bool sequences_pin = false; // using a sequence pins the session; see sequences_pin_session()
+    bool hidden_reset = false;  // a setting may have been reset although no statement text shows it
+    bool restores = false;      // on this connection, RESET restores the client's startup values
+    bool began_with_role = false;
+    const PendingSetting *setting = nullptr; // null if no statement text showed a SET or RESET
+};
+
+struct Boundary {
+    enum class Next : uint8_t {
+        nothing,
+        unchanged,    // a SET or RESET that was sent alone has failed, so nothing has changed
+        take_setting, // record the SET for the client and the connection; no probe is needed
+        take_reset,   // record the RESET in the same way, and restore the client's startup value
+        restore,      // set the settings that were reset to the client's startup values again
+        probe,        // ask the server for the session state
+        compare,      // probe, but comparing a digest of the settings may be enough
+    };
+    Next next = Next::nothing;
+    uint16_t pins = kNotPinned;        // the session's pins until a probe updates them
+    bool may_have_chosen_role = false; // if the startup role is gone now, the client itself has left that role
+};
+
+[[nodiscard]] Boundary decide_boundary(const BoundaryView &view);
 
 } // namespace pgbalancer

@@ -1,12 +1,15 @@
 #include "child/worker/handover.h"
 
 #include "child/session/serving_worker.h"
-#include "child/worker/descriptor_watch.h"
-#include "common/log.h"
-#include "common/own_machine.h"
+#include "common/network.h"
 
 #include <algorithm>
+#include <cerrno>
+#include <functional>
+#include <sys/eventfd.h>
+#include <sys/resource.h>
 #include <utility>
+#include <variant>
 
 namespace pgbalancer {
 
@@ -19,11 +22,38 @@ uint32_t thousandths(uint64_t part_ns, uint64_t whole_ns) {
     return whole_ns == 0 ? 0 : static_cast<uint32_t>(std::min<uint64_t>(part_ns * 1000 / whole_ns, 1000));
 }
 
+constexpr int64_t kOpenRequestRetryMs = 5000;
+
+size_t digest_of_secret(const Secret &secret) {
+    const auto *verifier = std::get_if<ScramVerifier>(&secret);
+    return verifier != nullptr ? std::hash<std::string_view>{}(verifier->stored_key.view())
+                               : std::hash<std::string_view>{}(format_secret(secret).view());
+}
+
+void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body) {
+    auto secret = parse_secret({body.secret, strnlen(body.secret, sizeof body.secret)});
+    if (body.secret[0] == '\0' || !secret) {
+        return;
+    }
+    const auto *verifier = std::get_if<ScramVerifier>(&*secret);
+    if (verifier != nullptr && body.has_client_key) {
+        Key key;
+        std::ranges::copy(body.client_key, key.bytes.begin());
+        worker.keys().remember_client_key(*verifier, key);
+    }
+    // auth_query returns only hashes, so a plain password is one that a client has proven at login.
+    if (std::holds_alternative<PlainSecret>(*secret)) {
+        worker.proven().learn(database, user, std::move(*secret));
+    } else if (worker.auth_query().is_on() && worker.passwords().find(user) == nullptr) {
+        worker.auth_query().learn(database, user, std::move(*secret));
+    }
+}
+
 } // namespace
 
 Handover::Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbox, const std::vector<int> &outboxes)
     : worker_(worker), descriptors_(descriptors), accounts_(worker), inbox_(UniqueFd(inbox)),
-      newcomers_(outboxes.size()) {
+      in_transit_(outboxes.size()) {
     for (const int fd : outboxes) {
         outboxes_.emplace_back(UniqueFd(fd));
     }
@@ -31,16 +61,16 @@ Handover::Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbo
 
 void Handover::start() {
     if (inbox_.fd() >= 0) {
-        mail_.arm<&Handover::on_mail>(worker_.loop(), inbox_.fd(), EV_READ, this);
+        inbox_event_.arm<&Handover::on_inbox>(worker_.loop(), inbox_.fd(), EV_READ, this);
     }
 }
 
 void Handover::stop() {
     stopped_ = true;
-    follow({});
+    adopt_plan({});
 }
 
-void Handover::follow(const HandoverPlan &plan) {
+void Handover::adopt_plan(const HandoverPlan &plan) {
     plan_ = plan;
     worker_.want_offers(wanted());
 }
@@ -50,7 +80,7 @@ void Handover::tick(const std::optional<ProcessorTime> &passed, uint64_t wall_ns
         return;
     }
     publish(passed, wall_ns, active_clients);
-    look_at_others();
+    plan_moves();
 }
 
 void Handover::publish(const std::optional<ProcessorTime> &passed, uint64_t wall_ns, uint32_t active_clients) {
@@ -61,7 +91,7 @@ void Handover::publish(const std::optional<ProcessorTime> &passed, uint64_t wall
     uint32_t kept = 0;
     for (int slot = 0; slot < worker_.pools().slot_count(); slot++) {
         const ServerConnection *server = worker_.pools().at(slot);
-        kept += server != nullptr && server->lessee() != nullptr && server->lessee()->pins() != kNotPinned ? 1 : 0;
+        kept += server != nullptr && server->session() != nullptr && server->session()->pins() != kNotPinned ? 1 : 0;
     }
     mine.kept.store(kept, std::memory_order_relaxed);
     const bool relieved = relieved_ms_ != 0 && worker_.now_ms() - relieved_ms_ < kRelievedMs;
@@ -82,8 +112,8 @@ bool Handover::serves(int worker) const {
 
 // Whether a worker serves and has published its load recently. A worker that hangs publishes nothing.
 bool Handover::runs(int worker) const {
-    const int64_t said_ms = worker_.shared().worker(worker).workload.monotonic_ms.load(std::memory_order_relaxed);
-    return serves(worker) && worker_.now_ms() - said_ms < kFreshMs;
+    const int64_t published_ms = worker_.shared().worker(worker).workload.monotonic_ms.load(std::memory_order_relaxed);
+    return serves(worker) && worker_.now_ms() - published_ms < kFreshMs;
 }
 
 std::vector<uint64_t> Handover::count(CounterShm WorkerCountersShm::*clients) const {
@@ -98,11 +128,11 @@ std::vector<uint64_t> Handover::count(CounterShm WorkerCountersShm::*clients) co
 
 bool Handover::shares_processors() const {
     return std::ranges::all_of(worker_.config().backends, [](const BackendConfig &node) {
-        return node.removed || node.hostname.empty() || names_own_machine(node.hostname);
+        return node.removed || node.hostname.empty() || is_local_host(node.hostname);
     });
 }
 
-void Handover::look_at_others() {
+void Handover::plan_moves() {
     SharedState &shared = worker_.shared();
     // Local servers need two connections per processor; more would only wait for each other.
     const uint32_t enough = shares_processors() ? static_cast<uint32_t>(2 * processors_) : UINT32_MAX;
@@ -131,20 +161,20 @@ void Handover::look_at_others() {
                            .enough_connections = enough,
                            .relieved = read(worker.workload.relieved) != 0});
     }
-    keeps_door_ = pgbalancer::keeps_door(workers, worker_.index());
+    accepting_ = pgbalancer::should_accept(workers, worker_.index());
 #ifdef PGBALANCER_ALWAYS_HAND_OVER // for tests: every session that may move does so after each transaction
     for (int i = worker_.index() + 1; i < worker_.index() + shared.worker_count(); i++) {
         const int next = i % shared.worker_count();
         if (workers[static_cast<size_t>(next)].serves) {
-            follow({.to = next, .clients = ~0U, .relief = false});
+            adopt_plan({.to = next, .clients = ~0U, .relief = false});
             break;
         }
     }
 #else
-    follow(plan_handover(workers, worker_.index()));
+    adopt_plan(plan_handover(workers, worker_.index()));
 #endif
     if (wanted()) {
-        accounts_.look(plan_.to);
+        accounts_.select_worker(plan_.to);
     }
     if (plan_.relief) {
         relieved_ms_ = worker_.now_ms();
@@ -164,9 +194,10 @@ void Handover::send_offered() {
     for (const ServingWorker::Offer &offer : worker_.take_offers()) {
         Session *session = worker_.session(offer.index);
         // Check the session again: since the offer, its client may have sent more or disconnected.
-        if (wanted() && session != nullptr && session->identity() == offer.identity && session->may_leave() &&
+        if (wanted() && session != nullptr && session->identity() == offer.identity &&
+            SessionTransfer::may_leave(*session) &&
             accounts_.can_serve(*session, outboxes_[static_cast<size_t>(plan_.to)]) && !send(*session)) {
-            follow({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
+            adopt_plan({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
         }
     }
 }
@@ -175,20 +206,20 @@ bool Handover::send(Session &session) {
     if (!serves(plan_.to)) {
         return false;
     }
-    const std::string state = session.state_to_take(ControlChannel::kMaxBodyBytes);
+    const std::string state = SessionTransfer::serialize(session, ControlChannel::kMaxBodyBytes);
     if (state.empty()) {
         return true; // the state is too large, so this session stays
     }
     // Unregister first, so that the client counts only once and its cancel key leads to only one worker.
-    session.registration().hide();
+    session.registration.hide();
     if (!outboxes_[static_cast<size_t>(plan_.to)].send(ControlType::session, std::as_bytes(std::span(state)),
                                                        session.descriptor())) {
-        session.registration().show();
+        session.registration.show();
         return false;
     }
-    follow({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});
+    adopt_plan({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});
     bump(worker_.counters().handovers);
-    close_later(session.leave());
+    close_later(SessionTransfer::leave(session));
     return true;
 }
 
@@ -201,10 +232,10 @@ void Handover::place_tls_clients() {
     std::vector<uint64_t> clients = count(&WorkerCountersShm::tls_clients);
     // With local servers, begin with one worker per two processors: servers need more processor time than workers.
     const int first = shares_processors() ? (processors_ + 1) / 2 : processors_;
-    const RoomForEncrypted room{.processors = processors_,
-                                .first = first,
-                                .connections = worker_.shared().sizes().max_pool,
-                                .at_door = keeps_door_};
+    const TlsCapacity room{.processors = processors_,
+                           .first = first,
+                           .connections = worker_.shared().sizes().max_pool,
+                           .accepting = accepting_};
     for (const ServingWorker::Offer &offer : offers) {
         Session *session = worker_.session(offer.index);
         if (session == nullptr || session->identity() != offer.identity) {
@@ -213,27 +244,27 @@ void Handover::place_tls_clients() {
         // At a connection limit, the client stays: it came to this worker because a slow login here can make room.
         int to = stopped_ || outboxes_.empty() || worker_.is_full()
                      ? worker_.index()
-                     : choose_for_encrypted(clients, worker_.index(), room);
+                     : choose_for_tls_client(clients, worker_.index(), room);
         if (to != worker_.index() && !send_unencrypted(*session, to)) {
             to = worker_.index();
         }
         if (to == worker_.index()) {
-            session->begin_tls();
+            session->login.begin_tls(*session);
         }
         clients[static_cast<size_t>(to)]++;
     }
 }
 
 // Counts each worker's clients, including those in its inbox. Otherwise a slow or hung worker would get all new ones.
-std::vector<uint64_t> Handover::count_with_those_sent() {
+std::vector<uint64_t> Handover::count_with_in_transit() {
     std::vector<uint64_t> clients = count(&WorkerCountersShm::sockets);
     for (size_t i = 0; i < clients.size(); i++) {
         const CounterShm &connections = worker_.shared().worker(static_cast<int>(i)).counters.connections;
-        const uint64_t taken_in = connections.load(std::memory_order_relaxed);
-        if (newcomers_[i].taken_in != taken_in) {
-            newcomers_[i] = {.taken_in = taken_in};
+        const uint64_t accepted = connections.load(std::memory_order_relaxed);
+        if (in_transit_[i].accepted != accepted) {
+            in_transit_[i] = {.accepted = accepted};
         }
-        clients[i] += clients[i] == kNotServing ? 0 : newcomers_[i].sent;
+        clients[i] += clients[i] == kNotServing ? 0 : in_transit_[i].sent;
     }
     return clients;
 }
@@ -248,20 +279,20 @@ bool Handover::pass_on(const UniqueFd &client) {
     int to = worker_.index();
     if (worker_.is_full()) {
         to = choose_to_make_room(count(&WorkerCountersShm::logging_in), to);
-    } else if (clients >= std::min(most, kTooMany) || descriptors_.lacks()) {
-        to = choose_for_newcomer(count_with_those_sent(), to, clients < most ? kTooMany : 1);
+    } else if (clients >= std::min(most, kImbalance) || descriptors_.lacks()) {
+        to = choose_for_new_client(count_with_in_transit(), to, clients < most ? kImbalance : 1);
     }
     const auto at = static_cast<size_t>(to);
     if (to == worker_.index() || !outboxes_[at].send(ControlType::client, {}, client.get())) {
         return false;
     }
-    newcomers_[at].sent++;
+    in_transit_[at].sent++;
     return true;
 }
 
 bool Handover::send_unencrypted(Session &session, int to) {
     const PeerSocket *proxied = worker_.proxied().find(session.index());
-    const TlsClientBody body{.has_asked = session.has_asked_for_tls(),
+    const TlsClientBody body{.has_asked = session.login.has_asked_for_tls(),
                              .proxied = proxied != nullptr,
                              .client = proxied != nullptr ? *proxied : PeerSocket()};
     if (!outboxes_[static_cast<size_t>(to)].send(ControlType::tls_client, std::as_bytes(std::span(&body, 1)),
@@ -269,7 +300,7 @@ bool Handover::send_unencrypted(Session &session, int to) {
         return false;
     }
     bump(worker_.counters().handovers);
-    close_later(session.leave_unencrypted());
+    close_later(SessionTransfer::leave_unencrypted(session));
     return true;
 }
 
@@ -282,43 +313,167 @@ void Handover::close_later(UniqueFd sent) {
     }
 }
 
-void Handover::close_sent() { sent_.clear(); }
-
-void Handover::on_mail(short) { receive(); }
-
 void Handover::receive() {
     while (inbox_.fd() >= 0) {
         auto message = inbox_.receive();
         if (!message) { // never end of file, because this worker holds a sending end of its own inbox
-            log_at(LogLevel::error, "lost a client connection during handover from another worker: %s",
-                   message.error().message.c_str());
+            log_at(LogLevel::error, "lost a client connection during handover from another worker: {}",
+                   message.error().message);
             return;
         }
         if (!*message) {
             return;
         }
-        if ((*message)->fd) {
-            descriptors_.note_opened((*message)->fd.get());
+        handle(**message);
+    }
+}
+
+void Handover::handle(ControlMessage &message) {
+    if (message.fd) {
+        descriptors_.note_opened(message.fd.get());
+    }
+    const std::string_view state(reinterpret_cast<const char *>(message.body.data()), message.body.size());
+    if (message.type == ControlType::open_connection) {
+        open_connection(worker_, message);
+    } else if (const auto tls =
+                   message.type == ControlType::tls_client ? message.body_as<TlsClientBody>() : std::nullopt) {
+        worker_.take_tls_client(std::move(message.fd), *tls);
+    } else if (message.type == ControlType::client) {
+        worker_.take_client(std::move(message.fd));
+    } else if (message.type != ControlType::session || !message.fd ||
+               !worker_.take_over(std::move(message.fd), state)) {
+        log_at(LogLevel::error, "lost a client connection during handover from another worker: the session state "
+                                "is missing or invalid");
+    }
+}
+
+// ---- AccountSharing ----
+
+void AccountSharing::select_worker(int worker) {
+    target_ = worker;
+    served_.clear();
+    SharedState &shared = worker_.shared();
+    for (int slot = 0; slot < static_cast<int>(shared.sizes().max_pool); slot++) {
+        ConnectionInfo info;
+        ConnectionLease lease;
+        if (shared.connection(worker, slot).read(info, lease) && info.node == worker_.pools().primary() &&
+            (lease.state == ConnectionState::idle || lease.state == ConnectionState::active)) {
+            served_.push_back({std::string(info.database.view()), std::string(info.user.view())});
         }
-        if ((*message)->type == ControlType::open_connection) {
-            open_connection(worker_, **message);
-            continue;
+    }
+    std::erase_if(requests_,
+                  [this](const OpenRequest &q) { return worker_.now_ms() - q.requested_ms >= kOpenRequestRetryMs; });
+}
+
+bool AccountSharing::can_serve(const Session &session, ControlChannel &inbox) {
+    const Account account{session.pool()->database(), session.pool()->user()};
+    if (std::ranges::find(served_, account) != served_.end()) {
+        return true;
+    }
+    const bool asked = std::ranges::any_of(
+        requests_, [&](const OpenRequest &q) { return q.worker == target_ && q.account == account; });
+    if (!asked && send(account, false, inbox)) {
+        requests_.push_back({target_, account, worker_.now_ms()});
+    }
+    return false;
+}
+
+void AccountSharing::share_secret(Pool &pool, std::vector<ControlChannel> &inboxes) {
+    const Secret *secret = inboxes.empty() ? nullptr : worker_.secret_of(pool.database(), pool.user());
+    if (secret == nullptr) {
+        return;
+    }
+    const auto *verifier = std::get_if<ScramVerifier>(secret);
+    const bool known_to_all = verifier == nullptr && worker_.passwords().find(pool.user()) != nullptr;
+    if (known_to_all || !pool.note_secret(digest_of_secret(*secret))) {
+        return;
+    }
+    if (verifier != nullptr && worker_.keys().client_key(*verifier) == nullptr) {
+        (void)pool.note_secret(0); // no client key is known yet; a later login may provide it
+        return;
+    }
+    for (size_t other = 0; other < inboxes.size(); other++) {
+        if (static_cast<int>(other) != worker_.index()) {
+            // If a worker's inbox is full, that worker misses the secret, but keeps the connections that it has.
+            (void)send({pool.database(), pool.user()}, true, inboxes[other]);
         }
-        if (const auto tls =
-                (*message)->type == ControlType::tls_client ? (*message)->body_as<TlsClientBody>() : std::nullopt) {
-            worker_.take_tls_client(std::move((*message)->fd), *tls);
-            continue;
+    }
+}
+
+bool AccountSharing::send(const Account &account, bool only_secret, ControlChannel &inbox) {
+    AccountBody body{};
+    body.only_secret = only_secret;
+    if (account.database.size() >= sizeof body.database || account.user.size() >= sizeof body.user) {
+        return false;
+    }
+    account.database.copy(body.database, account.database.size());
+    account.user.copy(body.user, account.user.size());
+    const Secret *secret = worker_.secret_of(account.database, account.user);
+    const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
+    // Send a SCRAM verifier even if it is from pool_passwd, because the receiver may not have reloaded the file yet.
+    if (verifier != nullptr || (secret != nullptr && worker_.passwords().find(account.user) == nullptr)) {
+        const SecretText text = format_secret(*secret);
+        if (text.view().size() >= sizeof body.secret) {
+            return false;
         }
-        if ((*message)->type == ControlType::client) {
-            worker_.take_client(std::move((*message)->fd));
-            continue;
-        }
-        const std::vector<std::byte> &body = (*message)->body;
-        if ((*message)->type != ControlType::session || !(*message)->fd ||
-            !worker_.take_over(std::move((*message)->fd), {reinterpret_cast<const char *>(body.data()), body.size()})) {
-            log_at(LogLevel::error, "lost a client connection during handover from another worker: the session state "
-                                    "is missing or invalid");
-        }
+        text.view().copy(body.secret, text.view().size());
+    }
+    const Key *key = verifier == nullptr ? nullptr : worker_.keys().client_key(*verifier);
+    if (key != nullptr) {
+        body.has_client_key = true;
+        std::ranges::copy(key->bytes, body.client_key);
+    }
+    const bool sent = inbox.send_body(ControlType::open_connection, body);
+    wipe(&body, sizeof body);
+    return sent;
+}
+
+void open_connection(ServingWorker &worker, const ControlMessage &message) {
+    auto body = message.body_as<AccountBody>();
+    if (!body) {
+        return;
+    }
+    const std::string database(body->database, strnlen(body->database, sizeof body->database));
+    const std::string user(body->user, strnlen(body->user, sizeof body->user));
+    const bool only_secret = body->only_secret;
+    if (!only_secret || worker.pools().has_pool_of(user)) {
+        take_secret(worker, database, user, *body);
+    }
+    wipe(&*body, sizeof *body);
+    if (!only_secret) {
+        worker.pools().open_ahead(database, user);
+    }
+}
+
+// ---- DescriptorWatch ----
+
+void DescriptorWatch::check() {
+    if (rlimit limit{}; getrlimit(RLIMIT_NOFILE, &limit) == 0) {
+        limit_ = limit.rlim_cur;
+    }
+    const UniqueFd trial(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
+    if (!trial && (errno == EMFILE || errno == ENFILE || errno == ENOMEM)) {
+        note_failure(errno);
+    } else if (trial && is_near_limit(trial.get())) {
+        note_opened(trial.get());
+    } else if (lacks()) {
+        published_.lacks_descriptors.store(0, std::memory_order_relaxed);
+    }
+}
+
+void DescriptorWatch::note_opened(int fd) {
+    if (is_near_limit(fd)) {
+        begin_shortage("few are left");
+    }
+}
+
+void DescriptorWatch::begin_shortage(const char *why) {
+    published_.lacks_descriptors.store(1, std::memory_order_relaxed);
+    if (log_throttle_.allow()) {
+        log_at(LogLevel::error,
+               "worker is short of file descriptors ({}; the limit is {}): new clients go to other workers or wait; "
+               "raise the limit on open files",
+               why, limit_);
     }
 }
 

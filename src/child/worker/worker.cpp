@@ -1,43 +1,47 @@
 #include "child/worker.h"
-
+#include "child/session/serving_worker.h"
+#include "child/worker/handover.h"
 #include "child/worker/worker_process.h"
 #include "common/clock.h"
-#include "common/heartbeat.h"
+#include "common/event_loop.h"
 #include "common/log.h"
+#include "common/network.h"
+#include "config/config.h"
 #include "config/config_loader.h"
-#include "config/log_options.h"
-#include "main/handed_configuration.h"
-#include "server/environment.h"
+#include "pgclient/connection.h"
 
+#include <cerrno>
 #include <csignal>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sched.h>
+#include <sys/socket.h>
 #include <utility>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int kExitOrdered = 0;
-constexpr int kExitRestart = 1;
-constexpr int kExitHopeless = 2;
-
 constexpr std::chrono::milliseconds kTick{100};
 // How long an exiting worker tries to cancel the statements that its clients left running.
 constexpr int64_t kCancelTimeMs = 1000;
-constexpr const char *kOrdered = "terminating connection due to administrator command";
+constexpr const char *kShutdownMessage = "terminating connection due to administrator command";
+
+constexpr std::chrono::milliseconds kNoDescriptorTime{100};
 
 } // namespace
 
 int run_worker(WorkerContext context) {
     log_set_role("worker", context.index);
     signal(SIGPIPE, SIG_IGN);
-    (void)forget_libpq_environment();
+    (void)clear_libpq_environment();
     WorkerProcess worker(std::move(context));
     return worker.run();
 }
 
 WorkerProcess::WorkerProcess(WorkerContext given)
-    : ServingWorker(std::move(given)), descriptors_(shared().worker(index()).workload),
+    : ServingWorker(std::move(given)), ControlLoop(config().source_path),
+      descriptors_(shared().worker(index()).workload),
       handover_(*this, descriptors_, context().inbox, context().outboxes),
       acceptor_(*this, handover_, descriptors_, context().listeners) {}
 
@@ -45,43 +49,44 @@ int WorkerProcess::run() {
     start();
     while (turn()) {
     }
-    return exit_code_;
+    return exit_code();
 }
 
 void WorkerProcess::start() {
     if (!load_credentials()) {
-        exit_code_ = kExitHopeless;
+        finish(kExitDoNotRestart);
         return;
     }
     control_event_.arm<&WorkerProcess::on_control>(loop(), control().fd(), EV_READ, this);
     tick_.arm<&WorkerProcess::on_tick>(loop(), kTick, this);
     start_serving();
-    choose_way_to_transfer();
+    configure_io_uring();
     renewals_ = shared().renewals();
-    room_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
+    connections_wanted_ = shared().connections_wanted().load(std::memory_order_acquire);
     handover_.start();
     acceptor_.start();
     if (!control().send(ControlType::ready)) {
-        exit_code_ = kExitRestart;
+        finish(kExitRestart);
     }
 }
 
 bool WorkerProcess::turn() {
-    if (exit_code_ >= 0) {
+    if (exiting()) {
         return false;
     }
     if (!loop().turn()) {
         log_at(LogLevel::fatal, "the event loop failed");
-        exit_code_ = kExitRestart;
+        finish(kExitRestart);
         return false;
     }
     // If only one socket is ready, batching gains nothing, so send at once. The exception is a watched write lease,
     // which send_all() must check before anything goes to the primary.
-    turn_sends().send_at_once(turn_receives().one_waits() && turn_sends().empty() && !write_lease().watched());
-    turn_receives().deliver();
+    batched_sends().send_at_once(batched_receives().holds_one_socket() && batched_sends().empty() &&
+                                 !write_lease().watched());
+    batched_receives().deliver();
     between_turns();
-    turn_sends().send_at_once(false);
-    return exit_code_ < 0;
+    batched_sends().send_at_once(false);
+    return !exiting();
 }
 
 // Does the work that must not happen inside a callback, and the checks that run once per turn.
@@ -91,19 +96,19 @@ void WorkerProcess::between_turns() {
     handover_.place_tls_clients();
     pools().reap();
     read_clocks();
-    if (leaves_by_ms_ != 0 && (pools().cancels().all_sent() || now_ms() >= leaves_by_ms_)) {
-        exit_code_ = kExitOrdered;
+    if (exit_deadline_ms_ != 0 && (pools().cancels().all_sent() || now_ms() >= exit_deadline_ms_)) {
+        finish(kExitNormal);
         return;
     }
     catch_up();
     // Acknowledge a hold right after catch_up(): a hold waits for every worker, and the next turn may be far off.
-    pools().settle_hold();
+    pools().enforce_hold();
     forget_closed_sessions();
     if (const uint64_t renewals = shared().renewals(); renewals_ != renewals) {
         pools().renew(shared().renewed(std::exchange(renewals_, renewals), renewals));
     }
-    if (room_wanted_ != shared().room_wanted().load(std::memory_order_acquire)) {
-        room_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
+    if (connections_wanted_ != shared().connections_wanted().load(std::memory_order_acquire)) {
+        connections_wanted_ = shared().connections_wanted().load(std::memory_order_acquire);
         pools().close_oldest_idle();
         pools().yield_busy_connections();
     }
@@ -114,10 +119,10 @@ void WorkerProcess::between_turns() {
 void WorkerProcess::send_all() {
     to_servers().flush();
     to_clients().flush();
-    if (write_lease().watched() && !turn_sends().empty()) {
-        write_lease().look(); // if the write lease has expired, this holds back the output for the primary
+    if (write_lease().watched() && !batched_sends().empty()) {
+        write_lease().refresh(); // if the write lease has expired, this holds back the output for the primary
     }
-    turn_sends().deliver();
+    batched_sends().deliver();
 }
 
 void WorkerProcess::on_tick() {
@@ -126,11 +131,11 @@ void WorkerProcess::on_tick() {
     pools().tick(now_ms());
     uint32_t active = 0;
     for_each_session([this, &active](Session &session) {
-        if (session.is_active_since(last_tick_ms_)) {
+        if (is_active_since(session, last_tick_ms_)) {
             active++;
             shared().client(index(), session.index()).note_activity(session.activity_ms() * 1000);
         }
-        session.check_limits(now_ms());
+        check_limits(session, now_ms());
     });
     last_tick_ms_ = now_ms();
     if (index() == 0) {
@@ -141,12 +146,12 @@ void WorkerProcess::on_tick() {
     const auto wall_ns = static_cast<uint64_t>(now_ns - std::exchange(measured_ns_, now_ns));
     const auto passed = processor_.lap();
     if (passed) {
-        share_processors(*passed, wall_ns);
+        update_scheduling(*passed, wall_ns);
     }
-    descriptors_.look();
+    descriptors_.check();
     handover_.tick(passed, wall_ns, active);
-    acceptor_.keep_door(handover_.keeps_door());
-    if (draining() && leaves_by_ms_ == 0) {
+    acceptor_.set_accepting(handover_.should_accept());
+    if (draining() && exit_deadline_ms_ == 0) {
         drain();
     }
 }
@@ -159,133 +164,168 @@ void WorkerProcess::publish_statistics() {
     bump(counters().statement_misses, now.misses + now.uncached - before.misses - before.uncached);
 }
 
-void WorkerProcess::share_processors(const ProcessorTime &passed, uint64_t wall_ns) {
-    const bool waits = courtesy_.decide(passed, wall_ns, now_ms());
-    if (waits != waits_for_turn_ && may_wait_for_turn_) {
+void WorkerProcess::update_scheduling(const ProcessorTime &passed, uint64_t wall_ns) {
+    const bool batch = scheduling_.decide(passed, wall_ns, now_ms());
+    if (batch != uses_batch_ && may_use_batch_) {
         const sched_param normal{.sched_priority = 0};
         // If the call is forbidden, only the saving of processor time is lost.
-        (void)sched_setscheduler(0, waits ? SCHED_BATCH : SCHED_OTHER, &normal);
-        waits_for_turn_ = waits;
+        (void)sched_setscheduler(0, batch ? SCHED_BATCH : SCHED_OTHER, &normal);
+        uses_batch_ = batch;
     }
 }
 
 // -- Messages from the supervisor.
 
-void WorkerProcess::on_control(short) {
-    for (;;) {
-        auto received = control().receive();
-        if (!received) {
-            log_at(LogLevel::fatal, "lost the connection to the supervisor process: %s",
-                   received.error().message.c_str());
-            exit_code_ = kExitRestart;
-            return;
-        }
-        if (!*received) {
-            return;
-        }
-        handle(**received);
-        if (exit_code_ >= 0) {
-            return;
-        }
-    }
-}
-
-void WorkerProcess::handle(const ControlMessage &message) {
+bool WorkerProcess::on_message(const ControlMessage &message) {
     switch (message.type) {
-    case ControlType::shut_down:
-        if (const auto body = message.body_as<ShutDownBody>()) {
-            shut_down(body->mode);
-            return;
-        }
-        break;
-    case ControlType::look: return; // only wakes the worker; between_turns() reads the changes
-    case ControlType::reload: reload(message.fd); return;
-    case ControlType::reopen_logs:
-        if (!log_reopen()) {
-            log_at(LogLevel::error, "could not reopen the log file");
-        }
-        return;
+    case ControlType::wake_up: return true; // only wakes the worker; between_turns() reads the changes
     case ControlType::cancel:
-        if (const auto body = message.body_as<CancelBody>()) {
-            on_cancel_message(*body);
-            return;
-        }
-        break;
+        return message.with_body<CancelBody>([this](const CancelBody &body) { on_cancel_message(body); });
     case ControlType::cancel_done:
-        if (const auto body = message.body_as<CancelSender>()) {
-            on_cancel_done(*body);
-            return;
-        }
-        break;
-    default: break;
+        return message.with_body<CancelSender>([this](const CancelSender &body) { on_cancel_done(body); });
+    default: return false;
     }
-    log_at(LogLevel::fatal, "received an invalid control message from the supervisor process");
-    exit_code_ = kExitRestart;
 }
 
-void WorkerProcess::reload(const UniqueFd &text) {
-    const auto load = receive_configuration(text, config().source_path, control());
-    if (!load) {
-        return;
-    }
-    if (load->config->stateless_function_list != config().stateless_function_list) {
+void WorkerProcess::log_lost_supervisor(const Error &why) const {
+    log_at(LogLevel::fatal, "lost the connection to the supervisor process: {}", why.message);
+}
+
+void WorkerProcess::log_invalid_message(ControlType) const {
+    log_at(LogLevel::fatal, "received an invalid control message from the supervisor process");
+}
+
+void WorkerProcess::on_reload(ConfigLoad load) {
+    if (load.config->stateless_function_list != config().stateless_function_list) {
         pools().outdate_facts();
     }
-    take_configuration(*load->config);
+    apply_configuration(*load.config);
     const LogOptions log = log_options(config());
     if (!log_configure(log)) {
         log_at(LogLevel::error, "reload: could not open the log destination");
     }
     (void)load_credentials(); // logs its own errors
-    choose_way_to_transfer();
-    look_at_nodes();
+    configure_io_uring();
+    refresh_nodes();
     (void)control().send(ControlType::reload_done);
 }
 
-void WorkerProcess::choose_way_to_transfer() {
+void WorkerProcess::configure_io_uring() {
     std::shared_ptr<SocketRing> ring;
-    std::string way = "off";
-    if (config().io_uring == UseOfRing::automatic) {
+    std::string status = "off";
+    if (config().io_uring == IoUringMode::automatic) {
         auto made = SocketRing::make();
-        way = made ? "on, so sends and receives are batched" : made.error().message;
+        status = made ? "on, so sends and receives are batched" : made.error().message;
         ring = made ? std::move(*made) : nullptr;
     }
     // All workers get the same result, so only the first worker logs it.
-    if (index() == 0 && way != way_told_) {
-        log_at(LogLevel::notice, "io_uring: %s%s", way.c_str(),
+    if (index() == 0 && status != logged_ring_status_) {
+        log_at(LogLevel::notice, "io_uring: {}{}", status,
                ring == nullptr ? "; each send and receive uses a separate system call" : "");
-        way_told_ = way;
+        logged_ring_status_ = status;
     }
-    turn_sends().use(ring);
-    turn_receives().use(std::move(ring));
+    batched_sends().use(ring);
+    batched_receives().use(std::move(ring));
 }
 
-void WorkerProcess::shut_down(ShutDownMode mode) {
+void WorkerProcess::on_shut_down(ShutDownMode mode) {
     acceptor_.stop();
     handover_.stop();
     handover_.receive(); // take the clients that are moving here, so that they get the shutdown error too
-    drain_from_now();
+    start_draining();
     if (mode == ShutDownMode::smart) {
         drain();
         return;
     }
-    for_each_session([](Session &session) { session.end("57P01", kOrdered); });
+    for_each_session([](Session &session) { session.end({"57P01", kShutdownMessage}); });
     pools().close_all();
-    leaves_by_ms_ = now_ms() + (mode == ShutDownMode::fast ? kCancelTimeMs : 0);
+    exit_deadline_ms_ = now_ms() + (mode == ShutDownMode::fast ? kCancelTimeMs : 0);
 }
 
 // Smart shutdown: ends each session that is between transactions, or whose next transaction cannot begin.
 void WorkerProcess::drain() {
     handover_.receive();
     for_each_session([](Session &session) {
-        if (session.at_boundary() || session.waits_in_vain()) {
-            session.end("57P01", kOrdered);
+        if (at_boundary(session) || waits_for_unavailable_node(session)) {
+            session.end({"57P01", kShutdownMessage});
         }
     });
     if (session_count() == 0) {
         pools().close_all();
         (void)control().send(ControlType::drained);
-        exit_code_ = kExitOrdered;
+        finish(kExitNormal);
+    }
+}
+
+// ---- Acceptor ----
+
+Acceptor::Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
+                   const std::vector<int> &listeners)
+    : worker_(worker), handover_(handover), descriptors_(descriptors) {
+    for (const int fd : listeners) {
+        // Accepted sockets inherit both options. Neither has any effect on a Unix-domain socket.
+        const int on = 1;
+        (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+        (void)setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+        listeners_.push_back(std::make_unique<Listener>());
+        listeners_.back()->acceptor = this;
+        listeners_.back()->fd = fd;
+    }
+}
+
+void Acceptor::start() {
+    running_ = true;
+    poll_listeners();
+}
+
+void Acceptor::stop() {
+    running_ = false;
+    pause_.disarm();
+    poll_listeners();
+}
+
+void Acceptor::set_accepting(bool accepting) {
+    if (accepting != accepting_) {
+        accepting_ = accepting;
+        poll_listeners();
+    }
+}
+
+void Acceptor::poll_listeners() {
+    const bool polls = running_ && accepting_ && !pause_.pending();
+    for (const auto &listener : listeners_) {
+        if (polls) {
+            listener->io.arm<&Listener::on_ready>(worker_.loop(), listener->fd, EV_READ, listener.get());
+        } else {
+            listener->io.disarm();
+        }
+    }
+}
+
+void Acceptor::pause(std::chrono::microseconds time) {
+    pause_.arm<&Acceptor::poll_listeners>(worker_.loop(), time, this);
+    poll_listeners();
+}
+
+// Accepts one client per event. Usually only one is waiting, and another accept() would cost as much as the next poll.
+void Acceptor::accept_one(int listener) {
+    sockaddr_storage storage{};
+    socklen_t size = sizeof storage;
+    UniqueFd fd(accept4(listener, reinterpret_cast<sockaddr *>(&storage), &size, SOCK_NONBLOCK | SOCK_CLOEXEC));
+    if (!fd) {
+        if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
+            descriptors_.note_failure(errno);
+            pause(kNoDescriptorTime);
+        }
+        return;
+    }
+    descriptors_.note_opened(fd.get());
+    if (descriptors_.lacks()) {
+        pause(kNoDescriptorTime); // by then another worker polls the listeners, if one has room
+    }
+    const auto address = PeerAddress::from_sockaddr(reinterpret_cast<const sockaddr *>(&storage), size);
+    if (address && !handover_.pass_on(fd)) {
+        worker_.add_client(std::move(fd), *address);
     }
 }
 

@@ -3,21 +3,55 @@
 #pragma once
 
 #include "child/session/serving_worker.h"
-#include "child/worker/acceptor.h"
-#include "child/worker/courtesy.h"
-#include "child/worker/descriptor_watch.h"
 #include "child/worker/handover.h"
-#include "child/worker/processor_time.h"
+#include "child/worker/workload_policy.h"
 #include "common/event_loop.h"
-#include "main/control_message.h"
+#include "ipc/control_loop.h"
 #include "sql/statement_cache.h"
 
+#include <chrono>
+#include <memory>
 #include <sched.h>
 #include <string>
+#include <vector>
 
 namespace pgbalancer {
 
-class WorkerProcess final : public ServingWorker {
+// Accepts clients from the listening sockets that all workers share.
+//
+// The kernel wakes every process that polls a listener, so a worker polls only while should_accept()
+// (workload_policy.h) selects it. A worker that is short of descriptors pauses for a moment instead of spinning. Runs
+// in a worker.
+class Acceptor {
+  public:
+    Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
+             const std::vector<int> &listeners);
+    void start();
+    void stop(); // stops accepting permanently
+    // Sets whether this worker polls the listeners. Called at every tick.
+    void set_accepting(bool accepting);
+
+  private:
+    struct Listener {
+        Acceptor *acceptor;
+        int fd;
+        IoEvent io;
+        void on_ready(short) { acceptor->accept_one(fd); }
+    };
+    void accept_one(int fd);
+    void pause(std::chrono::microseconds time);
+    void poll_listeners();
+
+    ServingWorker &worker_;
+    Handover &handover_;
+    DescriptorWatch &descriptors_;
+    std::vector<std::unique_ptr<Listener>> listeners_;
+    TimerEvent pause_;
+    bool running_ = false;
+    bool accepting_ = true;
+};
+
+class WorkerProcess final : public ServingWorker, private ControlLoop {
   public:
     explicit WorkerProcess(WorkerContext context);
 
@@ -30,31 +64,32 @@ class WorkerProcess final : public ServingWorker {
     void share_secret(Pool &pool) override { handover_.share_secret(pool); }
 
   private:
-    void on_control(short what);
-    void handle(const ControlMessage &message);
+    void on_control(short) { read_control(control()); }
+    bool on_message(const ControlMessage &message) override;
+    void on_reload(ConfigLoad load) override;
+    void on_shut_down(ShutDownMode mode) override;
+    void log_lost_supervisor(const Error &why) const override;
+    void log_invalid_message(ControlType type) const override;
     void on_tick();
     void between_turns();
     void send_all();
-    void choose_way_to_transfer();
-    void reload(const UniqueFd &text);
-    void shut_down(ShutDownMode mode);
+    void configure_io_uring();
     void drain();
     void publish_statistics();
-    void share_processors(const ProcessorTime &passed, uint64_t wall_ns);
+    void update_scheduling(const ProcessorTime &passed, uint64_t wall_ns);
 
     IoEvent control_event_;
     IntervalEvent tick_;
     uint64_t renewals_ = 0; // SharedState::renewals() when the renewals were last applied
-    uint64_t room_wanted_ = 0;
-    int64_t leaves_by_ms_ = 0; // if not 0: exit when all cancel requests are sent, or at this time at the latest
-    int exit_code_ = -1;       // a value of 0 or more ends the loop
-    std::string way_told_;     // the io_uring status that was last logged
+    uint64_t connections_wanted_ = 0;
+    int64_t exit_deadline_ms_ = 0;   // if not 0: exit when all cancel requests are sent, or at this time at the latest
+    std::string logged_ring_status_; // the io_uring status that was last logged
     StatementCache::Counters published_;
     ProcessorClock processor_;
     int64_t measured_ns_ = 0; // when processor_.lap() was last called
-    Courtesy courtesy_;
-    const bool may_wait_for_turn_ = sched_getscheduler(0) == SCHED_OTHER; // keep any other policy that was set
-    bool waits_for_turn_ = false;                                         // the worker currently uses SCHED_BATCH
+    SchedulingPolicy scheduling_;
+    const bool may_use_batch_ = sched_getscheduler(0) == SCHED_OTHER; // keep any other policy that was set
+    bool uses_batch_ = false;                                         // the worker currently uses SCHED_BATCH
     int64_t last_tick_ms_ = 0;
     DescriptorWatch descriptors_;
     Handover handover_;

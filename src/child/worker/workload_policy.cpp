@@ -1,19 +1,23 @@
 #include "child/worker/workload_policy.h"
 
 #include <algorithm>
+#include <charconv>
+#include <fcntl.h>
+#include <unistd.h>
 
 namespace pgbalancer {
 
 namespace {
 
 constexpr uint32_t kLongWaitMs = 500;
-constexpr uint32_t kMomentMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
+constexpr uint32_t kNegligibleWaitMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
+// The following thresholds are for Workload::busy and Workload::queued, in thousandths of the time.
 constexpr uint32_t kOverloaded = 800;
-constexpr uint32_t kClearlyLess = 300;
-constexpr uint32_t kProcessorsTaken = 100;
-constexpr uint32_t kWorthMoving = 30;
-constexpr uint32_t kEnoughForOne = 600; // well below kOverloaded, or clients would move back and forth
-constexpr uint32_t kWantsHelp = 700;    // from this load on, the next worker also accepts clients
+constexpr uint32_t kBusyMargin = 300;
+constexpr uint32_t kQueuedWhenSaturated = 100;
+constexpr uint32_t kMinBusyToMove = 30;
+constexpr uint32_t kMaxCombinedBusy = 600;    // well below kOverloaded, or clients would move back and forth
+constexpr uint32_t kBusyToShareAccepts = 700; // from this load on, the next worker also accepts clients
 
 // Returns how many clients must move so that both workers have the same number of active clients.
 uint32_t half_the_difference(const Workload &mine, const Workload &other) {
@@ -21,13 +25,13 @@ uint32_t half_the_difference(const Workload &mine, const Workload &other) {
 }
 
 // Whether the processors are the bottleneck: all are taken, and the worker has enough connections to keep them busy.
-bool is_held_up_by_processors(const Workload &worker, uint32_t queued) {
-    return queued >= kProcessorsTaken && worker.connections >= worker.enough_connections;
+bool is_cpu_bound(const Workload &worker, uint32_t queued) {
+    return queued >= kQueuedWhenSaturated && worker.connections >= worker.enough_connections;
 }
 
 bool is_crowded(const Workload &worker) {
     return worker.waiting_clients > 0 && worker.free_connections == 0 && // else a connection is being opened
-           !(worker.wait_ms < kMomentMs && is_held_up_by_processors(worker, worker.queued));
+           !(worker.wait_ms < kNegligibleWaitMs && is_cpu_bound(worker, worker.queued));
 }
 bool is_overloaded(const Workload &worker) { return worker.busy >= kOverloaded && worker.active_clients >= 2; }
 bool has_room(const Workload &worker) {
@@ -35,7 +39,7 @@ bool has_room(const Workload &worker) {
 }
 
 // Limits a move to as many clients as the target has open connections (at least one): the servers may refuse more.
-uint32_t at_a_time(const Workload &worker, uint32_t clients) {
+uint32_t limit_to_open_connections(const Workload &worker, uint32_t clients) {
     return std::min(clients, std::max(worker.open_connections, 1U));
 }
 
@@ -48,8 +52,8 @@ HandoverPlan relieve(int to, uint32_t clients, std::span<const Workload> workers
     }
     const auto all = static_cast<uint32_t>(std::ranges::count_if(workers, in_need));
     const auto before = static_cast<uint32_t>(std::ranges::count_if(workers.first(static_cast<size_t>(self)), in_need));
-    const uint32_t part = at_a_time(workers[static_cast<size_t>(to)],
-                                    clients * 2 / (all + 1) + (before < clients * 2 % (all + 1) ? 1 : 0));
+    const uint32_t part = limit_to_open_connections(
+        workers[static_cast<size_t>(to)], clients * 2 / (all + 1) + (before < clients * 2 % (all + 1) ? 1 : 0));
     return part == 0 ? HandoverPlan{} : HandoverPlan{.to = to, .clients = part, .relief = true};
 }
 
@@ -83,7 +87,7 @@ HandoverPlan relieve_processor(std::span<const Workload> workers, int self) {
         return {};
     }
     int to = -1;
-    uint32_t least = mine.busy - kClearlyLess;
+    uint32_t least = mine.busy - kBusyMargin;
     for (int i = 0; i < static_cast<int>(workers.size()); i++) {
         const Workload &other = workers[static_cast<size_t>(i)];
         // Skip a worker that shed clients recently: it may have sent the very client that makes this worker busy.
@@ -96,10 +100,10 @@ HandoverPlan relieve_processor(std::span<const Workload> workers, int self) {
     return relieve(to, std::max(share, 1U), workers, self, is_overloaded);
 }
 
-HandoverPlan join_forces(std::span<const Workload> workers, int self) {
+HandoverPlan consolidate(std::span<const Workload> workers, int self) {
     const Workload &mine = workers[static_cast<size_t>(self)];
     HandoverPlan best;
-    if (mine.busy < kWorthMoving || mine.waiting_clients > 0 || mine.active_clients == 0 || mine.relieved) {
+    if (mine.busy < kMinBusyToMove || mine.waiting_clients > 0 || mine.active_clients == 0 || mine.relieved) {
         return best;
     }
     uint32_t most = 0;
@@ -111,11 +115,11 @@ HandoverPlan join_forces(std::span<const Workload> workers, int self) {
         const uint32_t queued = mine.queued + other.queued;
         const bool has_connections = (other.free_connections >= mine.active_clients &&
                                       other.connections >= mine.active_clients + other.active_clients) ||
-                                     is_held_up_by_processors(other, queued);
-        if (i != self && takes && has_room(other) && !other.relieved && queued >= kProcessorsTaken &&
-            mine.busy + other.busy <= kEnoughForOne && has_connections && other.active_clients > most) {
+                                     is_cpu_bound(other, queued);
+        if (i != self && takes && has_room(other) && !other.relieved && queued >= kQueuedWhenSaturated &&
+            mine.busy + other.busy <= kMaxCombinedBusy && has_connections && other.active_clients > most) {
             most = other.active_clients;
-            best = {.to = i, .clients = at_a_time(other, mine.active_clients), .relief = false};
+            best = {.to = i, .clients = limit_to_open_connections(other, mine.active_clients), .relief = false};
         }
     }
     return best;
@@ -124,7 +128,7 @@ HandoverPlan join_forces(std::span<const Workload> workers, int self) {
 } // namespace
 
 HandoverPlan plan_handover(std::span<const Workload> workers, int self) {
-    for (const auto reason : {relieve_queue, relieve_processor, join_forces}) {
+    for (const auto reason : {relieve_queue, relieve_processor, consolidate}) {
         if (const HandoverPlan found = reason(workers, self); found.to >= 0) {
             return found;
         }
@@ -132,18 +136,19 @@ HandoverPlan plan_handover(std::span<const Workload> workers, int self) {
     return {};
 }
 
-bool keeps_door(std::span<const Workload> workers, int self) {
+bool should_accept(std::span<const Workload> workers, int self) {
     if (workers[static_cast<size_t>(self)].lacks_descriptors) {
         return std::ranges::none_of(workers, &Workload::serves);
     }
-    return std::ranges::all_of(workers.first(static_cast<size_t>(self)),
-                               [](const Workload &before) { return !before.serves || before.busy >= kWantsHelp; });
+    return std::ranges::all_of(workers.first(static_cast<size_t>(self)), [](const Workload &before) {
+        return !before.serves || before.busy >= kBusyToShareAccepts;
+    });
 }
 
-int choose_for_newcomer(std::span<const uint64_t> clients, int self, uint64_t too_many) {
+int choose_for_new_client(std::span<const uint64_t> clients, int self, uint64_t imbalance) {
     const auto least = std::ranges::min_element(clients);
     const uint64_t mine = clients[static_cast<size_t>(self)];
-    const bool leaves = *least != kNotServing && mine >= *least + *least / 8 + too_many;
+    const bool leaves = *least != kNotServing && mine >= *least + *least / 8 + imbalance;
     return leaves ? static_cast<int>(least - clients.begin()) : self;
 }
 
@@ -155,13 +160,76 @@ int choose_to_make_room(std::span<const uint64_t> logging_in, int self) {
     return static_cast<int>(to);
 }
 
-int choose_for_encrypted(std::vector<uint64_t> clients, int self, const RoomForEncrypted &room) {
+int choose_for_tls_client(std::vector<uint64_t> clients, int self, const TlsCapacity &room) {
     const auto few = clients.begin() + std::min<ptrdiff_t>(room.first, std::ssize(clients));
     const bool enough = std::any_of(clients.begin(), few, [&](uint64_t count) { return count < room.connections; });
     for (auto i = static_cast<size_t>(enough ? room.first : room.processors); i < clients.size(); i++) {
-        clients[i] = static_cast<int>(i) == self && room.at_door ? clients[i] : kNotServing;
+        clients[i] = static_cast<int>(i) == self && room.accepting ? clients[i] : kNotServing;
     }
-    return choose_for_newcomer(clients, self, kTooManyEncrypted);
+    return choose_for_new_client(clients, self, kTlsImbalance);
+}
+
+// ---- Processor time ----
+
+std::optional<ProcessorTime> read_schedstat(std::string_view text) {
+    ProcessorTime time;
+    for (uint64_t *field : {&time.run_ns, &time.wait_ns, &time.turns}) {
+        while (!text.empty() && text.front() == ' ') {
+            text.remove_prefix(1);
+        }
+        const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), *field);
+        if (error != std::errc{}) {
+            return std::nullopt;
+        }
+        text.remove_prefix(static_cast<size_t>(end - text.data()));
+    }
+    return time;
+}
+
+ProcessorClock::ProcessorClock() : file_(open("/proc/self/schedstat", O_RDONLY | O_CLOEXEC)) {
+    last_ = read().value_or(ProcessorTime{});
+}
+
+std::optional<ProcessorTime> ProcessorClock::read() const {
+    char text[128];
+    const ssize_t n = file_ ? pread(file_.get(), text, sizeof text, 0) : -1;
+    return n > 0 ? read_schedstat({text, static_cast<size_t>(n)}) : std::nullopt;
+}
+
+std::optional<ProcessorTime> ProcessorClock::lap() {
+    const auto now = read();
+    if (!now) {
+        return std::nullopt;
+    }
+    const ProcessorTime passed{.run_ns = now->run_ns - last_.run_ns,
+                               .wait_ns = now->wait_ns - last_.wait_ns,
+                               .turns = now->turns - last_.turns};
+    last_ = *now;
+    return passed;
+}
+
+// ---- The scheduling policy ----
+
+bool SchedulingPolicy::decide(const ProcessorTime &passed, uint64_t wall_ns, int64_t now_ms) {
+    const bool busy = passed.run_ns * 100 >= wall_ns * kBusyPercent;
+    if (!batch_) {
+        if (busy && now_ms >= not_before_ms_) {
+            batch_ = true;
+            changed_ms_ = now_ms;
+        }
+        return batch_;
+    }
+    if (now_ms - changed_ms_ >= kStableMs) {
+        pause_ms_ = kFirstPauseMs;
+    }
+    if (passed.wait_ns > passed.turns * kLongWaitNs) {
+        batch_ = false;
+        not_before_ms_ = now_ms + pause_ms_;
+        pause_ms_ = std::min(pause_ms_ * 2, kLongestPauseMs);
+    } else if (!busy) {
+        batch_ = false;
+    }
+    return batch_;
 }
 
 } // namespace pgbalancer

@@ -1,8 +1,8 @@
 // worker.h: the worker process: client sessions over pooled server connections, one event loop.
 //
-// The supervisor forks the worker and passes everything in a WorkerContext. Start reading in worker.cpp. run_worker()
-// returns the process's exit code: 0 after a requested shutdown, 1 if the supervisor is gone or the worker failed (it
-// will be replaced), 2 if a replacement would fail the same way.
+// The supervisor forks the worker and passes everything in a WorkerContext. Start at child/worker/worker.cpp.
+// run_worker() returns the process's exit code: 0 after a requested shutdown, 1 if the supervisor is gone or the worker
+// failed (it will be replaced), 2 if a replacement would fail the same way.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -28,11 +28,12 @@ struct WorkerContext {
     // on `inbox`, and has one outbox for each worker. With only one worker, they are -1 and empty.
     int inbox = -1;
     std::vector<int> outboxes = {};
-    // With use_watchdog: the watchdog process wakes workers by `bell`; they wake it by `watchdog_bell` (common/bell.h).
-    int bell = -1;
-    int watchdog_bell = -1;
-    // The socket to the authenticator (common/passed_descriptor.h); -1 if there is no authenticator.
-    int questions = -1;
+    // With use_watchdog: the watchdog process wakes workers by `wakeup`; they wake it by `watchdog_wakeup`
+    // (common/descriptors.h).
+    int wakeup = -1;
+    int watchdog_wakeup = -1;
+    // The socket to the authenticator (see pass_descriptor()); -1 if there is no authenticator.
+    int authenticator = -1;
 };
 
 int run_worker(WorkerContext context);

@@ -7,6 +7,7 @@
 #pragma once
 
 #include <cstdint>
+#include <fmt/core.h>
 #include <string>
 #include <string_view>
 
@@ -33,16 +34,20 @@ void log_keep_standard_error();
 [[nodiscard]] bool log_reopen();
 // Role and number of this process as shown in each line, such as "worker" and 0; set after fork.
 void log_set_role(std::string_view role, int number = -1);
-// The descriptor lines go to (so that a daemon can keep it), or -1 with syslog.
+// Returns the descriptor that log lines are written to, so that a daemon can keep it open. Returns -1 with syslog.
 int log_descriptor();
 
 namespace log_detail {
 extern LogLevel threshold;
-}
+void write_line(LogLevel level, fmt::string_view format, fmt::format_args args);
+} // namespace log_detail
 inline bool log_enabled(LogLevel level) { return level >= log_detail::threshold; }
-void log_write(LogLevel level, const char *format, ...) __attribute__((format(printf, 2, 3)));
+// Logs a line whatever the configured level is.
+template <class... Args> void log_write(LogLevel level, fmt::format_string<Args...> format, Args &&...args) {
+    log_detail::write_line(level, format, fmt::make_format_args(args...));
+}
 
-// Usage: log_at(LogLevel::warning, "node %d: %s", id, text);
+// Usage: log_at(LogLevel::warning, "node {}: {}", id, text);
 #define log_at(level, ...)                                                                                             \
     do {                                                                                                               \
         if (::pgbalancer::log_enabled(level)) {                                                                        \
@@ -61,7 +66,7 @@ class LogThrottle {
   private:
     int64_t interval_ms_;
     int64_t next_ms_ = 0;
-    uint64_t swallowed_ = 0;
+    uint64_t dropped_ = 0;
     uint64_t reported_ = 0;
 };
 

@@ -5,6 +5,9 @@
 // that returns a Result throws on purpose.
 #pragma once
 
+#include <cerrno>
+#include <cstring>
+#include <fmt/core.h>
 #include <string>
 #include <utility>
 #include <variant>
@@ -15,8 +18,13 @@ namespace pgbalancer {
 // characters, PostgreSQL manual appendix A) and empty elsewhere.
 struct Error {
     std::string message;
-    std::string sqlstate;
+    std::string sqlstate = {};
 };
+
+// Usage: return make_error("could not open {}: {}", path, strerror(errno));
+template <class... Args> Error make_error(fmt::format_string<Args...> format, Args &&...args) {
+    return {fmt::format(format, std::forward<Args>(args)...)};
+}
 
 template <class T, class E = Error> class [[nodiscard]] Result {
   public:
@@ -38,5 +46,12 @@ template <class T, class E = Error> class [[nodiscard]] Result {
 
 struct Ok {};
 using Status = Result<Ok>;
+
+// Builds an Error from errno after a failed system call. Call it before errno can change.
+inline Error system_error(const char *what) { return make_error("{}: {}", what, strerror(errno)); }
+
+inline Error system_error(const char *what, const std::string &path) {
+    return make_error("{} \"{}\": {}", what, path, strerror(errno));
+}
 
 } // namespace pgbalancer

@@ -2,25 +2,66 @@
 //
 // A Config is a value: src/config builds it from the text of pgbalancer.conf or pgbalancer.yaml, and it is then only
 // read. A reload builds a new Config, and each process replaces its old Config whole at a moment of its own choice (a
-// worker between two turns of its loop). Durations are std::chrono, sizes are bytes. Names, units, defaults and ranges
-// are declared once, in the parameter table of src/config; the sample file and doc/CONFIGURATION.md are generated from
-// it.
+// worker between two turns of its loop). Durations are std::chrono, sizes are bytes. A member's initializer is the
+// parameter's default. Names, units and ranges are in src/config/parameter_table.cpp; the sample file and
+// doc/CONFIGURATION.md are generated from both.
 #pragma once
 
 #include "common/log.h"
-#include "config/node_tags.h"
+#include "common/result.h"
 
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <utility>
+#include <variant>
 #include <vector>
 
 namespace pgbalancer {
 
+struct NodeTag {
+    std::string name;
+    std::variant<bool, double, std::string> value;
+    bool operator==(const NodeTag &) const = default;
+
+    std::string value_text() const;
+};
+
+// The tags that an administrator has set on a node. Some affect behaviour; the rest are only shown.
+// In "nofailover, region=eu, rack=7", a name alone means true. Values that look like booleans or numbers get that type.
+class NodeTags {
+  public:
+    // The error says what is wrong, phrased to follow the text in a sentence.
+    static Result<NodeTags, std::string> parse(std::string_view text);
+    std::string text() const; // in the form that parse() reads
+
+    // Adds a tag. Errors have the same form as those of parse().
+    Result<Ok, std::string> add(NodeTag tag);
+
+    const std::vector<NodeTag> &list() const { return list_; }
+    bool operator==(const NodeTags &) const = default;
+
+    // The node is never promoted automatically.
+    bool nofailover() const { return is_true(kNoFailover); }
+    // The node gets only reads that are explicitly directed to it.
+    bool noloadbalance() const { return is_true(kNoLoadBalance); }
+    // The node should not be a synchronous standby.
+    bool nosync() const { return is_true(kNoSync); }
+
+    // These tags must be true or false.
+    static constexpr std::string_view kNoFailover = "nofailover", kNoLoadBalance = "noloadbalance", kNoSync = "nosync",
+                                      kCloneFrom = "clonefrom";
+
+  private:
+    bool is_true(std::string_view name) const;
+
+    std::vector<NodeTag> list_;
+};
+
 enum class PoolMode : uint8_t { transaction, session };
-enum class UseOfRing : uint8_t { automatic, off };
+enum class IoUringMode : uint8_t { automatic, off };
 // Which reads stay on the primary after a session has written.
 enum class DisableOnWrite : uint8_t { off, transaction, trans_transaction, always };
 enum class LoadBalancePolicy : uint8_t { random, least_connections };
@@ -43,6 +84,7 @@ struct ServerUserEntry {
 };
 // Which REST API requests are logged: all with details (debug), all (info), refused or failed (warn), failed (error).
 enum class RequestLogLevel : uint8_t { debug, info, warn, error };
+// Which local accounts may make changes through the REST API when rest_api_auth is off.
 enum class LocalChanges : uint8_t { anyone, owner };
 // Which REST API requests need a client certificate: none, those that make changes, or all.
 enum class VerifyClient : uint8_t { none, optional, required };
@@ -87,9 +129,9 @@ struct BackendConfig {
 // This value of backend_ssl_ca_cert selects the certificate authorities that the operating system trusts.
 inline constexpr const char *kSystemAuthorities = "system";
 
-inline constexpr int kMostNodes = 128; // node numbers start at 0
+inline constexpr int kMaxNodes = 128; // node numbers start at 0
 
-// A node reported by backend_discovery; see members.h.
+// A node reported by backend_discovery; see discovery.h.
 struct DiscoveredNode {
     int number = -1; // the id of its BackendConfig; -1 = none yet
     std::string name;
@@ -110,8 +152,9 @@ struct PeerConfig {
     bool operator==(const PeerConfig &) const = default;
 };
 
-inline constexpr int kMostPeers = 16; // peer numbers start at 0
+inline constexpr int kMaxPeers = 16; // peer numbers start at 0
 
+// Members without an initializer are empty by default, except where the table gives a default (with_default()).
 struct Config {
     std::string source_path; // absolute path of the file this was read from
 
@@ -123,7 +166,7 @@ struct Config {
     std::string unix_socket_group; // empty = unchanged
     int num_init_children = 0;     // workers; `auto` is already resolved to the number of cores
     std::chrono::milliseconds child_response_timeout{10000}; // 0 = an unresponsive child is never replaced
-    UseOfRing io_uring = UseOfRing::automatic;
+    IoUringMode io_uring = IoUringMode::automatic;
     int max_pool = 32;                   // server connections per worker, over all nodes together
     int max_client_conn = 10000;         // clients, over all workers
     int max_user_client_connections = 0; // 0 = no limit
@@ -136,11 +179,11 @@ struct Config {
     std::vector<std::pair<std::string, PoolMode>> database_pool_mode; // first match wins, exact names
     std::vector<std::pair<std::string, PoolMode>> user_pool_mode;     // overrides database_pool_mode
 
-    // Backends, loaded in ascending id. A reload keeps each node at its index (its "place"), so an index means the same
+    // Backends, loaded in ascending id. A reload keeps each node at its index (its slot), so an index means the same
     // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
-    size_t backend_places = 0; // the most entries possible without a restart, including removed nodes
-    std::vector<int> places;   // at load time: the supervisor's node number for each index; see config_text.h
+    size_t backend_slots = 0; // the most entries possible without a restart, including removed nodes
+    std::vector<int> slots;   // at load time: the supervisor's node number for each index; see ConfigText
 
     // Time-outs; 0 = never
     std::chrono::milliseconds connect_timeout{10000};        // to a server, login included
@@ -167,7 +210,7 @@ struct Config {
     ClientAuthMethod client_auth_method = ClientAuthMethod::scram_sha_256;
     bool allow_trust_remote = false;
     std::vector<ServerUserEntry> server_user_map;    // first match wins
-    std::string password_command;                    // for /bin/sh; see server/asked_password.h
+    std::string password_command;                    // for /bin/sh; see pgclient/logins.h
     std::vector<std::string> password_command_users; // server users; empty = all
     std::chrono::milliseconds password_command_lifetime{600000};
     SslMode backend_sslmode = SslMode::allow;
@@ -257,7 +300,7 @@ struct Config {
     std::string replication_user; // for a server that has no replication login of its own
     std::string replication_password;
     std::string restart_command;
-    std::string backend_discovery; // see discovery_source.h; empty = none
+    std::string backend_discovery; // see discovery.h; empty = none
     std::string backend_discovery_user;
     std::string backend_discovery_password;
     std::string backend_discovery_ca_file; // absolute; empty = the system's
@@ -349,5 +392,18 @@ struct Config {
     // A witness only votes, and accepts no clients.
     bool is_witness() const { return use_watchdog && own_peer() != nullptr && own_peer()->witness; }
 };
+
+// Returns the log settings for log_configure(), which a process calls at its start and after a reload. In the
+// foreground, log_keep_standard_error() overrides the destination.
+inline LogOptions log_options(const Config &config) {
+    LogOptions options;
+    options.destination = config.log_destination;
+    options.file = config.log_file;
+    if (config.log_destination == LogDestination::standard_error) {
+        options.file = config.work_dir + "/pgbalancer.log"; // a daemon has no other standard error
+    }
+    options.level = config.log_min_messages;
+    return options;
+}
 
 } // namespace pgbalancer

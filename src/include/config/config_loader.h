@@ -3,7 +3,7 @@
 //
 // Used by the supervisor (start, reload, `check`, the --print options) and by children that receive the text of a
 // reload. Nothing here logs or exits. Only load_config_file() reads files and the environment, and the only state it
-// keeps is private keys (private_keys.h). A file name ending in .yaml or .yml is read as YAML, any other as
+// keeps is private keys (common/privileges.h). A file name ending in .yaml or .yml is read as YAML, any other as
 // `key = value`.
 //
 // All problems are collected, so one call shows the administrator everything to correct. If there is an error, no
@@ -38,7 +38,7 @@ struct ConfigLoad {
     std::optional<Config> config; // set when no problem is an error
     // Set instead of `config` if work_dir and pid_file_name are certain despite the errors, so that a running instance
     // can be found. All other fields are meaningless.
-    std::optional<Config> flawed;
+    std::optional<Config> partial_config;
     std::vector<ConfigProblem> problems; // in the order of their lines
     std::string text;                    // the text that was read, for load_config_text() in other processes
     // Where each parameter was set: "file:line", a variable's name, or "API" for a change at run time. Parameters
@@ -46,13 +46,13 @@ struct ConfigLoad {
     std::map<std::string, std::string, std::less<>> sources;
 };
 
-// Reads and validates the file and the run-time changes (overrides.h), and checks that the files they name
-// (pool_passwd, pool_hba_file) are readable. If not null, `overrides` and `members` (members.h) are used instead of
+// Reads and validates the file and the run-time changes (overrides), and checks that the files they name
+// (pool_passwd, pool_hba_file) are readable. If not null, `overrides` and `members` (discovery.h) are used instead of
 // their files.
 ConfigLoad load_config_file(const std::string &path, const std::string *overrides = nullptr,
                             const std::string *members = nullptr);
 
-// Like load_config_file(), for texts that were already read and joined (config_text.h). `path` is used for messages, to
+// Like load_config_file(), for texts that were already read and joined (ConfigText). `path` is used for messages, to
 // choose the syntax, and as the base of relative paths. No file is opened, so a child can load what the supervisor
 // validated even if the child may not read those files.
 ConfigLoad load_config_text(std::string_view text, const std::string &path);
@@ -71,14 +71,14 @@ struct ParameterChange {
 };
 
 // Returns every parameter whose value differs, in the order of the manual. An added or removed node counts as a change
-// of its backend_hostnameN.
+// of its backend_hostnameN. A per-node value that is only inherited from a global parameter is left out.
 std::vector<ParameterChange> changed_parameters(const Config &running, const Config &next);
 
 // Returns the names of the changed parameters that a reload cannot apply.
 std::vector<std::string> changes_needing_restart(const Config &running, const Config &next);
 
 // `running` with every reloadable parameter taken from `next`: what is in force after the reload.
-Config reloadable_part(const Config &running, const Config &next);
+Config config_after_reload(const Config &running, const Config &next);
 
 // --- Descriptions of the parameters ---
 
@@ -110,5 +110,45 @@ std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer vi
 void print_sample(std::FILE *out);   // conf/pgbalancer.conf.sample
 void print_manual(std::FILE *out);   // doc/CONFIGURATION.md
 void print_man_page(std::FILE *out); // doc/pgbalancer.conf.5
+// Converts the Markdown that the manual uses: headings, paragraphs, two-column tables, code blocks, lists, and inline
+// `code`, *emphasis* and links. Headings and emphasised lines at the very start are left out.
+std::string man_page_text(std::string_view markdown);
+
+// --- The form in which processes pass a configuration to each other ---
+
+struct ConfigText {
+    std::string file;      // the main configuration file
+    std::string overrides; // the file at overrides_path()
+    std::string members;   // see discovery.h
+    // The node number at each index, -1 = none; if empty, the loading process assigns the indexes.
+    std::vector<int> slots;
+    int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
+    std::string variables = {}; // see config_variables_text()
+    std::string keys = {};      // see common/privileges.h
+
+    // joined() makes one text with zero bytes between the parts; split() reverses that.
+    std::string joined() const;
+    static ConfigText split(std::string_view text);
+};
+
+// Returns the node number at each index of a running configuration; -1 for a removed node.
+std::vector<int> slots_of(const Config &config);
+
+// --- Overrides: parameters changed at run time ---
+//
+// Overrides are stored in a file in work_dir, always as `key = value`, and are read after the main file. The caller
+// reads and writes that file.
+
+inline std::string overrides_path(const std::string &work_dir) { return work_dir + "/pgbalancer.auto.conf"; }
+
+// Applies `changes` to `present`, the text of the overrides file. A line `name = value` replaces the line with that
+// name, and a name alone removes it. The loader validates the result.
+std::string merge_overrides(std::string_view present, std::string_view changes);
+
+// Returns the changes that turn `present` into `wanted`, or an empty string if both have the same settings.
+std::string changes_between(std::string_view present, std::string_view wanted);
+
+// Returns true if `changes` has a line for this parameter, even if the value stays the same.
+bool is_changed(std::string_view changes, std::string_view name);
 
 } // namespace pgbalancer

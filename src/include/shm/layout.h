@@ -9,15 +9,9 @@
 // The remaining data is written with SegmentShm::mutex held: the client counts for limits, and the renewals.
 #pragma once
 
-#include "shm/client_layout.h"
-#include "shm/door_layout.h"
+#include "shm/catalog_layout.h"
 #include "shm/node_layout.h"
-#include "shm/restart_conditions.h"
-#include "shm/robust_mutex.h"
-#include "shm/role_members.h"
-#include "shm/seqlock.h"
-#include "shm/table_marks.h"
-#include "shm/values.h"
+#include "shm/primitives.h"
 #include "shm/watchdog_layout.h"
 
 #include <algorithm>
@@ -65,8 +59,8 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     CounterShm rollbacks{0};      // of `transactions`: failed, or rolled back
     CounterShm tls_handshakes{0}; // successful TLS handshakes; `tls_failures` counts the others
     CounterShm tls_failures{0};
-    CounterShm login_failures{0}; // wrong passwords, unknown users
-    CounterShm door_refusals{0};  // clients refused because too many were logging in
+    CounterShm login_failures{0};       // wrong passwords, unknown users
+    CounterShm login_limit_refusals{0}; // clients refused because too many were logging in
 };
 inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::clients,
@@ -105,7 +99,7 @@ struct DurationsShm {
 // NodeCountersShm has one worker's totals for one node. Only that worker writes them, and they stay when it has died.
 inline constexpr size_t kRouteReasonSlots = 32;
 struct alignas(kCacheLineBytes) NodeCountersShm {
-    std::array<CounterShm, kRouteReasonSlots> routed{}; // by RouteReason (shm/route_reason.h): one per Query or batch
+    std::array<CounterShm, kRouteReasonSlots> routed{}; // by RouteReason (shm/names.h): one per Query or batch
     // Statements sent, by verb. Each statement of a multi-statement Query counts.
     CounterShm selects{0};
     CounterShm inserts{0};
@@ -150,8 +144,8 @@ struct alignas(kCacheLineBytes) WorkerShm {
     std::atomic<uint64_t> held{0};
     // Written by the worker: cancel keys at and above this index have never been used.
     std::atomic<uint32_t> sessions_high_water{0};
-    // Written with SegmentShm::mutex held: the `generation` for which this worker's ClientPlacesShm counts are valid.
-    std::atomic<uint32_t> places_generation{0};
+    // Written with SegmentShm::mutex held: the `generation` for which this worker's ClientCountShm counts are valid.
+    std::atomic<uint32_t> counts_generation{0};
 
     WorkloadShm workload;
     WorkerCountersShm counters;
@@ -217,17 +211,66 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
 
 enum class LimitKind : uint8_t { user, database, address };
 
-// A limit slot counts clients; each counted client has a "place" in it. Slot 0 counts all clients. The other slots form
+// A limit slot counts clients. Slot 0 counts all clients. The other slots form
 // an open-addressed table of users and databases, stored as keyed hashes. A slot without clients is reused for the next
-// name that needs one. SegmentShm::mutex guards the slots and the places.
+// name that needs one. SegmentShm::mutex guards the slots and their counts.
 inline constexpr uint32_t kAllClients = 0;
-inline constexpr uint32_t kMostLimitedNames = 32000; // at one time; a session stores slot numbers in 16 bits
-using LimitKeyShm = std::atomic<uint64_t>;           // 0 = the slot was never used
+inline constexpr uint32_t kMaxLimitedNames = 32000; // at one time; a session stores slot numbers in 16 bits
+using LimitKeyShm = std::atomic<uint64_t>;          // 0 = the slot was never used
 
-// The number of one worker's clients in one limit slot. It is valid only while WorkerShm::places_generation equals the
+// The number of one worker's clients in one limit slot. It is valid only while WorkerShm::counts_generation equals the
 // worker's generation, so a dead worker's clients stop counting without a write. Written by that worker, and by a
 // worker that takes over a client from it.
-using ClientPlacesShm = std::atomic<uint32_t>;
+using ClientCountShm = std::atomic<uint32_t>;
+
+// ---- Clients ----
+// What every worker can read about the clients of all workers.
+//
+// An idle client has no server process. So pgbalancer itself must find it for pg_cancel_backend(), and count it for
+// DROP DATABASE.
+
+// The lowest process id that pgbalancer invents for a client. Linux's process ids end at 2^22, so they cannot collide.
+inline constexpr uint32_t kLowestOwnPid = 1U << 30;
+
+struct ClientInfo {
+    uint64_t database = 0; // SharedState::name_key() of the database; 0 for a replication connection
+    FixedText<64> server_user;
+};
+
+// One for each session slot of each worker, written by that worker.
+struct ClientShm {
+    SeqlockShm<ClientInfo> info;
+    std::atomic<int64_t> active_us{0}; // monotonic time of the client's last activity, as of the worker's last tick
+
+    void note_activity(int64_t time_us) {
+        if (time_us > active_us.load(std::memory_order_relaxed)) {
+            active_us.store(time_us, std::memory_order_relaxed);
+        }
+    }
+};
+
+// Monotonic time at which a server process of each database was last terminated, by name hash. Written by any worker.
+using TerminationsShm = std::array<std::atomic<int64_t>, 1024>;
+
+// Workers recognize the sessions that the REST API keeps open for /api/sql by this name.
+inline constexpr const char *kRestApiApplicationName = "pgbalancer REST API";
+
+// ---- Login limits ----
+// Per-address records of failed logins, and of pending logins (clients that are connected, but not logged in yet).
+//
+// An address has no entry of its own. It hashes to two cells, which other addresses may share, and its value is the
+// smaller of the two. So the tables work for any number of addresses and need no cleanup. The hash has a secret key, so
+// a client cannot predict which cells an address uses.
+
+inline constexpr uint32_t kAddressCells = 4096; // cells in each half of a table; an address has one cell per half
+using AddressCells = std::array<uint32_t, 2>;
+template <class T> using ByAddressShm = std::array<std::atomic<T>, size_t{2} * kAddressCells>;
+
+// Counts one worker's clients that have not logged in yet. Written by that worker; the supervisor clears it when the
+// worker has died.
+using ClientsLoggingInShm = ByAddressShm<uint32_t>;
+// When each address's last failed login will be forgotten, in monotonic milliseconds. Written by all workers.
+using FailedLoginsShm = ByAddressShm<int64_t>;
 
 // ---- Holding sessions ------------------------------------------------------------------------------
 
@@ -371,16 +414,17 @@ using NameKeysShm = std::array<std::atomic<uint64_t>, 64>;
 
 // ---- The supervisor and its children ---------------------------------------------------------------
 
-// Written by one child process; see common/heartbeat.h. The supervisor assigns a free entry to each child.
+// Written by one child process; see heartbeat() in common/event_loop.h. The supervisor assigns a free entry to each
+// child.
 using HeartbeatShm = std::atomic<uint32_t>;
-inline constexpr uint32_t kMostOtherChildren = 16; // limit on child processes that are not workers
+inline constexpr uint32_t kMaxOtherChildren = 16; // limit on child processes that are not workers
 
 // Problems that keep this instance from working. The supervisor checks for them once a second.
 struct SupervisionShm {
-    std::atomic<int64_t> looked_monotonic_us{0}; // time of the last check; 0 = never
-    SeqlockShm<FixedText<128>> silent_children;  // names of children that do not respond; empty if all do
-    std::atomic<bool> health_is_away{false};     // the health process does not respond, or is being replaced
-    SeqlockShm<FixedText<64>> storage_error;     // strerror() text if work_dir cannot be written, else empty
+    std::atomic<int64_t> checked_monotonic_us{0}; // time of the last check; 0 = never
+    SeqlockShm<FixedText<128>> silent_children;   // names of children that do not respond; empty if all do
+    std::atomic<bool> health_unavailable{false};  // the health process does not respond, or is being replaced
+    SeqlockShm<FixedText<64>> storage_error;      // strerror() text if work_dir cannot be written, else empty
 };
 
 // ---- The segment ----------------------------------------------------------------------------------
@@ -396,12 +440,12 @@ struct alignas(kCacheLineBytes) SegmentShm {
     alignas(kCacheLineBytes) std::atomic<uint64_t> nodes_generation;
     std::atomic<uint32_t> node_count;  // entries used in the node table; grows when a reload adds nodes
     std::atomic<int32_t> primary_node; // index, -1 = none
-    std::atomic<uint64_t> hold;        // low bits: the HoldReasons that apply now; high bits: a change count
+    std::atomic<uint64_t> hold;        // low bits: the HoldReason flags that apply now; high bits: a change count
     // The cluster's identity and history; see main/nodes/node_policy.h. 0 or -1 = not known.
     std::atomic<uint64_t> system_identifier;
     std::atomic<uint32_t> timeline;
     std::atomic<int32_t> former_primary;       // index of the node that last accepted writes
-    std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see main/nodes/maintenance.h
+    std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see SharedState::in_maintenance()
     // Written by the supervisor: operations that have succeeded, by OperationKind.
     std::array<std::atomic<uint64_t>, kOperationKinds> operations_succeeded;
     // Grows after the health process publishes a NodePosition, and when a worker calls note_server_reload().
@@ -409,14 +453,14 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<uint64_t> primary_lsn; // the primary's WAL position at the last check; kept after the primary is lost
     // An acknowledged commit is on at least this many of the standbys with NodeShm::synchronous; 0 = not known.
     std::atomic<uint32_t> num_sync;
-    std::atomic<SynchronousDoubt> synchronous_doubt;
+    std::atomic<SynchronousWarning> synchronous_warning;
     SeqlockShm<TimelineHistory> timelines;
     // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.
     std::atomic<int64_t> server_reload_us;
     // Raised by any worker after DDL in any database, also on temporary tables: prepared statements may have changed.
     alignas(kCacheLineBytes) std::atomic<uint64_t> ddl_generation;
     // Monotonic milliseconds until which the catalog queries' budget is spent; see SharedState::take_catalog_time().
-    std::atomic<int64_t> catalog_paid_ms;
+    std::atomic<int64_t> catalog_budget_used_until_ms;
     // The number of renewals so far, and a ring of the latest: renewal n is in entry n % kRenewals. Written by any
     // process with `mutex` held; the entry is written before the count.
     std::atomic<uint64_t> renewals;
@@ -427,7 +471,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     NameKeysShm closed_roles;
     NameKeysShm closed_databases;
     // Grows when a server is out of connections and refuses a pool that has no connection to that server.
-    std::atomic<uint64_t> room_wanted;
+    std::atomic<uint64_t> connections_wanted;
     std::atomic<bool> ddl_prepared; // a transaction with DDL was prepared, so COMMIT PREPARED may change the catalog
     // Latest monotonic time at which any worker was about to acknowledge something that may have changed data.
     alignas(kCacheLineBytes) std::atomic<int64_t> last_write_us;
@@ -444,17 +488,17 @@ struct SharedStateSizes {
     uint32_t nodes = 0;
     uint32_t spare_nodes = 0; // extra entries for nodes that are added later
 
-    constexpr uint32_t node_places() const { return nodes + spare_nodes; }
-    constexpr uint32_t children() const { return workers + kMostOtherChildren; }
+    constexpr uint32_t node_capacity() const { return nodes + spare_nodes; }
+    constexpr uint32_t children() const { return workers + kMaxOtherChildren; }
     // Two names for each client (its user and database); one worker's session table is large enough for all clients.
-    constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMostLimitedNames); }
+    constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMaxLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
 };
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
-    uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_places, clients_at_door,
+    uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
         failed_logins, operations, events, schedules, role_members, total;
 
     static constexpr SegmentLayout of(const SharedStateSizes &sizes) {
@@ -465,18 +509,18 @@ struct SegmentLayout {
             offset = (offset + bytes + kCacheLineBytes - 1) / kCacheLineBytes * kCacheLineBytes;
             return at;
         };
-        layout.nodes = place(uint64_t{sizes.node_places()} * sizeof(NodeShm));
+        layout.nodes = place(uint64_t{sizes.node_capacity()} * sizeof(NodeShm));
         layout.workers = place(uint64_t{sizes.workers} * sizeof(WorkerShm));
-        layout.node_counters = place(uint64_t{sizes.workers} * sizes.node_places() * sizeof(NodeCountersShm));
+        layout.node_counters = place(uint64_t{sizes.workers} * sizes.node_capacity() * sizeof(NodeCountersShm));
         layout.connections = place(uint64_t{sizes.workers} * sizes.max_pool * sizeof(ConnectionSlotShm));
         layout.cancel_keys = place(uint64_t{sizes.workers} * cancel_row(sizes) * sizeof(std::atomic<uint64_t>));
         layout.limit_keys = place(uint64_t{sizes.limit_slots()} * sizeof(LimitKeyShm));
-        layout.client_places = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientPlacesShm));
-        layout.clients_at_door = place(uint64_t{sizes.workers} * sizeof(ClientsAtDoorShm));
+        layout.client_counts = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientCountShm));
+        layout.clients_logging_in = place(uint64_t{sizes.workers} * sizeof(ClientsLoggingInShm));
         layout.failed_logins = place(sizeof(FailedLoginsShm));
         layout.operations = place(sizeof(OperationRingShm));
         layout.events = place(sizeof(EventRingShm));
-        layout.schedules = place(uint64_t{schedule_places(sizes)} * sizeof(ScheduleShm));
+        layout.schedules = place(uint64_t{schedule_entries(sizes)} * sizeof(ScheduleShm));
         layout.role_members = place(sizeof(RoleMembersShm));
         layout.terminations = place(sizeof(TerminationsShm));
         layout.heartbeats = place(uint64_t{sizes.children()} * sizeof(HeartbeatShm));
@@ -488,7 +532,7 @@ struct SegmentLayout {
         layout.total = offset;
         return layout;
     }
-    static constexpr uint32_t schedule_places(const SharedStateSizes &sizes) { return 1 + sizes.node_places(); }
+    static constexpr uint32_t schedule_entries(const SharedStateSizes &sizes) { return 1 + sizes.node_capacity(); }
     // Entries in a worker's row of the cancel table, rounded up to whole cache lines so that workers share no line.
     static constexpr uint64_t cancel_row(const SharedStateSizes &sizes) {
         constexpr uint64_t per_line = kCacheLineBytes / sizeof(uint64_t);

@@ -1,8 +1,7 @@
 // node_layout.h: the shared memory that describes the nodes. Part of layout.h, whose conventions apply.
 #pragma once
 
-#include "shm/seqlock.h"
-#include "shm/values.h"
+#include "shm/primitives.h"
 
 #include <array>
 #include <atomic>
@@ -83,14 +82,14 @@ enum class HistoryVerdict : uint8_t {
 };
 
 // Why a standby may not be receiving from the primary.
-enum class StandbyHindrance : uint8_t { unknown, no_source, other_source, slot_missing, wal_gone, replay_waits };
+enum class StreamingProblem : uint8_t { unknown, no_source, other_source, slot_missing, wal_gone, replay_waits };
 
-// How a standby's history compares with a primary's (health/history_evidence.h).
+// How a standby's history compares with a primary's (HistoryEvidence in src/health).
 struct StandbyHistory {
     int32_t primary = -1;  // index of the node that it was compared with; -1 = none
     uint32_t timeline = 0; // that node's timeline
     HistoryVerdict verdict = HistoryVerdict::unknown;
-    StandbyHindrance hindrance = StandbyHindrance::unknown;
+    StreamingProblem hindrance = StreamingProblem::unknown;
 
     bool operator==(const StandbyHistory &) const = default;
 };
@@ -152,7 +151,7 @@ struct NodePosition {
     FixedText<16> replication_sync_state = {};
     // Digest of settings that affect a read's result (health/settings_comparison.h); valid in any epoch. 0 = not known.
     uint64_t settings_digest = 0;
-    int64_t settings_asked_us = 0; // monotonic time, taken before the server was asked for those settings
+    int64_t settings_queried_us = 0; // monotonic time, taken before the server was asked for those settings
 
     bool operator==(const NodePosition &) const = default;
 };
@@ -193,8 +192,8 @@ struct TimelineHistory {
     std::array<TimelineEnd, 64> ends{};
 };
 
-// A server's role and WAL position, as it reports them to cluster_admin_user (server/standing.h).
-struct ServerStanding {
+// A server's role and WAL position, as it reports them to cluster_admin_user.
+struct ServerStatus {
     bool in_recovery = false;
     bool receives = false;      // it receives WAL from some server
     bool may_have_more = false; // it may have WAL beyond received_lsn: after a restart, not all files are replayed yet
@@ -226,15 +225,15 @@ struct LoginResult {
 // Whether a server accepts each of pgbalancer's own logins, tested with new connections.
 struct NodeLogins {
     std::array<LoginResult, kLoginPurposes.size()> results;
-    // When `standing` was read, through the login for operations; 0 = never.
-    int64_t standing_monotonic_us = 0;
-    ServerStanding standing;
+    // When `server_status` was read, through the login for operations; 0 = never.
+    int64_t status_monotonic_us = 0;
+    ServerStatus server_status;
 
     LoginResult &of(LoginPurpose purpose) { return results[static_cast<size_t>(purpose)]; }
     const LoginResult &of(LoginPurpose purpose) const { return results[static_cast<size_t>(purpose)]; }
 };
 
-// A server's answers to the table of conditions (cluster/conditions.h): names and answers, each ended by a zero byte.
+// A server's answers to the table of conditions (failover/conditions.h): names and answers, each ended by a zero byte.
 struct NodeAnswers {
     uint32_t size = 0;
     std::array<char, 4080> bytes{};
@@ -244,25 +243,54 @@ struct alignas(kCacheLineBytes) NodeShm {
     // Written by the supervisor: how often an operator has detached the node, and attached it again.
     CounterShm detaches{0};
     CounterShm attaches{0};
-    SeqlockShm<NodeSnapshot> snapshot;       // written by the supervisor
-    SeqlockShm<NodeObservation> observation; // written by the health process
-    SeqlockShm<NodePosition> position;       // written by the health process
-    SeqlockShm<NodeLogins> logins;           // written by the health process
-    SeqlockShm<NodeDetails> details;         // written by the health process
-    SeqlockShm<NodeAnswers> answers;         // written by the health process
+    DoubleSeqlockShm<NodeSnapshot> snapshot;       // written by the supervisor
+    DoubleSeqlockShm<NodeObservation> observation; // written by the health process
+    DoubleSeqlockShm<NodePosition> position;       // written by the health process
+    DoubleSeqlockShm<NodeLogins> logins;           // written by the health process
+    DoubleSeqlockShm<NodeDetails> details;         // written by the health process
+    DoubleSeqlockShm<NodeAnswers> answers;         // written by the health process
     // Written by the health process: a message that names the settings because of which this standby gets no reads.
     SeqlockShm<FixedText<1024>> settings_remark;
     // Commits on the primary wait for this standby (or for a group that includes it), or did so and it may be the only
-    // standby that has them (health/synchronous_set.h). Written by the health process. The supervisor sets it from the
+    // standby that has them (see SynchronousSet). Written by the health process. The supervisor sets it from the
     // saved state at startup, and from the peers' agreed state while there is no primary. The value stays when the
     // primary or the standby is lost.
     std::atomic<bool> synchronous{false};
 };
 
 // Why an acknowledged commit may exist on no node except the primary, although replication is synchronous.
-enum class SynchronousDoubt : uint8_t {
+enum class SynchronousWarning : uint8_t {
     none,
-    strangers, // enough synchronous standbys to acknowledge a commit match no node's application name
+    unknown_standbys, // enough synchronous standbys to acknowledge a commit match no node's application name
 };
+
+// Conditions under which a requested server restart is carried out. The request states them, and
+// they are checked when the restart is due (unmet_condition() in src/failover).
+struct RestartConditions {
+    uint8_t pending = 0;               // 1: only if a parameter waits for a restart
+    NodeRole role = NodeRole::unknown; // only if the node has this role; unknown = any role
+    int32_t older_than = 0;            // only if its PostgreSQL is older than this server_version_num; 0: any
+    bool operator==(const RestartConditions &) const = default;
+};
+
+// The sizes that positions in the write-ahead log depend on.
+struct WalGeometry {
+    uint64_t page_bytes = 8192;                // wal_block_size
+    uint64_t segment_bytes = 16 * 1024 * 1024; // wal_segment_size
+    bool operator==(const WalGeometry &) const = default;
+};
+
+// Returns the end of the WAL records before `lsn`. The insert position skips the header of a page that is still empty
+// (access/xlog_internal.h: XLogPageHeaderData, or XLogLongPageHeaderData at the start of a segment). After a WAL switch
+// it stays there until the next write, while a standby's replay position ends before that header.
+inline uint64_t without_page_header(uint64_t lsn, const WalGeometry &wal) {
+    // Header sizes on 64-bit servers. Elsewhere they are a few bytes smaller, which is harmless: no record ends in a
+    // header.
+    constexpr uint64_t kShortHeaderBytes = 24;
+    constexpr uint64_t kLongHeaderBytes = 40;
+    const uint64_t in_page = lsn % wal.page_bytes;
+    const uint64_t header = lsn % wal.segment_bytes < wal.page_bytes ? kLongHeaderBytes : kShortHeaderBytes;
+    return in_page <= header ? lsn - in_page : lsn;
+}
 
 } // namespace pgbalancer

@@ -1,13 +1,13 @@
 // shared_state.h: the only interface to the memory that the processes share.
 //
 // The supervisor creates the SharedState before its first fork, and every child uses the same object at the same
-// address. The segment is anonymous and disappears with the last process. A function takes a lock (robust_mutex.h) only
+// address. The segment is anonymous and disappears with the last process. A function takes a lock (RobustMutexShm) only
 // if its comment says so; no other function blocks, and only a few allocate. The caller must pass valid indices:
 // workers 0..workers-1, slots 0..max_pool-1, sessions 0..sessions_per_worker-1, nodes 0..node_count()-1. layout.h
 // describes the tables and names their writers.
 #pragma once
 
-#include "common/auth_address.h"
+#include "common/network.h"
 #include "common/result.h"
 #include "shm/layout.h"
 
@@ -37,9 +37,9 @@ class SharedState {
     const SharedStateSizes &sizes() const { return sizes_; }
     int worker_count() const { return static_cast<int>(sizes_.workers); }
     // Entries used in the node table, including those of removed nodes. Grows when a reload adds nodes, up to
-    // node_places(). An entry keeps its index as long as the service runs.
+    // node_capacity(). An entry keeps its index as long as the service runs.
     int node_count() const { return static_cast<int>(segment().node_count.load(std::memory_order_acquire)); }
-    int node_places() const { return static_cast<int>(sizes_.node_places()); }
+    int node_capacity() const { return static_cast<int>(sizes_.node_capacity()); }
     int64_t start_time_us() const { return segment().start_time_us; }
 
     // Grows whenever nodes_generation(), positions_generation() or hold() changes.
@@ -51,9 +51,6 @@ class SharedState {
     int primary_node() const { return segment().primary_node.load(std::memory_order_acquire); }
     [[nodiscard]] bool read_node(int index, NodeSnapshot &snapshot) const {
         return node(index).snapshot.read(snapshot);
-    }
-    [[nodiscard]] bool read_observation(int index, NodeObservation &observation) const {
-        return node(index).observation.read(observation);
     }
     // How often an operator has detached the node, and attached it again.
     uint64_t detaches(int index) const { return node(index).detaches.load(std::memory_order_relaxed); }
@@ -70,23 +67,21 @@ class SharedState {
     }
     // Called by the supervisor to publish its decisions about the nodes. node_count() becomes nodes.size().
     void publish_nodes(std::span<const NodeSnapshot> nodes, int primary);
-    // Called by the health process.
+
+    // The health process publishes what it has learnt of the nodes, and any process reads it.
+    [[nodiscard]] bool read_observation(int index, NodeObservation &observation) const {
+        return node(index).observation.read(observation);
+    }
     void publish_observation(int index, const NodeObservation &observation) {
         node(index).observation.write(observation);
     }
-
     [[nodiscard]] bool read_logins(int index, NodeLogins &logins) const { return node(index).logins.read(logins); }
-    // Called by the health process.
     void publish_logins(int index, const NodeLogins &logins) { node(index).logins.write(logins); }
-
     [[nodiscard]] bool read_details(int index, NodeDetails &details) const { return node(index).details.read(details); }
-    // Called by the health process.
     void publish_details(int index, const NodeDetails &details) { node(index).details.write(details); }
     [[nodiscard]] bool read_answers(int index, NodeAnswers &answers) const { return node(index).answers.read(answers); }
     void publish_answers(int index, const NodeAnswers &answers) { node(index).answers.write(answers); }
-
     [[nodiscard]] bool read_timelines(TimelineHistory &history) const { return segment().timelines.read(history); }
-    // Called by the health process.
     void publish_timelines(const TimelineHistory &history) { segment().timelines.write(history); }
 
     // -- Replication positions. A process that caches them reads them again when this generation changes.
@@ -114,10 +109,12 @@ class SharedState {
     bool is_synchronous(int index) const { return node(index).synchronous.load(std::memory_order_relaxed); }
     void note_num_sync(uint32_t number) { segment().num_sync.store(number, std::memory_order_relaxed); }
     uint32_t num_sync() const { return segment().num_sync.load(std::memory_order_relaxed); }
-    void note_synchronous_doubt(SynchronousDoubt doubt) {
-        segment().synchronous_doubt.store(doubt, std::memory_order_relaxed);
+    void note_synchronous_warning(SynchronousWarning doubt) {
+        segment().synchronous_warning.store(doubt, std::memory_order_relaxed);
     }
-    SynchronousDoubt synchronous_doubt() const { return segment().synchronous_doubt.load(std::memory_order_relaxed); }
+    SynchronousWarning synchronous_warning() const {
+        return segment().synchronous_warning.load(std::memory_order_relaxed);
+    }
 
     // -- Workers and their server connections.
     WorkerShm &worker(int index) const { return table<WorkerShm>(layout_.workers)[index]; }
@@ -126,8 +123,8 @@ class SharedState {
             layout_.connections)[static_cast<uint64_t>(worker) * sizes_.max_pool + static_cast<uint64_t>(slot)];
     }
     NodeCountersShm &node_counters(int worker, int node) const {
-        return table<NodeCountersShm>(
-            layout_.node_counters)[static_cast<uint64_t>(worker) * sizes_.node_places() + static_cast<uint64_t>(node)];
+        return table<NodeCountersShm>(layout_.node_counters)[static_cast<uint64_t>(worker) * sizes_.node_capacity() +
+                                                             static_cast<uint64_t>(node)];
     }
     // Counts of a node's server connections: in use by a transaction (active), or kept by a session (pinned).
     struct Leases {
@@ -139,25 +136,25 @@ class SharedState {
     // The number of queries and batches that this node has answered, summed over all workers.
     uint64_t answers(int node) const;
     // Clients of all workers together.
-    uint64_t clients_total() const;
+    uint64_t clients_total() const { return total(&WorkerCountersShm::clients); }
     // Clients of all workers that have not authenticated yet.
-    uint64_t logging_in_total() const;
+    uint64_t logging_in_total() const { return total(&WorkerCountersShm::logging_in); }
     // The supervisor calls these before forking a worker and after reaping it. begin_worker returns the generation.
     uint32_t begin_worker(int index);
     void clear_worker(int index);
     // Whether any worker has, or may have, a server connection to this node.
     bool is_connected(int node) const;
     // Frees this index for another node: clears its data and counters, and removes it from past events and operations.
-    void vacate_node(int index);
+    void free_node_index(int index);
 
     // -- Holding sessions. The supervisor sets the reasons for which transactions may not begin. Each worker reports
     // the hold that it complies with (WorkerShm::held).
     uint64_t hold() const { return segment().hold.load(std::memory_order_acquire); }
     void set_hold(HoldReason reason, bool on);
     // Whether all running workers comply with the current hold, including the peers' workers if this instance leads.
-    bool all_held() const { return workers_held() && all_comply(); }
+    bool all_held() const { return workers_held() && peers_comply(); }
     bool workers_held() const;
-    bool all_comply() const {
+    bool peers_comply() const {
         const uint64_t wanted = watchdog().hold_revision.load(std::memory_order_acquire);
         return wanted == 0 || watchdog().complied_revision.load(std::memory_order_acquire) >= wanted;
     }
@@ -174,7 +171,7 @@ class SharedState {
     void set_cancel_key(int worker, uint32_t session, uint64_t key);
     std::optional<CancelOwner> find_cancel_key(uint64_t key) const;
 
-    // -- Clients that have logged in (client_table.cpp). An entry is valid while its session has a cancel key.
+    // -- Clients that have logged in. An entry is valid while its session has a cancel key.
     ClientShm &client(int worker, uint32_t session) const {
         return table<ClientShm>(layout_.clients)[static_cast<uint64_t>(worker) * sizes_.sessions_per_worker + session];
     }
@@ -191,44 +188,46 @@ class SharedState {
     std::vector<uint64_t> cancel_keys_in(std::string_view database) const; // keys of all its clients
 
     // -- Client limits across all workers. A worker calls the next four functions for itself. They take the lock, so
-    // only one of two clients gets the last place. take_place() returns false if the slot has `limit` clients already.
-    [[nodiscard]] bool take_place(int worker, int slot, uint32_t limit) const;
-    // take_named_place() returns the name's slot, valid until the place is given back, or one of these two errors.
+    // only one of two clients is admitted as the last. admit_to_slot() returns false if the slot has `limit` clients
+    // already.
+    [[nodiscard]] bool admit_to_slot(int worker, int slot, uint32_t limit) const;
+    // admit_by_name() returns the name's slot, valid until the client is released, or one of these two errors.
     static constexpr int kLimitReached = -1;
-    static constexpr int kTooManyNames = -2; // more than kMostLimitedNames users and databases have clients
-    [[nodiscard]] int take_named_place(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
-    void give_place_back(int worker, int slot) const;
-    // Called by worker `to` after a handover. The client's place moves from worker `from`, where it counted until now.
-    void move_place(int slot, int from, uint32_t from_generation, int to) const;
+    static constexpr int kTooManyNames = -2; // more than kMaxLimitedNames users and databases have clients
+    [[nodiscard]] int admit_by_name(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
+    void release_from_slot(int worker, int slot) const;
+    // Called by worker `to` after a handover. The client's count moves from worker `from`, where it counted until now.
+    void move_slot_count(int slot, int from, uint32_t from_generation, int to) const;
     // The number of clients in this slot, summed over all live workers.
-    uint32_t places_taken(int slot) const;
+    uint32_t clients_in_slot(int slot) const;
 
-    // -- Clients that have not logged in yet, and failed logins. See door_layout.h and child/auth/door.h.
+    // -- Clients that have not logged in yet, and failed logins. See "Login limits" in layout.h.
     AddressCells cells_of(const PeerAddress &address) const;
-    ClientsAtDoorShm &clients_at_door(int worker) const {
-        return table<ClientsAtDoorShm>(layout_.clients_at_door)[worker];
+    ClientsLoggingInShm &clients_logging_in(int worker) const {
+        return table<ClientsLoggingInShm>(layout_.clients_logging_in)[worker];
     }
     FailedLoginsShm &failed_logins() const { return *table<FailedLoginsShm>(layout_.failed_logins); }
 
-    // -- ddl_generation grows after DDL, room_wanted when a server is full. Workers compare them once per loop turn.
+    // -- ddl_generation grows after DDL, connections_wanted when a server is full. Workers compare them once per loop
+    // turn.
     std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
-    std::atomic<uint64_t> &room_wanted() const { return segment().room_wanted; }
+    std::atomic<uint64_t> &connections_wanted() const { return segment().connections_wanted; }
     std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
 
     // -- Renewals: requests to replace pooled server connections. Any process may call renew(), which takes the lock.
     // Workers check for new renewals once per loop turn.
     struct Renewed {
         Renewal why = Renewal::defaults;
-        uint64_t whose = 0;  // name_key() of a role or database, node_key(), or kEverybody
+        uint64_t whose = 0;  // name_key() of a role or database, node_key(), or kAllNames
         int64_t time_us = 0; // monotonic; connections opened after this time need no renewal
         bool operator==(const Renewed &) const = default;
     };
-    static constexpr uint64_t kEverybody = 0;
+    static constexpr uint64_t kAllNames = 0;
     static uint64_t name_key(std::string_view role_or_database);
     static constexpr uint64_t node_key(int index) { return static_cast<uint64_t>(index) + 1; }
-    void renew(Renewal why, uint64_t whose = kEverybody) const;
+    void renew(Renewal why, uint64_t whose = kAllNames) const;
     uint64_t renewals() const { return segment().renewals.load(std::memory_order_acquire); }
-    // Returns renewals `since` to `until` - 1. If some are overwritten, returns one renewal for kEverybody instead.
+    // Returns renewals `since` to `until` - 1. If some are overwritten, returns one renewal for kAllNames instead.
     std::vector<Renewed> renewed(uint64_t since, uint64_t until) const;
     // Returns the latest monotonic time at which this role or database may have got other defaults; 0 = never.
     int64_t defaults_changed_us(std::string_view role, std::string_view database) const;
@@ -238,7 +237,7 @@ class SharedState {
     NameKeysShm &closed_roles() const { return segment().closed_roles; }
     NameKeysShm &closed_databases() const { return segment().closed_databases; }
 
-    // -- Role memberships, see role_members.h.
+    // -- Role memberships, see catalog_layout.h.
     RoleMembersShm &role_members() const { return *table<RoleMembersShm>(layout_.role_members); }
 
     // -- When the latest change was acknowledged to any client, in microseconds of the monotonic clock; 0 = never.
@@ -247,7 +246,7 @@ class SharedState {
     // Like last_write_us(), but returns the maximum int64_t while any session may be changing data.
     int64_t last_change_us() const;
 
-    // -- Changes by table, see table_marks.h.
+    // -- Changes by table, see catalog_layout.h.
     TableMarksShm &table_marks() const { return *table<TableMarksShm>(layout_.table_marks); }
     NamedCountsShm &counts_of(int worker, Counted what) const {
         return table<NamedCountsShm>(
@@ -297,8 +296,8 @@ class SharedState {
     // -- Scheduled operations. schedules() returns them with the earliest first.
     std::vector<Schedule> schedules() const;
     // Called by the supervisor. Replaces any scheduled switchover, or any scheduled restart of the same node.
-    void publish_schedule(const Schedule &schedule);
-    void withdraw_schedule(const Schedule &schedule);
+    void publish_schedule(const Schedule &schedule) { schedule_entry(schedule).write(schedule); }
+    void withdraw_schedule(const Schedule &schedule) { schedule_entry(schedule).write({}); }
 
     // -- History. The supervisor appends events, which assigns their numbers. Any process may read an event by number.
     uint64_t append_event(Event event);
@@ -345,17 +344,18 @@ class SharedState {
     }
     template <class Visit> void for_each_client(Visit visit) const;
     std::atomic<int64_t> &termination_us(std::string_view database) const;
-    std::span<ClientPlacesShm> client_places(int worker) const {
-        return {table<ClientPlacesShm>(layout_.client_places) + static_cast<uint64_t>(worker) * sizes_.limit_slots(),
+    std::span<ClientCountShm> client_counts(int worker) const {
+        return {table<ClientCountShm>(layout_.client_counts) + static_cast<uint64_t>(worker) * sizes_.limit_slots(),
                 sizes_.limit_slots()};
     }
+    uint64_t total(CounterShm WorkerCountersShm::*counter) const; // the sum over all workers
     int slot_for(uint64_t key) const;
-    bool add_place(int worker, int slot, uint32_t limit) const;
-    std::atomic<uint32_t> &own_places(int worker, int slot) const;
+    bool count_client(int worker, int slot, uint32_t limit) const;
+    std::atomic<uint32_t> &own_count(int worker, int slot) const;
     OperationRingShm &operations() const { return *table<OperationRingShm>(layout_.operations); }
     EventRingShm &events() const { return *table<EventRingShm>(layout_.events); }
     void write_event(const Event &event);
-    ScheduleShm &schedule_place(const Schedule &schedule) const {
+    ScheduleShm &schedule_entry(const Schedule &schedule) const {
         return table<ScheduleShm>(
             layout_.schedules)[schedule.kind == OperationKind::switchover ? 0 : 1 + schedule.node];
     }

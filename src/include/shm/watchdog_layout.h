@@ -1,20 +1,23 @@
-// watchdog_layout.h: the shared memory that describes the other pgbalancers. Part of layout.h, whose conventions apply.
+// watchdog_layout.h: the shared memory that describes the other pgbalancers, and the report that is made from it. Part
+// of layout.h, whose conventions apply.
 //
 // Times are microseconds of CLOCK_MONOTONIC.
 #pragma once
 
-#include "shm/seqlock.h"
-#include "shm/values.h"
+#include "shm/primitives.h"
 
 #include <array>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <limits>
+#include <string>
+#include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
-inline constexpr size_t kPeerPlaces = 16; // peers are numbered 0 to 15
+inline constexpr size_t kPeerSlots = 16; // peers are numbered 0 to 15
 
 enum class WatchdogState : uint8_t {
     disabled, // use_watchdog is off
@@ -52,16 +55,16 @@ struct PeerView {
 
 struct WatchdogView {
     WatchdogState state = WatchdogState::disabled;
-    bool quorum = false;      // this instance can reach a majority
-    int32_t self = -1;        // this instance's number
-    int32_t leader = -1;      // the leader's number; -1 = no leader is known
-    uint64_t term = 0;        // the leader's term
-    uint64_t revision = 0;    // revision of the agreed state that this instance knows
-    int64_t since_us = 0;     // when this instance saw the leader take over, or lost its leader; 0 = not known
-    FixedText<400> reason;    // why there is no leader; empty if there is one
-    FixedText<200> kept_out;  // which peer is refused or refuses this instance, and why; empty = none
-    FixedText<200> hindrance; // why this instance cannot follow a leader, or empty; also shown as `kept_out`
-    std::array<PeerView, kPeerPlaces> peers{};
+    bool quorum = false;         // this instance can reach a majority
+    int32_t self = -1;           // this instance's number
+    int32_t leader = -1;         // the leader's number; -1 = no leader is known
+    uint64_t term = 0;           // the leader's term
+    uint64_t revision = 0;       // revision of the agreed state that this instance knows
+    int64_t since_us = 0;        // when this instance saw the leader take over, or lost its leader; 0 = not known
+    FixedText<400> reason;       // why there is no leader; empty if there is one
+    FixedText<200> refused_peer; // which peer is refused or refuses this instance, and why; empty = none
+    FixedText<200> hindrance;    // why this instance cannot follow a leader, or empty; also shown as `refused_peer`
+    std::array<PeerView, kPeerSlots> peers{};
 };
 
 // A peer's votes, one bit per node number: the nodes that its health process finds lost, and all that it has checked.
@@ -73,10 +76,10 @@ struct PeerVotesShm {
 
 inline constexpr int64_t kForEver = std::numeric_limits<int64_t>::max();
 
-// For read_your_writes = global: when this instance and its peers may acknowledge changes (watchdog/leases/silence.h).
-struct alignas(kCacheLineBytes) SpeechShm {
+// For read_your_writes = global: when this instance and its peers may acknowledge changes (watchdog/commit_notice.h).
+struct alignas(kCacheLineBytes) CommitNoticeShm {
     // Workers may acknowledge changes until this time, because until then all peers assume a write at every moment.
-    std::atomic<int64_t> speaks_until_us{0};
+    std::atomic<int64_t> may_acknowledge_until_us{0};
     // No other pgbalancer has acknowledged a change between these two times. Read `quiet_until_us` first.
     std::atomic<int64_t> quiet_since_us{0};
     std::atomic<int64_t> quiet_until_us{0};
@@ -120,9 +123,9 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     std::atomic<bool> hold_is_final{false};
     // Written by the supervisor: this instance's own PeerView::gap.
     SeqlockShm<FixedText<200>> gap;
-    SpeechShm speech;
-    std::array<PeerVotesShm, kPeerPlaces> votes;
-    SeqlockShm<WatchdogView> view;
+    CommitNoticeShm commit_notice;
+    std::array<PeerVotesShm, kPeerSlots> votes;
+    DoubleSeqlockShm<WatchdogView> view;
 
     // Returns the time until which a server may be promoted under the latest hold; 0 = not now. Check it immediately
     // before promoting: if the lease ended and was regained, all peers must comply again. The writer then changes
@@ -137,9 +140,53 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     bool may_have_address() const { return address_possible || address_here; }
 
     bool is_unfit(int64_t now_us) const {
-        constexpr int64_t kStandsStillUs = 1'500'000;
-        return unfit_to_lead || (supervisor_seen_us != 0 && now_us - supervisor_seen_us > kStandsStillUs);
+        constexpr int64_t kSupervisorStallUs = 1'500'000;
+        return unfit_to_lead || (supervisor_seen_us != 0 && now_us - supervisor_seen_us > kSupervisorStallUs);
     }
 };
+
+// ---- The report ----
+// A snapshot, with display texts, of what this instance knows about the other pgbalancers. All code
+// that shows the watchdog's state uses it. It reads only shared memory.
+
+class SharedState;
+
+struct PeerReport {
+    int number = 0;
+    std::string_view status = {}; // LEADER, STANDBY, JOINING, LOST, SHUTDOWN or UNKNOWN
+    PeerView view;
+    int64_t silent_us = -1;           // time since the peer's last message; -1 = there was none
+    std::vector<int> lost_nodes = {}; // numbers of the nodes that the peer cannot reach
+    bool leads() const { return status == "LEADER"; }
+    bool alive() const { return view.state == PeerState::alive; }
+};
+
+struct WatchdogReport {
+    WatchdogState state = WatchdogState::disabled;
+    std::string_view state_name = {}; // DISABLED, JOINING, ISOLATED, STANDBY or LEADER
+    std::string reason = {};          // why there is no leader; empty if there is one, or no watchdog
+    std::string refused_peer = {};    // as WatchdogView::refused_peer
+    std::string hindrance = {};       // as WatchdogView::hindrance
+    bool quorum = false;
+    int self = -1;
+    const PeerReport *leader() const;
+    uint64_t term = 0;
+    uint64_t revision = 0;
+    int64_t since_us = 0;                // WatchdogView::since_us, converted to the wall clock; 0 = not known
+    bool writes = true;                  // this instance accepts writes
+    int64_t refuses_writes_since_us = 0; // wall clock; 0 = writes are accepted, or have never been accepted
+    bool address_here = false;
+    std::vector<PeerReport> peers = {};
+
+    bool enabled() const { return state != WatchdogState::disabled; }
+    int64_t alive() const;
+    // Whether this instance cannot reach a majority of the pgbalancers.
+    bool cut_off() const { return enabled() && state != WatchdogState::joining && !quorum; }
+};
+
+// `enabled` is use_watchdog. The state is JOINING if the watchdog process has not started yet or no longer responds.
+WatchdogReport read_watchdog(const SharedState &shared, bool enabled);
+// Returns only WatchdogReport::writes, without building a report.
+bool accepts_writes(const SharedState &shared);
 
 } // namespace pgbalancer

@@ -95,12 +95,12 @@ enum Effect : uint32_t {
     kPinSession = 1U << 25, // session state that no probe can see (setseed(), dblink_connect() …); pins forever
     // Resets a setting, and later parts of the text can see the result: RESET between other statements, set_config(…,
     // NULL, …), SET LOCAL … TO DEFAULT, or a function that does so. For DO and kind `unknown`, the caller must search
-    // the text for resets (child/state/setting_names.h).
+    // the text for resets (child/state/statement_text.h).
     kResetsInside = 1U << 26,
     // Fails while other sessions are connected to the database: dropping, renaming or copying a database.
     kNeedsIdleDatabase = 1U << 27,
     kSetsLocally = 1U << 28, // set_config(…, true)
-    // Calls current_setting(). The setting decides whether nodes may answer differently (child/state/shown_settings.h).
+    // Calls current_setting(). The setting decides whether nodes may answer differently (child/state/statement_text.h).
     kShowsSetting = 1U << 29,
     kSignalsBackend = 1U << 30, // pg_cancel_backend(), pg_terminate_backend(): may target a pgbalancer client
     // The statement runs a volatile function or a procedure. That code may write, but leaves nothing in the session.
@@ -141,7 +141,7 @@ struct Classification {
     uint16_t hint_node = 0;   // the node's number, if `hint` is RoutingHint::node
     bool hint_ticket = false; // the hint contains a ticket; hinted_ticket() returns it
     std::string name;
-    // Some statement of the text sets, resets or shows one of pgbalancer's own settings (setting_command.h), or may do
+    // Some statement of the text sets, resets or shows one of pgbalancer's own settings (parsed_commands.h), or may do
     // so through set_config().
     bool pooler_setting = false;
     // Names that only the catalog can judge; sorted and unique. They are lower-cased unless quoted, and have a schema
@@ -171,11 +171,11 @@ struct Classification {
     // The statement may have committed work before it fails or is interrupted: CALL and DO outside a transaction block,
     // and statements not allowed in one (VACUUM, CREATE INDEX CONCURRENTLY). In a batch it commits before Sync.
     bool commits_inside = false;
-    // The statement runs a query whose text is not stored (as a view's is). So known sequence values may replace its
-    // calls of currval() and lastval() (sequence_questions.h).
+    // The statement runs a query without storing its text, unlike CREATE VIEW. So known sequence values may replace its
+    // calls of currval() and lastval() (sequence_calls.h).
     bool runs_query = false;
     // The statement is kOpaque only because the relation that it creates has no schema and so may be temporary.
-    bool only_place_hidden = false;
+    bool opaque_only_by_schema = false;
     StatementVerb verb = StatementVerb::other;
     std::array<uint16_t, kStatementVerbs> verbs{}; // for kind `multiple`: number of statements with each verb
     bool writes_relations = false; // INSERT/UPDATE/DELETE/MERGE/COPY FROM/TRUNCATE: triggers of `relations` fire
@@ -188,12 +188,12 @@ struct Classification {
     std::vector<std::string> dropped;   // named by DROP … IF EXISTS; they may be temporary or may not exist
     // Those `temporary` tables that are dropped at commit and use no user-defined function, type or relation.
     std::vector<std::string> transient;
-    bool lasting_temporary = false; // some statement has kPinTempObject without creating a `transient` table
+    bool has_lasting_temporary = false; // some statement has kPinTempObject without creating a `transient` table
     DdlScope ddl_scope = DdlScope::none;
     bool temporary_code = false; // creates a temporary view, or a temporary table that calls a user's function
     // The text may read or change tables that its names do not lead to: EXECUTE, TRUNCATE … CASCADE, query_to_xml().
     bool uses_unnamed_tables = false;
-    bool by_words = false; // classified without the grammar (word_classifier.h), so most names are not objects
+    bool by_words = false; // classified without the grammar (classify_words()), so most names are not objects
 
     bool has_relation_ddl() const { return !temporary.empty() || !altered.empty() || !dropped.empty(); }
 };

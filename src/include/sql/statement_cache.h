@@ -5,14 +5,15 @@
 // and its Classification stay valid while a reference exists, even after eviction or after the cache is destroyed.
 #pragma once
 
+#include "sql/catalog_facts.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
-#include "sql/table_set.h"
 
 #include <array>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <string>
 #include <string_view>
 #include <unordered_map>
 #include <utility>
@@ -21,7 +22,7 @@
 namespace pgbalancer {
 
 class CatalogFacts;
-class KnownTexts;
+class RecentTexts;
 
 // A Classification and what one database's catalog adds to it.
 class CachedStatement {
@@ -35,7 +36,7 @@ class CachedStatement {
     // A value that the caller has derived from the effects, cached as long as they are. `rules` identifies the caller's
     // rule set. verdict() returns 0 if nothing is cached for these facts and rules.
     uint32_t verdict(const CatalogFacts &facts, uint32_t rules);
-    void keep_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict);
+    void cache_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict);
 
     CachedStatement(const CachedStatement &) = delete;
     CachedStatement &operator=(const CachedStatement &) = delete;
@@ -122,13 +123,59 @@ class StatementCache {
     using Entries = std::unordered_map<Fingerprint, Entry, LowBits>;
     void insert(const Fingerprint &key, const StatementRef &statement);
 
-    std::unique_ptr<KnownTexts> known_texts_;
+    std::unique_ptr<RecentTexts> recent_texts_;
     FingerprintKey key_;
     size_t capacity_;
     Entries entries_;
     std::vector<Entries::value_type *> clock_; // all entries, in the order in which the eviction clock visits them
     size_t hand_ = 0;
     Counters counters_;
+};
+
+// A fast lookup for texts that equal a recent text, or differ from it only in integers.
+//
+// Applications repeat the same few texts, unchanged or with another integer key. Comparing with a remembered text costs
+// a tenth of computing a fingerprint. The result is the same statement, because a fingerprint ignores the values of
+// integers. The size is bounded; each StatementCache has one RecentTexts.
+class RecentTexts {
+  public:
+    // Returns null if the text is not known; then pass `digest` to keep(). A result is valid until the next keep().
+    const StatementRef *find(std::string_view sql, LexRules rules, uint32_t &digest) const;
+    // Remembers `sql` when it is offered for the second time. `sql` must have a fingerprint.
+    void keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement);
+
+  private:
+    static constexpr size_t kSlots = 256;
+    static constexpr size_t kShortest = 16; // for a shorter text, the fingerprint is just as fast
+    static constexpr size_t kLongest = 4096;
+    static constexpr size_t kMaxIntegers = 16;
+    // How many keep() calls a slot ignores after a scan that gained nothing. Otherwise texts that share a digest, or
+    // have too many integers, would be scanned every time.
+    static constexpr uint8_t kPause = 63;
+
+    struct Range {
+        uint16_t begin;
+        uint16_t end;
+    };
+    struct Text {
+        StatementRef statement;
+        LexRules rules;
+        uint8_t count = 0;
+        std::array<Range, kMaxIntegers> integers; // positions in `sql`, in order; the first `count` are valid
+        std::string sql;
+
+        bool is(std::string_view other) const;
+    };
+    struct Slot {
+        uint32_t kept = 0; // the digest of `text`
+        uint32_t seen = 0; // the digest of the last text that keep() was offered
+        uint8_t pause = 0; // how many more calls of keep() this slot ignores
+        std::unique_ptr<Text> text;
+    };
+    class IntegerRecorder;
+    static uint32_t digest_of(std::string_view sql);
+
+    std::array<Slot, kSlots> slots_; // indexed by the highest byte of the digest
 };
 
 } // namespace pgbalancer

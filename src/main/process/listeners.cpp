@@ -1,10 +1,8 @@
 #include "main/process/listeners.h"
 
 #include "common/clock.h"
+#include "common/files.h"
 #include "common/log.h"
-#include "common/own_machine.h"
-#include "common/tcp_listener.h"
-#include "common/writable_directory.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -32,67 +30,46 @@ bool is_alive(const sockaddr_un &address) {
            (connect(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0 || errno == EAGAIN);
 }
 
-Status set_permissions(const Config &config, const std::string &path) {
-    if (!config.unix_socket_group.empty()) {
-        errno = 0;
-        const group *entry = getgrnam(config.unix_socket_group.c_str());
+// `group_name` may be empty.
+Status set_permissions(const std::string &path, const std::string &group_name, mode_t mode) {
+    if (!group_name.empty()) {
+        const group *entry = getgrnam(group_name.c_str());
         if (entry == nullptr) {
-            return listen_error(path, "unix_socket_group \"" + config.unix_socket_group + "\" does not exist");
+            return listen_error(path, fmt::format("unix_socket_group \"{}\" does not exist", group_name));
         }
         if (chown(path.c_str(), static_cast<uid_t>(-1), entry->gr_gid) != 0) {
-            return listen_error(path, "could not change the socket's group to \"" + config.unix_socket_group +
-                                          "\": " + strerror(errno));
+            return listen_error(path, system_error("could not change the socket's group to", group_name).message);
         }
     }
-    if (chmod(path.c_str(), config.unix_socket_permissions) != 0) {
-        return listen_error(path, std::string("could not set the socket's permissions: ") + strerror(errno));
+    if (chmod(path.c_str(), mode) != 0) {
+        return listen_error(path, system_error("could not set the socket's permissions").message);
     }
     return Ok{};
 }
 
-// Lets every account connect to the socket. The REST API checks the connecting account itself.
-Status open_to_all(const std::string &path) {
-    return chmod(path.c_str(), 0777) == 0
-               ? Status(Ok{})
-               : Status(listen_error(path, std::string("could not set the socket's permissions: ") + strerror(errno)));
-}
-
 } // namespace
 
-bool does_without(const Config &config, const std::string &directory) {
+bool may_skip_socket_directory(const Config &config, const std::string &directory) {
     return !is_writable_directory(directory) &&
            std::ranges::any_of(config.unix_socket_directories, is_writable_directory);
 }
 
-Listeners::UnixSocket::UnixSocket(LockFile lock_file, std::string socket_path)
-    : lock(std::move(lock_file)), path(std::move(socket_path)), owner(getpid()) {}
-
-Listeners::UnixSocket::UnixSocket(UnixSocket &&other) noexcept
-    : lock(std::move(other.lock)), path(std::move(other.path)), owner(other.owner),
-      bound(std::exchange(other.bound, false)) {}
-
-Listeners::UnixSocket::~UnixSocket() {
-    if (bound && owner == getpid()) {
-        unlink(path.c_str());
-    }
-}
-
-Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds patience) {
-    const auto deadline = monotonic_now() + patience;
+Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds retry_time) {
+    const auto deadline = monotonic_now() + retry_time;
     Listeners listeners;
     if (config.is_witness()) {
         return listeners;
     }
     for (const std::string &address : config.listen_addresses) {
-        const bool comes_later = config.use_watchdog && address == config.delegate_ip; // only the leader has it
-        if (Status opened = listeners.open_tcp(config.port, address, deadline, comes_later); !opened) {
+        const bool free_bind = config.use_watchdog && address == config.delegate_ip; // only the leader has it
+        if (Status opened = listeners.open_tcp(config.port, address, deadline, free_bind); !opened) {
             return opened.error();
         }
     }
     for (const std::string &directory : config.unix_socket_directories) {
         const Status opened = listeners.open_unix(config, Service::sql, directory, deadline);
-        if (!opened && does_without(config, directory)) {
-            log_at(LogLevel::warning, "%s; continuing without this socket", opened.error().message.c_str());
+        if (!opened && may_skip_socket_directory(config, directory)) {
+            log_at(LogLevel::warning, "{}; continuing without this socket", opened.error().message);
         } else if (!opened) {
             return opened.error();
         }
@@ -100,44 +77,44 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     return listeners;
 }
 
-Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::milliseconds patience) {
+Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::milliseconds retry_time) {
     Listeners listeners;
     if (config.enable_rest_api) {
-        const auto deadline = monotonic_now() + patience;
+        const auto deadline = monotonic_now() + retry_time;
         const Status opened = listeners.open_tcp(config.rest_api_port, config.rest_api_hostname, deadline);
         if (!opened) {
-            return Error{.message = "REST API: " + opened.error().message, .sqlstate = {}};
+            return make_error("REST API: {}", opened.error().message);
         }
         // A socket conflict is not fatal: another pgbalancer may use the same port on another address.
         for (const std::string &directory : config.unix_socket_directories) {
             if (Status made = listeners.open_unix(config, Service::rest_api, directory, deadline); !made) {
-                log_at(LogLevel::warning, "REST API: %s; continuing without this socket", made.error().message.c_str());
+                log_at(LogLevel::warning, "REST API: {}; continuing without this socket", made.error().message);
             }
         }
     }
     return listeners;
 }
 
-Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::milliseconds patience) {
+Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::milliseconds retry_time) {
     Listeners listeners;
     const PeerConfig *self = config.use_watchdog ? config.own_peer() : nullptr;
     if (self != nullptr) {
         const std::string address = is_own_address(self->hostname) ? self->hostname : "*";
-        if (Status opened = listeners.open_tcp(self->wd_port, address, monotonic_now() + patience); !opened) {
-            return Error{.message = "watchdog: " + opened.error().message, .sqlstate = {}};
+        if (Status opened = listeners.open_tcp(self->wd_port, address, monotonic_now() + retry_time); !opened) {
+            return make_error("watchdog: {}", opened.error().message);
         }
     }
     return listeners;
 }
 
 Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
-                           bool comes_later) {
+                           bool free_bind) {
     std::vector<std::string> have;
     for (const Socket &socket : sockets_) {
         have.push_back(socket.name);
     }
-    const auto patience = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-    auto opened = listen_tcp(port, address, patience, have, comes_later);
+    const auto retry_time = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+    auto opened = listen_tcp(port, address, retry_time, have, free_bind);
     if (!opened) {
         return opened.error();
     }
@@ -151,11 +128,11 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
                             std::chrono::nanoseconds deadline) {
     const bool sql = service == Service::sql;
     const uint16_t port = sql ? config.port : config.rest_api_port;
-    const std::string path = directory + (sql ? "/.s.PGSQL." : "/.s.PGBALANCER.") + std::to_string(port);
+    const std::string path = fmt::format("{}/.s.{}.{}", directory, sql ? "PGSQL" : "PGBALANCER", port);
     sockaddr_un address{};
     address.sun_family = AF_UNIX;
     if (path.size() >= sizeof address.sun_path) {
-        return listen_error(path, "the path is longer than " + std::to_string(sizeof address.sun_path - 1) + " bytes");
+        return listen_error(path, fmt::format("the path is longer than {} bytes", sizeof address.sun_path - 1));
     }
     memcpy(address.sun_path, path.c_str(), path.size() + 1);
     auto lock = LockFile::acquire(path + ".lock", 0600);
@@ -163,29 +140,29 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
         return listen_error(path, lock.error().message);
     }
     while (is_alive(address)) {
-        if (monotonic_now() < deadline) {
-            poll(nullptr, 0, kConnectAgainMs);
-            continue;
+        if (monotonic_now() >= deadline) {
+            return listen_error(path, "another server is already listening on this socket");
         }
-        return listen_error(path, "another server is already listening on this socket");
+        poll(nullptr, 0, kConnectAgainMs);
     }
-    const std::string content = std::to_string(getpid()) + "\n" + config.source_path + "\n" +
-                                std::to_string(wall_now_us() / 1000000) + "\n" + std::to_string(port) + "\n" +
-                                directory + "\n";
+    const std::string content =
+        fmt::format("{}\n{}\n{}\n{}\n{}\n", getpid(), config.source_path, wall_now_us() / 1000000, port, directory);
     if (Status written = lock->write(content); !written) {
         return listen_error(path, written.error().message);
     }
-    UnixSocket unix_socket(std::move(*lock), path);
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {
-        return listen_error(path, std::string("could not remove the old socket: ") + strerror(errno));
+        return listen_error(path, system_error("could not remove the old socket").message);
     }
     UniqueFd fd(socket(AF_UNIX, kSocketType, 0));
     if (!fd || bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) != 0) {
         return listen_error(path, strerror(errno));
     }
-    unix_socket.bound = true;
+    UnixSocket unix_socket{.lock = std::move(*lock), .file = OwnedFile(path)};
     // Setting the permissions after bind() is safe: no client can connect before listen().
-    if (Status set = sql ? set_permissions(config, path) : open_to_all(path); !set) {
+    // Every account may connect to the REST API, which checks the connecting account itself.
+    if (Status set = sql ? set_permissions(path, config.unix_socket_group, config.unix_socket_permissions)
+                         : set_permissions(path, "", 0777);
+        !set) {
         return set;
     }
     if (listen(fd.get(), kBacklog) != 0) {
@@ -222,10 +199,10 @@ void Listeners::close() {
     unix_sockets_.clear();
 }
 
-std::vector<LeftFile> Listeners::left_files() const {
-    std::vector<LeftFile> files;
+std::vector<LeftoverFile> Listeners::leftover_files() const {
+    std::vector<LeftoverFile> files;
     for (const UnixSocket &unix_socket : unix_sockets_) {
-        files.push_back({.lock = unix_socket.lock.path(), .companions = {unix_socket.path}});
+        files.push_back({.lock = unix_socket.lock.path(), .companions = {unix_socket.file.path()}});
     }
     return files;
 }

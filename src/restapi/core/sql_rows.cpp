@@ -1,7 +1,7 @@
 #include "restapi/core/sql_rows.h"
 
-#include "common/number_text.h"
-#include "restapi/http/json.h"
+#include "common/json.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstdint>
@@ -25,17 +25,17 @@ enum BuiltinType : Oid {
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 bool is_exact_integer(std::string_view text) {
-    constexpr int64_t kMost = int64_t{1} << 53;
+    constexpr int64_t kMax = int64_t{1} << 53;
     const auto value = parse_number<int64_t>(text);
-    return value && *value >= -kMost && *value <= kMost;
+    return value && *value >= -kMax && *value <= kMax;
 }
 
 // Whether the number keeps its digits when read as a double, which preserves 15 significant decimal digits.
 bool is_exact_fraction(std::string_view text) {
-    constexpr size_t kMostBytes = 40;
+    constexpr size_t kMaxBytes = 40;
     const size_t first = text.find_first_of("123456789");
     const auto digits = first == std::string_view::npos ? 0 : std::ranges::count_if(text.substr(first), is_digit);
-    return digits <= 15 && text.size() <= kMostBytes;
+    return digits <= 15 && text.size() <= kMaxBytes;
 }
 
 bool is_json_number(Oid type, std::string_view text) {
@@ -65,16 +65,16 @@ std::string &SqlRows::open_piece() {
     return pieces_.back();
 }
 
-bool SqlRows::write(const PGresult &result, size_t &room) {
+bool SqlRows::write(const PGresult &result, size_t &budget) {
     const int columns = PQnfields(&result);
     if (pieces_.empty()) {
         Json names = Json::array();
         for (int i = 0; i < columns; i++) {
             names.add(PQfname(&result, i));
         }
-        open_piece() = R"({"columns":)" + names.text() + R"(,"rows":[)";
+        open_piece() = R"({"columns":)" + names.dump() + R"(,"rows":[)";
     }
-    const size_t end = bytes() + room;
+    const size_t end = bytes() + budget;
     bool whole = true;
     while (whole && row_ < PQntuples(&result)) {
         if (column_ == 0 && !in_text_) {
@@ -91,7 +91,7 @@ bool SqlRows::write(const PGresult &result, size_t &room) {
         }
     }
     row_ = whole ? 0 : row_;
-    room = end - std::min(end, bytes());
+    budget = end - std::min(end, bytes());
     return whole;
 }
 

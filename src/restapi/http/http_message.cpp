@@ -1,9 +1,9 @@
 #include "restapi/http/http_message.h"
 
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
-#include <cstdio>
+#include <cmath>
 #include <ctime>
 #include <numeric>
 
@@ -29,11 +29,14 @@ std::string http_date(int64_t now) {
     const time_t seconds = now;
     tm parts{};
     gmtime_r(&seconds, &parts);
-    char text[64];
-    const int n =
-        snprintf(text, sizeof text, "%s, %02d %s %04d %02d:%02d:%02d GMT", kDays[parts.tm_wday], parts.tm_mday,
-                 kMonths[parts.tm_mon], parts.tm_year + 1900, parts.tm_hour, parts.tm_min, parts.tm_sec);
-    return {text, static_cast<size_t>(n)};
+    return fmt::format("{}, {:02} {} {:04} {:02}:{:02}:{:02} GMT", kDays[parts.tm_wday], parts.tm_mday,
+                       kMonths[parts.tm_mon], parts.tm_year + 1900, parts.tm_hour, parts.tm_min, parts.tm_sec);
+}
+
+// RFC 8259 defines only this media type for JSON. A charset parameter has no effect and is ignored.
+bool is_json(const std::string *type) {
+    return type != nullptr &&
+           lower_case(trimmed(std::string_view(*type).substr(0, type->find(';')))) == "application/json";
 }
 
 } // namespace
@@ -105,9 +108,8 @@ std::string_view status_text(int status) {
 }
 
 std::string format_head(const HttpResponse &response, bool keep_alive, int64_t now) {
-    std::string head = "HTTP/1.1 " + std::to_string(response.status) + " ";
-    head += status_text(response.status);
-    head += "\r\nDate: " + http_date(now);
+    std::string head =
+        fmt::format("HTTP/1.1 {} {}\r\nDate: {}", response.status, status_text(response.status), http_date(now));
     if (response.status != 204) {
         head += "\r\nContent-Type: " + response.content_type;
         if (!response.stream) {
@@ -136,6 +138,135 @@ std::optional<std::string> percent_decode(std::string_view text, bool plus_is_sp
         i += 2;
     }
     return out;
+}
+
+// ---- JSON ----
+
+Json number_json(double value) {
+    constexpr double kExact = 9007199254740992; // 2^53
+    return value == std::floor(value) && std::abs(value) < kExact ? Json(static_cast<int64_t>(value)) : Json(value);
+}
+
+Result<Json> parse_body(std::string_view body) {
+    const auto parsed = Json::parse(body);
+    if (!parsed) {
+        const JsonError &error = parsed.error();
+        return make_error("the body is not JSON: line {}, column {}: {}", error.line, error.column,
+                          valid_utf8(error.message));
+    }
+    return *parsed;
+}
+
+BodyFields::BodyFields(const HttpRequest &request) : object_(Json::object()) {
+    if (request.body.empty()) {
+        return;
+    }
+    if (!is_json(request.header("content-type"))) {
+        problem_ = error_response(415, "unsupported_media_type",
+                                  "the body must be JSON, with the header Content-Type: application/json");
+        return;
+    }
+    auto parsed = parse_body(request.body);
+    if (!parsed) {
+        problem_ = error_response(400, "malformed_json", parsed.error().message);
+    } else if (!parsed->is_object()) {
+        problem_ = error_response(400, "malformed_json", "the body must be a JSON object");
+    } else {
+        object_ = std::move(*parsed);
+    }
+}
+
+Json BodyFields::take(const char *name) {
+    read_members_.insert(name);
+    return object_.member(name);
+}
+
+void BodyFields::reject(const char *name, std::string_view what) {
+    if (!problem_) {
+        problem_ = error_response(400, "invalid_value", fmt::format("{} {}", name, what));
+    }
+}
+
+std::optional<double> BodyFields::number(const char *name, double min, double max) {
+    const Json value = take(name);
+    if (value.is_null()) {
+        return std::nullopt;
+    }
+    const double number = value.number().value_or(0);
+    if (!value.number() || number < min || number > max) {
+        reject(name, fmt::format("must be a number from {} to {}", number_json(min).dump(), number_json(max).dump()));
+        return std::nullopt;
+    }
+    return number;
+}
+
+std::optional<int> BodyFields::integer(const char *name, int min, int max) {
+    const auto value = number(name, min, max);
+    if (value && *value != std::floor(*value)) {
+        reject(name, "must be a whole number");
+        return std::nullopt;
+    }
+    return value ? std::optional(static_cast<int>(*value)) : std::nullopt;
+}
+
+bool BodyFields::flag(const char *name) {
+    const Json value = take(name);
+    if (!value.is_null() && !value.boolean()) {
+        reject(name, "must be true or false");
+    }
+    return value.boolean() == true;
+}
+
+std::optional<std::string> BodyFields::text(const char *name) {
+    const Json value = take(name);
+    if (!value.is_null() && !value.string()) {
+        reject(name, "must be a string");
+    }
+    return std::optional<std::string>(value.string());
+}
+
+std::optional<int64_t> BodyFields::time(const char *name) {
+    const auto written = text(name);
+    if (!written) {
+        return std::nullopt;
+    }
+    const auto time = parse_timestamp(*written);
+    if (!time) {
+        reject(name, fmt::format("is invalid: {}", explain(time.error(), *written)));
+        return std::nullopt;
+    }
+    return *time;
+}
+
+double BodyFields::required_number(const char *name, double min, double max) {
+    require(name);
+    return number(name, min, max).value_or(min);
+}
+
+std::string BodyFields::required_text(const char *name) {
+    require(name);
+    return text(name).value_or("");
+}
+
+bool BodyFields::required_flag(const char *name) {
+    require(name);
+    return flag(name);
+}
+
+void BodyFields::require(const char *name) {
+    if (take(name).is_null()) {
+        reject(name, "is missing");
+    }
+}
+
+std::optional<HttpResponse> BodyFields::problem() {
+    for (const char *name : object_.names()) {
+        if (!problem_ && !read_members_.contains(std::string_view(name))) {
+            problem_ =
+                error_response(400, "unknown_field", fmt::format("unknown field \"{}\" in the request body", name));
+        }
+    }
+    return std::move(problem_);
 }
 
 } // namespace pgbalancer

@@ -1,7 +1,6 @@
 #include "restapi/http/http_parser.h"
 
-#include "common/number_text.h"
-#include "common/words.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <utility>
@@ -56,11 +55,11 @@ size_t HttpParser::feed(std::string_view data) {
 bool HttpParser::take_expectation() { return state_ != State::failed && std::exchange(expectation_, false); }
 
 void HttpParser::limit_body(size_t bytes, std::string_view advice) {
-    if (bytes < most_body_bytes_) {
-        most_body_bytes_ = bytes;
+    if (bytes < max_body_bytes_) {
+        max_body_bytes_ = bytes;
         advice_ = advice;
     }
-    if (request_.body.size() + payload_left_ > most_body_bytes_) {
+    if (request_.body.size() + payload_left_ > max_body_bytes_) {
         fail_too_long();
     }
 }
@@ -79,7 +78,7 @@ void HttpParser::fail(int status, std::string why) {
 }
 
 void HttpParser::fail_too_long() {
-    fail(413, "the body is longer than " + std::to_string(most_body_bytes_) + " bytes" + std::string(advice_));
+    fail(413, fmt::format("the body is longer than {} bytes{}", max_body_bytes_, advice_));
 }
 
 // ---- Lines ----
@@ -96,7 +95,7 @@ size_t HttpParser::take_line(std::string_view data) {
                       : 431,
              of_chunk ? "the size line of a chunk is too long"
              : first  ? "the request line is too long"
-                      : "the header fields are longer than " + std::to_string(limits_.head_bytes) + " bytes");
+                      : fmt::format("the header fields are longer than {} bytes", limits_.head_bytes));
         return size;
     }
     head_bytes_ += of_chunk ? 0 : size;
@@ -158,7 +157,7 @@ void HttpParser::on_request_line(std::string_view line) {
     http_1_0_ = version[7] == '0';
     const std::string_view target = line.substr(first + 1, last - first - 1);
     if (target.size() > limits_.target_bytes) {
-        return fail(414, "the path is longer than " + std::to_string(limits_.target_bytes) + " bytes");
+        return fail(414, fmt::format("the path is longer than {} bytes", limits_.target_bytes));
     }
     if (!is_visible(target) || !read_target(target)) {
         return fail(400, "malformed path");
@@ -174,7 +173,7 @@ bool HttpParser::read_target(std::string_view target) {
         return request_.method == HttpMethod::options;
     }
     for (const std::string_view scheme : {"http://", "https://"}) {
-        if (same_word(target.substr(0, scheme.size()), scheme)) {
+        if (equals_ignoring_case(target.substr(0, scheme.size()), scheme)) {
             const size_t path = target.find_first_of("/?", scheme.size());
             target = path == std::string_view::npos ? "/" : target.substr(path);
             break;
@@ -207,7 +206,7 @@ void HttpParser::on_header(std::string_view line, bool trailer) {
         return; // trailer fields are validated, but not kept
     }
     if (request_.headers.size() >= limits_.header_count) {
-        return fail(431, "more than " + std::to_string(limits_.header_count) + " header fields");
+        return fail(431, fmt::format("more than {} header fields", limits_.header_count));
     }
     request_.headers.push_back({.name = lower_case(line.substr(0, colon)), .value = std::string(trimmed(value))});
 }
@@ -227,11 +226,11 @@ void HttpParser::on_head_end() {
         (encoding != nullptr && http_1_0_)) {
         return fail(400, "the length of the body is ambiguous");
     }
-    if (encoding != nullptr && !same_word(*encoding, "chunked")) {
+    if (encoding != nullptr && !equals_ignoring_case(*encoding, "chunked")) {
         return fail(501, "the only supported Transfer-Encoding is chunked");
     }
     const std::string *expectation = request_.header("expect");
-    if (expectation != nullptr && !same_word(*expectation, "100-continue")) {
+    if (expectation != nullptr && !equals_ignoring_case(*expectation, "100-continue")) {
         return fail(417, "the only supported Expect value is 100-continue");
     }
     read_connection(http_1_0_);
@@ -244,7 +243,7 @@ void HttpParser::on_head_end() {
         if (!digits) {
             return fail(400, "Content-Length is not a number");
         }
-        if (!size || *size > most_body_bytes_) {
+        if (!size || *size > max_body_bytes_) {
             return fail_too_long();
         }
         payload_left_ = *size;
@@ -263,11 +262,11 @@ void HttpParser::read_connection(bool http_1_0) {
         std::string_view rest = header.value;
         while (!rest.empty()) {
             const std::string_view option = trimmed(take_until(rest, ','));
-            if (same_word(option, "close")) {
+            if (equals_ignoring_case(option, "close")) {
                 request_.keep_alive = false;
                 return;
             }
-            request_.keep_alive |= same_word(option, "keep-alive");
+            request_.keep_alive |= equals_ignoring_case(option, "keep-alive");
         }
     }
 }
@@ -280,7 +279,7 @@ void HttpParser::on_chunk_size(std::string_view line) {
     if (!size || !is_field_value(line)) {
         return fail(400, "malformed chunk");
     }
-    if (*size > most_body_bytes_ - request_.body.size()) {
+    if (*size > max_body_bytes_ - request_.body.size()) {
         return fail_too_long();
     }
     payload_left_ = *size;

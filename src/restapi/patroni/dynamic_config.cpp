@@ -1,10 +1,14 @@
 #include "restapi/patroni/dynamic_config.h"
 
-#include "common/file_text.h"
-#include "common/masking.h"
-#include "common/words.h"
-#include "config/size_text.h"
-#include "restapi/patroni/patroni_text.h"
+#include "common/files.h"
+#include "common/log.h"
+#include "common/passwords.h"
+#include "common/text.h"
+#include "config/value_text.h"
+#include "ipc/control_channel.h"
+#include "restapi/core/api_server.h"
+#include "restapi/http/http_message.h"
+#include "restapi/patroni/patroni_api.h"
 
 #include <algorithm>
 #include <array>
@@ -15,16 +19,16 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kFileVersion = 1;
-constexpr size_t kMostBytesKept = 1 << 20;
+constexpr size_t kMaxDocumentBytes = 1 << 20;
 
 std::string path_of(const Config &config) { return config.work_dir + "/pgbalancer.patroni.json"; }
 
 // Reads a JSON integer, or a string in Patroni's notation, as a number in the parameter's unit.
-std::optional<uint64_t> number_in(const json_t *value, std::optional<uint64_t> (*parse)(std::string_view)) {
-    if (json_is_integer(value) && json_integer_value(value) >= 0) {
-        return static_cast<uint64_t>(json_integer_value(value));
+std::optional<uint64_t> number_in(const Json &value, std::optional<uint64_t> (*parse)(std::string_view)) {
+    if (value.integer() && *value.integer() >= 0) {
+        return static_cast<uint64_t>(*value.integer());
     }
-    return json_is_string(value) ? parse(json_string_value(value)) : std::nullopt;
+    return value.string() ? parse(*value.string()) : std::nullopt;
 }
 
 std::optional<uint64_t> parse_whole_seconds(std::string_view text) {
@@ -37,7 +41,7 @@ std::optional<uint64_t> parse_whole_seconds(std::string_view text) {
 
 // A key of the document that maps to a parameter of pgbalancer. If the document lacks the key, the key is shown only
 // when the parameter differs from its default.
-struct Counterpart {
+struct MappedKey {
     std::array<const char *, 2> keys; // the key's current name and its former name
     const char *parameter;
     std::optional<uint64_t> (*parse)(std::string_view);
@@ -46,7 +50,7 @@ struct Counterpart {
     const char *unit;
 };
 
-constexpr Counterpart kCounterparts[] = {
+constexpr MappedKey kMappedKeys[] = {
     // 0 allows no lag in Patroni, but any lag in pgbalancer. Use 1 instead: every WAL record is longer than a byte.
     {{"maximum_lag_on_failover", "maximum_lag_on_failover"},
      "failover_require_lag_below",
@@ -62,13 +66,13 @@ constexpr Counterpart kCounterparts[] = {
      "s"},
 };
 
-bool is_default(const Counterpart &counterpart, const Config &config) {
-    return counterpart.in_force(config) == counterpart.in_force(Config());
+bool is_default(const MappedKey &mapped, const Config &config) {
+    return mapped.in_force(config) == mapped.in_force(Config());
 }
 
-const json_t *member_of(const Json &document, const Counterpart &counterpart) {
-    const json_t *value = json_object_get(document.raw(), counterpart.keys[0]);
-    return value != nullptr ? value : json_object_get(document.raw(), counterpart.keys[1]);
+Json member_of(const Json &document, const MappedKey &mapped) {
+    const Json value = document.member(mapped.keys[0]);
+    return !value.is_missing() ? value : document.member(mapped.keys[1]);
 }
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
@@ -84,56 +88,55 @@ bool is_hidden_key(std::string_view key, Viewer viewer) {
 }
 
 // `hidden` is true if the value is nested under a key that must be masked.
-Json masked_value(const json_t *value, bool hidden, Viewer viewer) {
-    if (json_is_object(value)) {
+Json masked_value(const Json &value, bool hidden, Viewer viewer) {
+    if (value.is_object()) {
         Json result = Json::object();
-        for (const char *key : Json::share(value).names()) {
-            result.set(key, masked_value(json_object_get(value, key), hidden || is_hidden_key(key, viewer), viewer));
+        for (const char *key : value.names()) {
+            result.set(key, masked_value(value.member(key), hidden || is_hidden_key(key, viewer), viewer));
         }
         return result;
     }
-    if (json_is_array(value)) {
+    if (value.is_array()) {
         Json result = Json::array();
-        for (size_t i = 0; i < json_array_size(value); i++) {
-            result.add(masked_value(json_array_get(value, i), hidden, viewer));
+        for (size_t i = 0; i < value.size(); i++) {
+            result.add(masked_value(value.element(i), hidden, viewer));
         }
         return result;
     }
-    const bool is_secret = json_is_string(value)
-                               ? json_string_length(value) > 0 && (hidden || holds_password(json_string_value(value)))
-                               : hidden && json_is_number(value);
-    return is_secret ? Json(kMask) : Json::share(value);
+    const bool is_secret = value.string() ? !value.string()->empty() && (hidden || contains_password(*value.string()))
+                                          : hidden && value.number();
+    return is_secret ? Json(kMask) : value;
 }
 
-// `kept` is the value at the same place in the stored document, or null.
-Json unmasked_value(const json_t *value, const json_t *kept) {
-    if (json_is_object(value)) {
+// `stored` is the value at the same place in the stored document; it may be missing.
+Json unmasked_value(const Json &value, const Json &stored) {
+    if (value.is_object()) {
         Json result = Json::object();
-        for (const char *key : Json::share(value).names()) {
-            result.set(key, unmasked_value(json_object_get(value, key), json_object_get(kept, key)));
+        for (const char *key : value.names()) {
+            result.set(key, unmasked_value(value.member(key), stored.member(key)));
         }
         return result;
     }
-    const auto is_mask = [](const json_t *one) { return json_is_string(one) && json_string_value(one) == kMask; };
-    if (!json_is_array(value)) {
-        return Json::share(is_mask(value) && kept != nullptr ? kept : value);
+    const auto is_mask = [](const Json &one) { return one.string() == kMask; };
+    if (!value.is_array()) {
+        return is_mask(value) && !stored.is_missing() ? stored : value;
     }
     // A list such as pg_hba may have gained lines, so match its masks to the stored lines with passwords in order.
-    std::vector<const json_t *> with_password;
-    for (size_t i = json_array_size(kept); i > 0; i--) {
-        const json_t *line = json_array_get(kept, i - 1);
-        if (json_is_string(line) && holds_password(json_string_value(line))) {
+    std::vector<Json> with_password;
+    for (size_t i = stored.size(); i > 0; i--) {
+        const Json line = stored.element(i - 1);
+        if (line.string() && contains_password(*line.string())) {
             with_password.push_back(line);
         }
     }
     Json result = Json::array();
-    for (size_t i = 0; i < json_array_size(value); i++) {
-        const json_t *item = json_array_get(value, i);
+    for (size_t i = 0; i < value.size(); i++) {
+        const Json item = value.element(i);
         if (is_mask(item) && !with_password.empty()) {
-            result.add(Json::share(with_password.back()));
+            result.add(with_password.back());
             with_password.pop_back();
         } else {
-            result.add(unmasked_value(item, json_array_get(kept, i)));
+            result.add(unmasked_value(item, stored.element(i)));
         }
     }
     return result;
@@ -151,18 +154,18 @@ Result<Json> load_dynamic_config(const Config &config) {
         return Json::object({{"ttl", 30}, {"loop_wait", 10}, {"retry_timeout", 10}}); // Patroni's own defaults
     }
     const auto file = Json::parse(**text);
-    const json_t *version = file ? json_object_get(file->raw(), "version") : nullptr;
-    const json_t *document = file ? json_object_get(file->raw(), "config") : nullptr;
-    if (json_integer_value(version) != kFileVersion || !json_is_object(document)) {
-        return Error{.message = path + " is damaged, or was written by a newer version of pgbalancer", .sqlstate = {}};
+    const Json version = file ? file->member("version") : Json();
+    const Json document = file ? file->member("config") : Json();
+    if (version.integer() != kFileVersion || !document.is_object()) {
+        return make_error("{} is damaged, or was written by a newer version of pgbalancer", path);
     }
-    return Json::share(document);
+    return document;
 }
 
 Status save_dynamic_config(const Config &config, const Json &document) {
-    const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).text() + "\n";
-    if (text.size() > kMostBytesKept) {
-        return Error{.message = "the document is larger than a megabyte", .sqlstate = {}};
+    const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).dump() + "\n";
+    if (text.size() > kMaxDocumentBytes) {
+        return Error{"the document is larger than a megabyte"};
     }
     return replace_file(path_of(config), text, 0600);
 }
@@ -170,12 +173,12 @@ Status save_dynamic_config(const Config &config, const Json &document) {
 Json patched(const Json &document, const Json &patch) {
     Json result = Json::object().merge(document); // a shallow copy is safe: members are replaced, never modified
     for (const char *name : patch.names()) {
-        const Json value = Json::share(json_object_get(patch.raw(), name));
-        if (json_is_null(value.raw())) {
+        const Json value = patch.member(name);
+        if (value.is_null()) {
             result.remove(name);
-        } else if (json_is_object(value.raw())) {
-            const json_t *before = json_object_get(result.raw(), name);
-            result.set(name, patched(json_is_object(before) ? Json::share(before) : Json::object(), value));
+        } else if (value.is_object()) {
+            const Json before = result.member(name);
+            result.set(name, patched(before.is_object() ? before : Json::object(), value));
         } else {
             result.set(name, value);
         }
@@ -185,16 +188,16 @@ Json patched(const Json &document, const Json &patch) {
 
 Json with_values_in_force(const Json &document, const Config &config, bool in_maintenance) {
     Json result = Json::object().merge(document);
-    for (const Counterpart &counterpart : kCounterparts) {
-        const auto meant = number_in(member_of(document, counterpart), counterpart.parse);
-        if (meant && counterpart.to_parameter(*meant) == counterpart.in_force(config)) {
+    for (const MappedKey &mapped : kMappedKeys) {
+        const auto wanted = number_in(member_of(document, mapped), mapped.parse);
+        if (wanted && mapped.to_parameter(*wanted) == mapped.in_force(config)) {
             continue; // the stored value matches, so keep its notation
         }
-        for (const char *key : counterpart.keys) {
+        for (const char *key : mapped.keys) {
             result.remove(key);
         }
-        if (!is_default(counterpart, config)) {
-            result.set(counterpart.keys[0], counterpart.in_force(config));
+        if (!is_default(mapped, config)) {
+            result.set(mapped.keys[0], mapped.in_force(config));
         }
     }
     if (is_paused(document) != in_maintenance) {
@@ -206,25 +209,24 @@ Json with_values_in_force(const Json &document, const Config &config, bool in_ma
     return result;
 }
 
-Json with_masks(const Json &document, Viewer viewer) { return masked_value(document.raw(), false, viewer); }
+Json with_masks(const Json &document, Viewer viewer) { return masked_value(document, false, viewer); }
 
-Json without_masks(const Json &document, const Json &kept) { return unmasked_value(document.raw(), kept.raw()); }
+Json without_masks(const Json &document, const Json &stored) { return unmasked_value(document, stored); }
 
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance) {
     DynamicChanges changes;
-    for (const Counterpart &counterpart : kCounterparts) {
-        const json_t *value = member_of(document, counterpart);
-        const auto number = number_in(value, counterpart.parse);
-        if (value != nullptr && !number) {
-            return Error{.message = std::string(counterpart.keys[0]) + " has an invalid value", .sqlstate = {}};
+    for (const MappedKey &mapped : kMappedKeys) {
+        const Json value = member_of(document, mapped);
+        const auto number = number_in(value, mapped.parse);
+        if (!value.is_missing() && !number) {
+            return make_error("{} has an invalid value", mapped.keys[0]);
         }
-        if (number ? counterpart.to_parameter(*number) == counterpart.in_force(config)
-                   : is_default(counterpart, config)) {
+        if (number ? mapped.to_parameter(*number) == mapped.in_force(config) : is_default(mapped, config)) {
             continue;
         }
         const auto text =
-            number ? std::optional(std::to_string(counterpart.to_parameter(*number)) + counterpart.unit) : std::nullopt;
-        const auto line = configuration_line(counterpart.parameter, text);
+            number ? std::optional(std::to_string(mapped.to_parameter(*number)) + mapped.unit) : std::nullopt;
+        const auto line = configuration_line(mapped.parameter, text);
         if (!line) {
             return line.error();
         }
@@ -234,6 +236,102 @@ Result<DynamicChanges> changes_for(const Json &document, const Config &config, b
         changes.maintenance = !in_maintenance;
     }
     return changes;
+}
+
+// ---- The routes of /config ----
+
+namespace {
+
+Json document_in_force(const ApiServer &api, const Json &document) {
+    return with_values_in_force(document, api.config(), api.shared().in_maintenance());
+}
+
+// A requested change: a patch of the document, or a replacement.
+struct Change {
+    Json json;
+    bool is_patch;
+    Viewer viewer; // decides which values the response masks
+};
+
+Result<Json> document_with(const ApiServer &api, const Change &change) {
+    const auto stored = load_dynamic_config(api.config());
+    if (!change.is_patch) {
+        return without_masks(patched(Json::object(), change.json), stored ? *stored : Json::object());
+    }
+    return stored ? without_masks(patched(document_in_force(api, *stored), change.json), *stored) : stored;
+}
+
+// Stores the document. Runs last, so a refused change is never stored. Rereads the file, which may have changed.
+HttpResponse store_document(const ApiServer &api, const Change &change) {
+    const auto document = document_with(api, change);
+    const Status saved = document ? save_dynamic_config(api.config(), *document) : Status(document.error());
+    if (!saved) {
+        log_at(LogLevel::error, "{}", saved.error().message);
+        return text_response(503, saved.error().message);
+    }
+    return json_response(with_masks(document_in_force(api, *document), change.viewer));
+}
+
+Reply set_maintenance(ApiServer &api, ApiCall &call, const Change &change, std::optional<bool> on) {
+    if (!on) {
+        return store_document(api, change);
+    }
+    return api.requests().send(call, request_for(*on ? RequestKind::begin_maintenance : RequestKind::end_maintenance),
+                               [&api, change](ApiCall &, const AnswerBody &answer) {
+                                   return answer.not_stored ? text_response(503, message_of(answer))
+                                                            : store_document(api, change);
+                               });
+}
+
+// Changes the parameters first, because the supervisor may refuse them. It answers when they are in force.
+Reply apply_change(ApiServer &api, ApiCall &call, bool is_patch) {
+    const auto body = read_object(call.request, BodyNeed::required);
+    if (!body) {
+        return body.error();
+    }
+    const Change change{.json = *body, .is_patch = is_patch, .viewer = api.viewer_of(call)};
+    const auto document = document_with(api, change);
+    if (!document) {
+        return text_response(503, document.error().message);
+    }
+    const auto needed = changes_for(*document, api.config(), api.shared().in_maintenance());
+    if (!needed) {
+        return text_response(400, needed.error().message);
+    }
+    if (needed->lines.empty()) {
+        return set_maintenance(api, call, change, needed->maintenance);
+    }
+    const auto sealed = seal_text(needed->lines);
+    if (!sealed) {
+        return text_response(503, sealed.error().message);
+    }
+    return api.requests().send(
+        call, request_for(RequestKind::configure),
+        [&api, change, maintenance = needed->maintenance](ApiCall &waiting, const AnswerBody &) -> Reply {
+            return set_maintenance(api, waiting, change, maintenance);
+        },
+        sealed->get());
+}
+
+Reply get_patroni_config(ApiServer &api, ApiCall &call) {
+    const auto document = load_dynamic_config(api.config());
+    return document ? json_response(with_masks(document_in_force(api, *document), api.viewer_of(call)))
+                    : text_response(502, document.error().message);
+}
+
+Reply patch_patroni_config(ApiServer &api, ApiCall &call) { return apply_change(api, call, true); }
+
+Reply put_patroni_config(ApiServer &api, ApiCall &call) { return apply_change(api, call, false); }
+
+} // namespace
+
+RouteTable patroni_config_routes() {
+    using enum HttpMethod;
+    return {
+        {get, "/config", Access::viewer, get_patroni_config},
+        {patch, "/config", Access::admin, patch_patroni_config},
+        {put, "/config", Access::admin, put_patroni_config},
+    };
 }
 
 } // namespace pgbalancer

@@ -1,0 +1,167 @@
+#include "bctl/output.h"
+
+#include "common/text_table.h"
+
+#include <algorithm>
+#include <cmath>
+#include <fmt/format.h>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer::bctl {
+
+namespace {
+
+constexpr const char *kGreen = "\x1b[32m";
+constexpr const char *kYellow = "\x1b[33m";
+constexpr const char *kRed = "\x1b[31m";
+constexpr const char *kFaint = "\x1b[2m";
+constexpr const char *kPlain = "\x1b[0m";
+
+// Formats an integer in full, and a real with up to 15 significant digits. Only a very large or very small real gets an
+// exponent.
+std::string number_text(const Json &value) {
+    return value.integer() ? std::to_string(*value.integer()) : fmt::format("{:.15g}", *value.number());
+}
+
+std::string for_person(const Json &value, Kind kind) {
+    const double number = *value.number();
+    switch (kind) {
+    case Kind::bytes: return bytes_text(number);
+    case Kind::seconds: return seconds_text(number);
+    case Kind::milliseconds: return fmt::format("{:.{}f} ms", number, number < 10 ? 2 : 0);
+    case Kind::percent: return fmt::format("{:.1f} %", number);
+    default: return value.integer() ? number_text(value) : fmt::format("{:.{}f}", number, number < 10 ? 2 : 1);
+    }
+}
+
+std::string coloured_state(const std::string &state) {
+    constexpr std::string_view kGoodStates[] = {"up", "ok", "succeeded", "LEADER", "active"};
+    constexpr std::string_view kBadStates[] = {"down", "quarantined", "failed"};
+    const char *colour = std::ranges::count(kGoodStates, state) > 0  ? kGreen
+                         : std::ranges::count(kBadStates, state) > 0 ? kRed
+                                                                     : kYellow;
+    return colour + state + kPlain;
+}
+
+CommandResult<TableRow> read_cells(const Json &object, std::span<const Field> fields, OutputStyle style) {
+    if (!object.is_object()) {
+        return unexpected_response("an object is missing");
+    }
+    TableRow cells;
+    for (const Field &field : fields) {
+        const auto text = value_text(object.at(field.path), field.kind, style.audience);
+        if (!text) {
+            return unexpected_response(fmt::format("\"{}\" has the wrong type", field.path));
+        }
+        cells.push_back(style.colour && field.kind == Kind::state && *text != "-" ? coloured_state(*text) : *text);
+    }
+    return cells;
+}
+
+} // namespace
+
+std::string bytes_text(double bytes) {
+    constexpr const char *units[] = {"B", "kB", "MB", "GB", "TB", "PB"};
+    size_t unit = 0;
+    while (std::fabs(bytes) >= 1024 && unit + 1 < std::size(units)) {
+        bytes /= 1024;
+        unit++;
+    }
+    return fmt::format("{:.{}f} {}", bytes, unit > 0 && bytes < 10 ? 1 : 0, units[unit]);
+}
+
+std::string seconds_text(double seconds) {
+    if (!(seconds >= 60 && seconds < 1e15)) { // this form of the test also catches NaN
+        return fmt::format("{:.{}f} s", seconds, seconds < 10 && seconds != std::floor(seconds) ? 1 : 0);
+    }
+    constexpr struct {
+        const char *name;
+        int64_t seconds;
+    } units[] = {{"d", 86400}, {"h", 3600}, {"min", 60}, {"s", 1}};
+    auto rest = static_cast<int64_t>(seconds);
+    size_t unit = 0;
+    while (rest < units[unit].seconds) {
+        unit++;
+    }
+    std::string text = fmt::format("{} {}", rest / units[unit].seconds, units[unit].name);
+    rest %= units[unit].seconds;
+    if (unit + 1 < std::size(units) && rest >= units[unit + 1].seconds) {
+        text += fmt::format(" {} {}", rest / units[unit + 1].seconds, units[unit + 1].name);
+    }
+    return text;
+}
+
+std::optional<std::string> value_text(const Json &value, Kind kind, Audience audience) {
+    const bool has_nothing = kind == Kind::any && audience == Audience::person && value.is_array() && value.size() == 0;
+    if (value.is_null() || value.string() == "" || has_nothing) {
+        return "-";
+    }
+    if (kind == Kind::any) {
+        return terminal_safe(value.string() ? std::string(*value.string()) : value.dump(JsonStyle::spaced));
+    }
+    if (kind == Kind::text || kind == Kind::state) {
+        const auto text = value.string();
+        return text ? std::optional(terminal_safe(*text)) : std::nullopt;
+    }
+    if (kind == Kind::yes_no) {
+        const auto boolean = value.boolean();
+        const bool person = audience == Audience::person;
+        return boolean ? std::optional<std::string>(*boolean ? (person ? "yes" : "true") : (person ? "no" : "false"))
+                       : std::nullopt;
+    }
+    if (!value.number()) {
+        return std::nullopt;
+    }
+    return audience == Audience::person ? for_person(value, kind) : number_text(value);
+}
+
+CommandResult<std::string> rows_text(const Json &rows, std::span<const Field> fields, OutputStyle style) {
+    if (!rows.is_array()) {
+        return unexpected_response("a list is missing");
+    }
+    std::vector<TableRow> table(1); // begins with the heading
+    std::vector<bool> right_aligned;
+    for (const Field &field : fields) {
+        table.front().emplace_back(field.title);
+        right_aligned.push_back(field.kind >= Kind::number && field.kind <= Kind::percent);
+    }
+    std::string tabbed;
+    for (const Json &row : rows.elements()) {
+        auto cells = read_cells(row, fields, style);
+        if (!cells) {
+            return cells.error();
+        }
+        tabbed += fmt::format("{}\n", fmt::join(*cells, "\t"));
+        table.push_back(std::move(*cells));
+    }
+    if (style.audience == Audience::program) {
+        return tabbed;
+    }
+    std::string text = text_table(table, right_aligned);
+    return style.colour ? text.insert(text.find('\n') + 1, kPlain).insert(0, kFaint) : text;
+}
+
+CommandResult<std::string> line_text(const Json &row, std::span<const Field> fields, OutputStyle style) {
+    const auto cells = read_cells(row, fields, {.audience = style.audience});
+    if (!cells) {
+        return cells.error();
+    }
+    return fmt::format("{}\n", fmt::join(*cells, style.audience == Audience::program ? "\t" : "  "));
+}
+
+CommandResult<std::string> record_text(const Json &record, std::span<const Field> fields, OutputStyle style) {
+    const auto cells = read_cells(record, fields, style);
+    if (!cells) {
+        return cells.error();
+    }
+    std::vector<TableRow> table;
+    std::string tabbed;
+    for (size_t i = 0; i < fields.size(); i++) {
+        table.push_back({fields[i].title, (*cells)[i]});
+        tabbed += fmt::format("{}\t{}\n", fields[i].path, (*cells)[i]);
+    }
+    return style.audience == Audience::program ? tabbed : text_table(table);
+}
+
+} // namespace pgbalancer::bctl

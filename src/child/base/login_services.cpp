@@ -1,0 +1,420 @@
+#include "child/base/login_services.h"
+
+#include "child/base/worker_state.h"
+#include "child/login/password_lookup.h"
+#include "common/descriptors.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <chrono>
+#include <fmt/core.h>
+#include <iterator>
+#include <string_view>
+#include <sys/socket.h>
+#include <unordered_map>
+#include <utility>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// These settings override the defaults of the role, the database and the server. The query must qualify its names with
+// schemas, and the client's user name is compared byte by byte.
+constexpr const char *kFixedSettings = "-c search_path=pg_catalog,pg_temp -c client_encoding=SQL_ASCII "
+                                       "-c statement_timeout=3s -c default_transaction_isolation=read\\ committed";
+constexpr std::chrono::milliseconds kNodeTimeout = 2s;
+constexpr std::chrono::milliseconds kPauseBetweenRounds = 200ms;
+constexpr std::chrono::milliseconds kIdleTime = 10s;
+constexpr int64_t kAvoidMs = 10'000;
+constexpr int64_t kRefusalMs = 1000;
+constexpr std::chrono::milliseconds kMembersPeriod = 50ms;
+constexpr size_t kMaxPacketBytes = 8192;
+constexpr std::chrono::milliseconds kPause = 20ms;
+
+// The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
+std::chrono::milliseconds check_timeout(const Config &config) {
+    constexpr std::chrono::milliseconds kMax{60'000};
+    const auto own = config.authentication_timeout;
+    return own.count() == 0 ? kMax : std::min(kMax, own * 8 / 10);
+}
+
+// Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
+std::string kind_of(const ExternalRule &rule) {
+    if (const auto *pam = std::get_if<PamRule>(&rule)) {
+        return fmt::format("PAM service \"{}\"", pam->service);
+    }
+    const auto &ldap = std::get<LdapRule>(rule);
+    return fmt::format("LDAP server \"{}\", port {}", ldap.servers.empty() ? ldap.base_dn : ldap.servers, ldap.port);
+}
+
+} // namespace
+
+// -- auth_query.
+
+AuthQuery::AuthQuery(Worker &worker)
+    : worker_(worker), loop_(worker.loop()), parameters_(parameters_of(worker.config())),
+      connection_(
+          loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
+          kFixedSettings) {}
+
+AuthQuery::Parameters AuthQuery::parameters_of(const Config &config) {
+    return {config.auth_user, config.auth_password, config.auth_database, config.auth_query};
+}
+
+void AuthQuery::apply_configuration() {
+    Parameters now = parameters_of(worker_.config());
+    if (now == parameters_) {
+        return;
+    }
+    const bool same_scope =
+        now.user.empty() == parameters_.user.empty() && now.database.empty() == parameters_.database.empty();
+    parameters_ = std::move(now);
+    refused_until_ms_ = 0;
+    limit_.disarm();
+    connection_.close();
+    not_sent_.clear();
+    if (same_scope) {
+        secrets_.reset_rate_limits();
+    } else {
+        secrets_.clear();
+        answer_matching([](const Request &) { return true; },
+                        {.secret = {}, .why_not = "the auth_query settings changed during the login"});
+    }
+    schedule();
+}
+
+const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::string &user, uint32_t session,
+                                      uint64_t identity) {
+    const int64_t now_ms = worker_.now_ms();
+    if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, now_ms)) {
+        return known;
+    }
+    if (now_ms < refused_until_ms_ &&
+        refusing_database_ == (parameters_.database.empty() ? database : parameters_.database)) {
+        return &refusal_;
+    }
+    const auto [place, is_new] = not_sent_.try_emplace(key(database, user));
+    if (is_new) {
+        place->second = requests_.insert(requests_.end(), Request{database, user, now_ms, {}});
+        if (!next_.pending()) {
+            schedule();
+        }
+    }
+    place->second->sessions.emplace_back(session, identity);
+    return nullptr;
+}
+
+// -- Choosing a node.
+
+void AuthQuery::resume() {
+    if (connection_.is_busy()) {
+        return;
+    }
+    if (requests_.empty()) {
+        limit_.arm<&AuthQuery::on_timeout>(loop_, kIdleTime, this);
+        return;
+    }
+    std::vector<LookupNode> nodes;
+    NodeSnapshot node;
+    for (int i = 0; i < worker_.shared().node_count(); i++) {
+        if (worker_.shared().read_node(i, node) && node.is_used()) {
+            nodes.push_back({.index = i,
+                             .primary = node.role == NodeRole::primary,
+                             .tried = std::ranges::find(tried_, i) != tried_.end(),
+                             .unreliable = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
+        }
+    }
+    const int chosen = choose_lookup_node(nodes);
+    if (chosen < 0) {
+        end_round(!nodes.empty());
+        return;
+    }
+    open(chosen, std::ranges::count(nodes, false, &LookupNode::tried) > 1);
+}
+
+void AuthQuery::open(int node, bool others) {
+    NodeSnapshot snapshot;
+    (void)worker_.shared().read_node(node, snapshot);
+    const BackendConfig &backend = worker_.config().backends[static_cast<size_t>(node)];
+    NodeTarget target{.host = std::string(snapshot.hostname.view()),
+                      .port = snapshot.port,
+                      .user = parameters_.user,
+                      .password = parameters_.password,
+                      .database = query_database(requests_.front()),
+                      .tls = server_tls_of(backend),
+                      .password_socket = login_for(LoginPurpose::passwords, worker_.config(), backend).password_socket,
+                      .password_timeout = {kNodeTimeout / 2}};
+    if (!snapshot.address.view().empty()) { // otherwise the host is already an address
+        target.lookup = NodeTarget::Lookup::done;
+        target.addresses = snapshot.address.view();
+    }
+    const int64_t left_ms = requests_.front().since_ms + lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
+    const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
+    const bool kept = connection_.is_idle() && target == target_;
+    limit_.arm<&AuthQuery::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
+    if (kept) {
+        send();
+        return;
+    }
+    connection_.close();
+    node_ = node;
+    target_ = std::move(target);
+    has_answered_ = false;
+    connection_.open(target_, NodeConnection::kNoDeadline, [this] { send(); });
+}
+
+void AuthQuery::stop_sharing(Requests::iterator request) {
+    const auto found = not_sent_.find(key(request->database, request->user));
+    if (found != not_sent_.end() && found->second == request) {
+        not_sent_.erase(found);
+    }
+}
+
+void AuthQuery::send() {
+    stop_sharing(requests_.begin()); // a later login may follow a password change that this answer misses
+    connection_.query(parameters_.query, NodeConnection::kNoDeadline,
+                      [this](const PGresult &result) { on_connection_answer(result); }, {&requests_.front().user, 1});
+}
+
+// -- Answers and failures.
+
+void AuthQuery::on_connection_answer(const PGresult &answer) {
+    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
+    if (sqlstate != nullptr && is_transient_error(sqlstate)) {
+        attempt_failed(tidy_message(PQresultErrorMessage(&answer)), sqlstate);
+        return;
+    }
+    has_answered_ = true;
+    tried_.clear();
+    may_be_transient_ = false;
+    Requests answered;
+    answered.splice(answered.end(), requests_, requests_.begin());
+    const Request &request = answered.front();
+    const FetchedSecret fetched = secrets_.take(scope(request.database), request.user,
+                                                read_auth_query_answer(answer, request.user), worker_.now_ms());
+    notify(answered, fetched);
+    resume();
+}
+
+void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
+    limit_.disarm();
+    // The end of an idle or previously working connection is not an error. A new connection shows the cause.
+    const bool is_harmless = failure.during == NodeConnection::Stage::idle || has_answered_;
+    if (is_harmless) {
+        schedule();
+        return;
+    }
+    attempt_failed(tidy_message(failure.message),
+                   failure.needs_password ? std::string_view("28P01") : find_sqlstate(failure.message));
+}
+
+void AuthQuery::on_timeout() {
+    const bool was_busy = connection_.is_busy();
+    connection_.close();
+    if (was_busy) {
+        attempt_failed("the server did not respond in time", {});
+    }
+}
+
+void AuthQuery::attempt_failed(const std::string &why, std::string_view sqlstate) {
+    limit_.disarm();
+    why_ = fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
+    may_be_transient_ = may_be_transient_ || is_transient_error(sqlstate);
+    tried_.push_back(node_);
+    if (sqlstate.empty()) {
+        avoided_until_ms_[node_] = worker_.now_ms() + kAvoidMs;
+        worker_.report_suspect(node_);
+    }
+    schedule();
+}
+
+// Called when no node has answered. Tries again if the failures may be temporary, and otherwise refuses the logins.
+void AuthQuery::end_round(bool any_node) {
+    const int64_t now_ms = worker_.now_ms();
+    const bool again = std::exchange(may_be_transient_, false) || !any_node;
+    tried_.clear();
+    const FetchedSecret refusal{.secret = {},
+                                .why_not = fmt::format("could not run auth_query: {}", why_),
+                                .may_log_in = true,
+                                .no_server = !any_node};
+    if (again) {
+        const int64_t before_ms = now_ms - lookup_timeout_ms(worker_.config(), any_node);
+        answer_matching([before_ms](const Request &request) { return request.since_ms <= before_ms; }, refusal);
+        next_.arm<&AuthQuery::resume>(loop_, kPauseBetweenRounds, this);
+        return;
+    }
+    refusal_ = refusal;
+    refusing_database_ = query_database(requests_.front());
+    refused_until_ms_ = now_ms + kRefusalMs;
+    answer_matching([this](const Request &request) { return query_database(request) == refusing_database_; }, refusal);
+    schedule();
+}
+
+void AuthQuery::answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer) {
+    Requests answered;
+    for (auto next = requests_.begin(); next != requests_.end();) {
+        const auto request = next++;
+        if (matches(*request)) {
+            stop_sharing(request);
+            answered.splice(answered.end(), requests_, request);
+        }
+    }
+    notify(answered, answer);
+}
+
+// Gives the answer to the waiting sessions. A session may call fetch() again from its callback.
+void AuthQuery::notify(const Requests &answered, const FetchedSecret &answer) {
+    for (const Request &request : answered) {
+        for (const auto &[session, identity] : request.sessions) {
+            worker_.on_secret_fetched(session, identity, answer);
+        }
+    }
+}
+
+// -- Lookups for pool_hba.
+
+ClientLookups::ClientLookups(Worker &worker) : worker_(worker), names_(worker.loop(), *this) {}
+
+const std::string *ClientLookups::host_name(const PeerAddress &address, uint32_t session, uint64_t identity) {
+    const std::string *known = names_.find(address);
+    if (known == nullptr) {
+        waiting_.push_back({session, identity, address, worker_.now_ms()});
+    }
+    return known;
+}
+
+void ClientLookups::await_members(uint32_t session, uint64_t identity) {
+    waiting_.push_back({session, identity, std::nullopt, worker_.now_ms()});
+    if (!period_.pending()) {
+        period_.arm<&ClientLookups::on_period>(worker_.loop(), kMembersPeriod, this);
+    }
+}
+
+void ClientLookups::on_host_name(const PeerAddress &address, const std::string &name) {
+    const std::string copy = name; // a notified session may start another lookup, which invalidates `name`
+    notify([&](const WaitingLogin &login) { return login.address == address; }, &copy);
+}
+
+void ClientLookups::on_period() {
+    const bool known = worker_.members() != nullptr;
+    const int64_t before_ms = worker_.now_ms() - lookup_timeout_ms(worker_.config(), true);
+    notify([&](const WaitingLogin &login) { return !login.address && (known || login.since_ms <= before_ms); },
+           nullptr);
+    if (!period_.pending() &&
+        std::ranges::any_of(waiting_, [](const WaitingLogin &login) { return !login.address.has_value(); })) {
+        period_.arm<&ClientLookups::on_period>(worker_.loop(), kMembersPeriod, this);
+    }
+}
+
+// Notifies the logins that `matches` selects. They are removed first, because a session may start a new wait at once.
+template <class Matches> void ClientLookups::notify(Matches matches, const std::string *host_name) {
+    const auto first_matching =
+        std::stable_partition(waiting_.begin(), waiting_.end(), [&](const WaitingLogin &l) { return !matches(l); });
+    const std::vector<WaitingLogin> logins(std::make_move_iterator(first_matching),
+                                           std::make_move_iterator(waiting_.end()));
+    waiting_.erase(first_matching, waiting_.end());
+    for (const WaitingLogin &login : logins) {
+        worker_.on_lookup_done(login.session, login.identity, host_name);
+    }
+}
+
+// -- LDAP and PAM.
+
+ExternalChecks::Check::Check(ExternalChecks &owner, const PasswordCheckRequest &request, uint32_t session,
+                             uint64_t identity)
+    : owner_(owner), kind_(kind_of(request.rule)), session_(session), identity_(identity),
+      request_(encode_check_request(request)) {
+    // The worker waits a little longer than the checking process, because that process's error names the server.
+    limit_.arm<&Check::on_timeout>(owner.worker_.loop(), request.timeout * 9 / 8, this);
+}
+
+// Writes the request into a new socket pair, whose other end only the authenticator gets.
+bool ExternalChecks::Check::begin() {
+    int ends[2];
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) != 0) {
+        return false;
+    }
+    UniqueFd ours(ends[0]);
+    const UniqueFd theirs(ends[1]);
+    const std::string_view request = request_.view();
+    if (send(ours.get(), request.data(), request.size(), MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ||
+        !pass_descriptor(owner_.authenticator_.get(), theirs.get())) {
+        return false;
+    }
+    request_ = {};
+    socket_ = std::move(ours);
+    event_.arm<&Check::on_answer>(owner_.worker_.loop(), socket_.get(), EV_READ, this);
+    return true;
+}
+
+void ExternalChecks::Check::on_answer(short) {
+    std::array<char, kMaxPacketBytes> packet;
+    const ssize_t size = recv(socket_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
+    if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
+        return;
+    }
+    constexpr const char *kExited = "the process that checks LDAP and PAM passwords exited without an answer";
+    owner_.end(*this, size > 0 ? decode_check_result({packet.data(), static_cast<size_t>(size)})
+                               : PasswordCheckResult{.accepted = false, .why_not = kExited});
+}
+
+void ExternalChecks::Check::on_timeout() {
+    owner_.end(*this,
+               {.accepted = false,
+                .why_not = is_running() ? fmt::format("timed out waiting for {}", kind_)
+                                        : fmt::format("too many logins were waiting for an answer from {}", kind_)});
+}
+
+bool ExternalChecks::enqueue(PasswordCheckRequest request, uint32_t session, uint64_t identity) {
+    request.timeout = check_timeout(worker_.config());
+    Check &check = checks_.emplace_back(*this, std::move(request), session, identity);
+    const auto count = std::ranges::count(checks_, check.kind(), &Check::kind);
+    if (static_cast<size_t>(count) > kMaxRunning + kMaxWaiting) {
+        checks_.pop_back();
+        return false;
+    }
+    begin_next();
+    return true;
+}
+
+void ExternalChecks::forget(uint32_t session, uint64_t identity) {
+    if (std::erase_if(checks_, [&](const Check &check) { return check.is_for(session, identity); }) > 0) {
+        begin_next();
+    }
+}
+
+void ExternalChecks::end(const Check &check, const PasswordCheckResult &answer) {
+    const auto found = std::ranges::find(checks_, &check, [](const Check &one) { return &one; });
+    ended_.clear();
+    ended_.splice(ended_.end(), checks_, found);
+    found->event_.disarm();
+    found->limit_.disarm();
+    found->socket_.reset();
+    begin_next();
+    worker_.on_password_checked(check.session_, check.identity_, answer);
+}
+
+void ExternalChecks::begin_next() {
+    std::unordered_map<std::string_view, size_t> is_running;
+    for (const Check &check : checks_) {
+        is_running[check.kind()] += check.is_running() ? 1 : 0;
+    }
+    for (Check &check : checks_) {
+        size_t &same = is_running[check.kind()];
+        if (check.is_running() || same >= kMaxRunning) {
+            continue;
+        }
+        if (!check.begin()) { // the authenticator may be busy, so try again shortly
+            again_.arm<&ExternalChecks::begin_next>(worker_.loop(), kPause, this);
+            return;
+        }
+        same++;
+    }
+}
+
+} // namespace pgbalancer

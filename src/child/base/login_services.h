@@ -1,0 +1,196 @@
+// login_services.h: the services that a client's login may have to wait for: auth_query, the lookups that pool_hba
+// rules need, and LDAP or PAM. A worker has one object of each class. A waiting session is known by its index and
+// identity, and gets the result through a virtual function of Worker. Nothing blocks.
+#pragma once
+
+#include "authenticator/password_check.h"
+#include "child/login/password_lookup.h"
+#include "common/dns.h"
+#include "common/event_loop.h"
+#include "common/unique_fd.h"
+#include "config/config.h"
+#include "pgclient/node_connection.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <list>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+class Worker;
+
+// Asks the servers for the passwords of users without an entry in pool_passwd.
+//
+// It has at most one connection, which belongs to auth_user. Nothing from a client reaches it except the user name, and
+// the database name if auth_database is empty. Queries run one at a time, and logins of the same user share a query
+// that is not sent yet. Any node that is up can answer; the primary is tried first.
+class AuthQuery {
+  public:
+    explicit AuthQuery(Worker &worker);
+
+    bool is_on() const { return !parameters_.user.empty(); }
+    // Returns the answer, valid until the next call, or null. After null, a later callback calls
+    // Worker::on_secret_fetched().
+    const FetchedSecret *fetch(const std::string &database, const std::string &user, uint32_t session,
+                               uint64_t identity);
+    // Called after a reload, which may have changed the auth_* parameters.
+    void apply_configuration();
+
+    // Returns the remembered secret of a user that has logged in before, or null.
+    const Secret *find(std::string_view database, std::string_view user) const {
+        return secrets_.find(scope(database), user);
+    }
+    void learn(std::string_view database, std::string_view user, Secret secret) {
+        secrets_.learn(scope(database), user, std::move(secret));
+    }
+
+  private:
+    struct Request {
+        std::string database; // the database that the client asked for
+        std::string user;
+        int64_t since_ms;
+        std::vector<std::pair<uint32_t, uint64_t>> sessions;
+    };
+    using Requests = std::list<Request>;
+    // The values of auth_user, auth_password, auth_database and auth_query.
+    struct Parameters {
+        std::string user;
+        std::string password;
+        std::string database;
+        std::string query;
+        bool operator==(const Parameters &) const = default;
+    };
+
+    static Parameters parameters_of(const Config &config);
+    // Returns the database for which an answer is valid, or an empty string if it is valid for all databases.
+    std::string_view scope(std::string_view database) const { return parameters_.database.empty() ? database : ""; }
+    const std::string &query_database(const Request &request) const {
+        return parameters_.database.empty() ? request.database : parameters_.database;
+    }
+    void schedule() { next_.arm<&AuthQuery::resume>(loop_, std::chrono::microseconds{0}, this); }
+    void resume();
+    void open(int node, bool others);
+    std::string key(std::string_view database, const std::string &user) const {
+        return user + '\0' + std::string(scope(database));
+    }
+    void stop_sharing(Requests::iterator request);
+    void send();
+    void end_round(bool any_node);
+    void on_timeout();
+    void attempt_failed(const std::string &why, std::string_view sqlstate);
+    void answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer);
+    void notify(const Requests &answered, const FetchedSecret &answer);
+
+    void on_connection_answer(const PGresult &answer);
+    void on_connection_failed(const NodeConnection::Failure &failure);
+
+    Worker &worker_;
+    EventLoop &loop_;
+    Parameters parameters_;
+    FetchedSecrets secrets_;
+    Requests requests_;                                            // the first request is the one being run
+    std::unordered_map<std::string, Requests::iterator> not_sent_; // by key()
+    NodeConnection connection_;
+    NodeTarget target_; // where connection_ goes
+    int node_ = -1;
+    bool has_answered_ = false;     // connection_ has answered at least one query
+    std::vector<int> tried_;        // the nodes that have failed in this round
+    std::string why_;               // why the last of those nodes failed
+    bool may_be_transient_ = false; // at least one of those failures may be temporary
+    FetchedSecret refusal_;         // the answer for logins until refused_until_ms_
+    std::string refusing_database_; // the database to which refusal_ applies
+    int64_t refused_until_ms_ = 0;
+    std::unordered_map<int, int64_t> avoided_until_ms_; // by node: until when it is avoided after a failure
+    TimerEvent next_;
+    TimerEvent limit_; // the time limit for the connection's current stage
+};
+
+// Logins that wait for information which a pool_hba rule needs: the client's host name, or the members of roles. The
+// health process reads the role members from the primary, usually before clients connect.
+class ClientLookups final : HostNames::Listener {
+  public:
+    explicit ClientLookups(Worker &worker);
+
+    // Returns the name, valid until the next call, or null. After null, a later callback calls
+    // Worker::on_lookup_done().
+    const std::string *host_name(const PeerAddress &address, uint32_t session, uint64_t identity);
+    // Calls Worker::on_lookup_done() later, when the role members are known or the wait has timed out.
+    void await_members(uint32_t session, uint64_t identity);
+
+  private:
+    struct WaitingLogin {
+        uint32_t session;
+        uint64_t identity;
+        std::optional<PeerAddress> address; // the address being looked up; empty if the login waits for role members
+        int64_t since_ms;
+    };
+
+    void on_host_name(const PeerAddress &address, const std::string &name) override;
+    void on_period();
+    template <class Matches> void notify(Matches matches, const std::string *host_name);
+
+    Worker &worker_;
+    std::vector<WaitingLogin> waiting_;
+    HostNames names_;
+    TimerEvent period_;
+};
+
+// Logins that wait for an external service (LDAP or PAM) to check their password. The authenticator (src/authenticator)
+// runs each check in a separate process. Only a limited number of checks run at once for the same servers, and the rest
+// wait here. So servers that hang delay only the logins that need them.
+class ExternalChecks {
+  public:
+    static constexpr size_t kMaxRunning = 16;  // running checks of one Check::kind()
+    static constexpr size_t kMaxWaiting = 256; // waiting checks of one kind, in addition to the running ones
+
+    ExternalChecks(Worker &worker, int authenticator) : worker_(worker), authenticator_(authenticator) {}
+
+    // Queues a check. A later callback calls Worker::on_password_checked() for the session, before
+    // authentication_timeout. Returns false if too many checks already wait for the same servers.
+    [[nodiscard]] bool enqueue(PasswordCheckRequest request, uint32_t session, uint64_t identity);
+    // Cancels the session's check. A process that is running the check stops.
+    void forget(uint32_t session, uint64_t identity);
+
+  private:
+    class Check {
+      public:
+        Check(ExternalChecks &owner, const PasswordCheckRequest &request, uint32_t session, uint64_t identity);
+        // Passes the check to the authenticator. Returns false if that is not possible now.
+        bool begin();
+        bool is_running() const { return static_cast<bool>(socket_); }
+        // Names the LDAP servers or the PAM service. Checks of one kind share the limits.
+        const std::string &kind() const { return kind_; }
+        bool is_for(uint32_t session, uint64_t identity) const { return session_ == session && identity_ == identity; }
+
+      private:
+        void on_answer(short);
+        void on_timeout();
+
+        ExternalChecks &owner_;
+        std::string kind_;
+        uint32_t session_;
+        uint64_t identity_;
+        SecretText request_; // cleared when the request has been sent
+        UniqueFd socket_;
+        IoEvent event_;
+        TimerEvent limit_;
+        friend class ExternalChecks;
+    };
+    void end(const Check &check, const PasswordCheckResult &answer);
+    void begin_next();
+
+    Worker &worker_;
+    UniqueFd authenticator_;  // each check is passed here as a socket that holds the request
+    std::list<Check> checks_; // in arrival order
+    std::list<Check> ended_;  // keeps the last finished check alive, because it ends inside its own callback
+    TimerEvent again_;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,373 @@
+// pool_pause.cpp: what Pools does when a node cannot be used: holds, changes of the nodes, and silent nodes.
+//
+// During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or failover, a restart of the
+// primary, a missing primary, or that this instance may not use the primary (write_lease.h).
+//
+// A session that needs the node waits in its subpool for at most failover_hold_timeout, and no more is read from its
+// client. Open transactions run to their end, except on the primary: a failover gives them up, and they are frozen or
+// given up while this instance may not use it. After the hold, the queue is served in order, over the existing
+// connections and over new ones, which are opened a few at a time.
+#include "child/base/worker_state.h"
+#include "child/pool/pool.h"
+#include "child/server/server_connection.h"
+#include "child/session/session.h"
+
+#include <algorithm>
+#include <chrono>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// Within this time a postmaster notices that one of its processes has crashed, and starts to refuse new connections.
+constexpr std::chrono::milliseconds kCrashNoticeTime{30};
+
+// How long a silent node is avoided. By then the health process has usually decided whether the node is down.
+constexpr int64_t kAvoidedMs = 10'000;
+
+} // namespace
+
+// -- Holds.
+
+ClientError Pools::unavailable_error(std::string_view limit) const {
+    ClientError error{.sqlstate = "57P03", .message = {}, .detail = {}, .hint = "Try again in a moment."};
+    if (isolated()) {
+        error = worker_.write_lease().lease_over_error();
+    } else if ((hold_ & kHoldPause) != 0) {
+        error.message = "pgbalancer is paused";
+        error.hint = "An administrator can end the pause with \"pgbalancer ctl resume\".";
+    } else if ((hold_ & kHoldSwitchover) != 0) {
+        error.message = "the primary is unavailable during a switchover";
+    } else if ((hold_ & kHoldRestart) != 0) {
+        error.message = "the primary is being restarted";
+    } else if ((hold_ & kHoldFailover) != 0) {
+        error.message = "the primary is unavailable during a failover";
+    } else {
+        error.message = "no primary is available";
+        error.detail =
+            worker_.shared().in_maintenance() ? "Maintenance mode is on, so there is no automatic failover." : "";
+        error.hint = "Check the nodes with \"pgbalancer ctl nodes\".";
+    }
+    error.detail.append(error.detail.empty() || limit.empty() ? "" : " ").append(limit);
+    return error;
+}
+
+bool Pools::stays_unavailable(int node) const {
+    const bool operation = (hold_ & (kHoldsToStop | kHoldFailover)) != 0;
+    return unavailable_since_ms(node) != 0 && ((hold_ & kHoldPause) != 0 || !operation);
+}
+
+int Pools::node_for_logins() const {
+    const Topology &nodes = worker_.topology();
+    for (int node = 0; isolated() && node < nodes.size(); node++) {
+        if (nodes[node].standby) {
+            return node;
+        }
+    }
+    return -1;
+}
+
+void Pools::refresh_hold() {
+    const Topology &nodes = worker_.topology();
+    const bool was_away = unavailable_since_ms_ != 0;
+    const WriteRight right_before = std::exchange(right_, worker_.write_lease().right());
+    const bool gives_up = right_ == WriteRight::lost && right_before != WriteRight::lost;
+    const uint64_t own = right_ == WriteRight::held ? 0 : uint64_t{kHoldIsolated};
+    const uint64_t before = std::exchange(hold_, worker_.shared().hold() | own);
+    const HoldScope old_scope = std::exchange(
+        hold_scope_, (hold_ & kHoldPause) != 0                                                   ? HoldScope::everywhere
+                     : (hold_ & kHoldReasons) != 0 || (primary_ >= 0 && nodes[primary_].leaving) ? HoldScope::primary
+                                                                                                 : HoldScope::nowhere);
+    if (hold_scope_ == HoldScope::nowhere && nodes.has_primary()) {
+        available_since_ms_ = was_away ? worker_.now_ms() : available_since_ms_;
+        unavailable_since_ms_ = 0;
+    } else if (!was_away) {
+        unavailable_since_ms_ = worker_.now_ms();
+    }
+    if (((hold_ & ~before & kHoldFailover) != 0 || gives_up) && primary_ >= 0) {
+        lose(primary_);
+    }
+    if ((hold_ & ~before & kHoldIsolated) != 0 || gives_up) {
+        for_each_connection_to(primary_, [](ServerConnection &server) { server.freeze(); });
+        // The waiters choose a node again: reads go elsewhere, and others keep waiting or are refused by the limits.
+        reroute_waiters([this](const Subpool &subpool) { return subpool.node == primary_ || subpool.node < 0; });
+    } else if ((before & ~hold_ & kHoldIsolated) != 0) {
+        outdate_facts(); // the facts may have come from a standby
+    }
+    if ((hold_ & ~before & kHoldsToStop) != 0) {
+        close_idle_on_primary();
+    }
+    if (old_scope != hold_scope_ || (was_away && unavailable_since_ms_ == 0)) {
+        release();
+    }
+}
+
+// Closes the unused connections to a primary that is about to stop, because each server process slows the shutdown.
+void Pools::close_idle_on_primary() {
+    for_each_connection_to(primary_, [](ServerConnection &server) {
+        if (server.is_free() || server.runs_dispensable_query()) {
+            server.close();
+        }
+    });
+}
+
+void Pools::thaw() {
+    for_each_connection([](ServerConnection &server) { server.thaw(); });
+    flush_output();
+}
+
+// Drops frozen connections with undelivered bytes, which the kernel might deliver after the primary is replaced.
+void Pools::lose_undelivered() {
+    for_each_connection([](ServerConnection &server) {
+        if (server.frozen() && server.has_undelivered()) {
+            server.lose();
+        }
+    });
+}
+
+// Resumes the sessions whose node is no longer held, in queue order.
+void Pools::release() {
+    std::vector<ServerConnection *> free;
+    std::vector<Session *> kept; // sessions that have a server connection and may be waiting for the hold to end
+    for_each_subpool([&](Subpool &subpool) {
+        if (!is_held(subpool.node) && !subpool.waiters.empty()) {
+            free.insert(free.end(), subpool.idle.begin(), subpool.idle.end());
+            subpool.idle.clear();
+        }
+    });
+    for (const auto &server : slots_) {
+        if (server != nullptr && server->session() != nullptr && !is_held(server->node())) {
+            kept.push_back(server->session());
+        }
+    }
+    for (Session *waiter : kept) {
+        waiter->resume(Wait::hold);
+    }
+    for (ServerConnection *server : free) {
+        give_back(*server);
+    }
+    for_each_subpool([this](Subpool &subpool) { open_for(subpool); });
+    flush_output();
+}
+
+// Whether no work is running on any held node. Idle pinned sessions do not count.
+bool Pools::held_nodes_are_idle() const {
+    return std::ranges::none_of(
+        slots_, [this](const auto &server) { return server != nullptr && is_held(server->node()) && server->busy(); });
+}
+
+void Pools::enforce_hold() {
+    if (!newly_held_.empty()) {
+        enforce_hold_limits();
+    }
+    if (std::exchange(unpinning_due_, false) && waiting_ > 0) {
+        for_each_subpool([this](Subpool &subpool) {
+            if (!subpool.waiters.empty()) {
+                release_sequence_pins(subpool);
+            }
+        });
+    }
+    const uint64_t ordered = hold_ & ~uint64_t{kHoldIsolated};
+    if (confirmed_hold_ != ordered && held_nodes_are_idle()) {
+        confirmed_hold_ = ordered;
+        worker_.shared().worker(worker_.index()).held.store(ordered, std::memory_order_release);
+    }
+}
+
+void Pools::enforce_hold_limits() {
+    const Config &config = worker_.config();
+    SharedState &shared = worker_.shared();
+    while (!newly_held_.empty()) { // a refused session may begin to wait again with its next statement
+        for (Session *waiter : std::exchange(newly_held_, {})) {
+            if (!waiter->waiting() || unavailable_since_ms_ == 0) {
+                continue;
+            }
+            if (cut_off() && waiter->wanted_node() == primary_) {
+                waiter->give_up_waiting(unavailable_error());
+                continue;
+            }
+            bump(worker_.counters().held_bytes, waiter->buffer.size());
+            uint64_t clients = 0;
+            uint64_t bytes = 0;
+            for (int i = 0; i < shared.worker_count(); i++) {
+                clients += shared.worker(i).counters.waiting.load(std::memory_order_relaxed);
+                bytes += shared.worker(i).counters.held_bytes.load(std::memory_order_relaxed);
+            }
+            const bool many = config.failover_hold_max_clients > 0 &&
+                              clients > static_cast<uint64_t>(config.failover_hold_max_clients);
+            const bool much = config.failover_hold_max_size > 0 && bytes > config.failover_hold_max_size;
+            if (many || much) {
+                drop(worker_.counters().held_bytes, waiter->buffer.size());
+                waiter->give_up_waiting(
+                    unavailable_error(many ? "Too many clients are already waiting (failover_hold_max_clients)."
+                                           : "The waiting clients have sent too much data (failover_hold_max_size)."));
+            }
+        }
+    }
+}
+
+// Recounts the bytes that held sessions have buffered. The counter is not lowered when a session leaves a queue.
+void Pools::count_held() {
+    uint64_t bytes = 0;
+    if (unavailable_since_ms_ != 0) {
+        for_each_subpool([&](const Subpool &subpool) {
+            for (const Session *waiter : subpool.waiters) {
+                bytes += unavailable_since_ms(subpool.node) != 0 ? waiter->buffer.size() : 0;
+            }
+        });
+    }
+    worker_.counters().held_bytes.store(bytes, std::memory_order_relaxed);
+}
+
+// -- Nodes that are added, are lost or change their role.
+
+void Pools::on_nodes_changed() {
+    const Topology &nodes = worker_.topology();
+    const int before = std::exchange(primary_, nodes.primary());
+    const int former = before == primary_ ? -1 : before;
+    for (int node = 0; node < nodes.size(); node++) {
+        if (nodes[node].out || node == former) {
+            lose(node);
+        }
+    }
+    for (const auto &server : slots_) {
+        if (server != nullptr && (!serves(server->node()) || has_moved(*server))) {
+            server->mark_stale();
+            if (server->is_free() || (nodes[server->node()].leaving && server->runs_dispensable_query())) {
+                server->close();
+            }
+        }
+    }
+    // Sessions that wait for the former primary, or for a node that is out of use, must choose a node again.
+    const auto has_ended = [&](const Subpool &subpool) {
+        return subpool.node != primary_ && (subpool.node == former || !serves(subpool.node));
+    };
+    for_each_subpool([&](Subpool &subpool) {
+        subpool.retry_ms = subpool.failing_since_ms = 0;
+        if (!has_ended(subpool)) {
+            open_for(subpool);
+        }
+    });
+    reroute_waiters(has_ended);
+    abort_reads_on_unused_nodes();
+}
+
+// Closes connections whose read runs on a node that no longer serves reads, and may never answer. The read is repeated.
+void Pools::abort_reads_on_unused_nodes() {
+    for_each_connection([this](ServerConnection &server) {
+        if (!serves(server.node()) && !worker_.topology()[server.node()].leaving && server.read_guard() != nullptr &&
+            server.read_guard()->may_run_again()) {
+            server.close();
+        }
+    });
+    flush_output();
+}
+
+// Whether the node's host name now resolves to another server than the one this connection goes to.
+bool Pools::has_moved(const ServerConnection &server) const {
+    NodeSnapshot node;
+    return worker_.shared().read_node(server.node(), node) && server.host() != node.where();
+}
+
+// Whether the node is the primary, or a standby that may serve reads. The last known primary counts as the primary
+// until there is a new one.
+bool Pools::serves(int node) const {
+    // Subpools also exist for nodes that may be added later, so check the index.
+    return node >= 0 && node < worker_.topology().size() && !worker_.topology()[node].leaving &&
+           (node == primary_ || worker_.topology()[node].standby);
+}
+
+// Closes all connections to the node, including those in use. Their sessions handle that as a lost connection.
+void Pools::lose(int node) {
+    closing_.forget_node(node);
+    for_each_connection_to(node, [](ServerConnection &server) {
+        if (server.is_opening()) {
+            server.give_up_login("connection attempt canceled because the node is no longer in use");
+        } else {
+            server.give_up();
+        }
+    });
+    flush_output();
+}
+
+void Pools::suspect_primary_connections() {
+    for_each_connection_to(primary_, [](ServerConnection &server) {
+        server.mark_stale(); // a connection in use may die a moment later, when the next session has it
+        if (server.is_free()) {
+            server.close();
+        }
+    });
+    for_each_subpool([this](Subpool &subpool) {
+        if (subpool.node == primary_) {
+            subpool.retry_ms = worker_.now_ms() + kRetryConnectMs;
+        }
+    });
+    reconnect_timer_.arm<&Pools::resume_connecting>(worker_.loop(), kCrashNoticeTime, this);
+}
+
+void Pools::resume_connecting() {
+    for_each_subpool([this](Subpool &subpool) {
+        if (subpool.node == primary_) {
+            subpool.retry_ms = 0;
+            open_for(subpool);
+        }
+    });
+}
+
+bool Pools::is_unreachable(Pool &pool, int node) const {
+    const Subpool &subpool = pool.subpool(node);
+    return subpool.check.blocks_reads ||
+           (subpool.failing_since_ms != 0 && worker_.now_ms() < subpool.retry_ms && subpool.idle.empty());
+}
+
+// Makes these sessions choose a node again, longest wait first. The caller has removed them from their queues.
+void Pools::reroute(std::vector<Session *> &waiters) {
+    std::ranges::stable_sort(waiters, {}, &Session::waiting_since_ms);
+    publish_counts();
+    for (Session *waiter : waiters) {
+        waiter->retry_wait();
+    }
+    flush_output();
+}
+
+// -- Avoiding *silent* nodes, whose machines no longer acknowledge even TCP packets.
+//
+// The health process needs several seconds to declare a server lost, because the server may only be busy. But a busy
+// machine still acknowledges packets. So reads need not wait for that decision: reads in progress are repeated
+// elsewhere, and for a while the node gets only statements that no other node can answer.
+
+void Pools::avoid_silent_nodes(int64_t now_ms) {
+    Topology &nodes = worker_.topology();
+    silent_since_ms_.resize(static_cast<size_t>(nodes.size()));
+    for (int node = 0; node < nodes.size(); node++) {
+        if (nodes[node].silent) {
+            if (now_ms - silent_since_ms_[static_cast<size_t>(node)] >= kAvoidedMs) {
+                nodes.note_silent(node, false);
+            }
+            continue;
+        }
+        const bool used = nodes[node].up && nodes.any_standby();
+        const bool silent = used && std::ranges::any_of(slots_, [node](const auto &server) {
+                                return server != nullptr && server->node() == node && server->is_unresponsive();
+                            });
+        if (silent) {
+            silent_since_ms_[static_cast<size_t>(node)] = now_ms;
+            nodes.note_silent(node, true);
+            worker_.report_suspect(node);
+            reroute_reads(node);
+        }
+    }
+}
+
+void Pools::reroute_reads(int node) {
+    for_each_connection_to(node, [](ServerConnection &server) {
+        if (server.state() == ServerConnection::State::leased && server.has_undelivered() &&
+            server.can_be_read_elsewhere()) {
+            server.give_up();
+        }
+    });
+    reroute_waiters([node](const Subpool &subpool) { return subpool.node == node; });
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,556 @@
+// pool_queries.cpp: the queries that Pools itself runs on a server connection between two leases: for catalog facts and
+// defaults, for inspections, and for sequence values.
+#include "child/base/worker_state.h"
+#include "child/pool/pool.h"
+#include "child/server/server_connection.h"
+#include "child/session/sequence_values.h"
+#include "child/session/session.h"
+#include "child/state/sequences.h"
+#include "common/clock.h"
+#include "common/log.h"
+
+#include <algorithm>
+#include <array>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// The minimum time between two catalog queries, even with constant DDL. See also Database::finish_facts().
+constexpr int64_t kFactsIntervalMs = 500;
+constexpr int64_t kBudgetRetryMs = 100;
+
+// A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
+constexpr int64_t kLoginSettingsValidMs = 8000;
+constexpr int64_t kCheckLateMs = 1000;
+
+// Returns the key under which workers share this result of a function check; see FunctionChecksShm.
+uint64_t check_result_key(const ServerConnection &server, const std::string &digest) {
+    return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().database(), '\0', server.node(), digest));
+}
+
+std::array<PreparedStatementRef, 2> quick_sequence_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
+    return {worker.own_statement(quick_sequence_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
+}
+
+} // namespace
+
+void Pools::run_query(ServerConnection &server, std::string_view sql, Purpose purpose) {
+    server.send_internal_query(sql, purpose);
+    worker_.to_servers().flush();
+}
+
+// -- The catalog facts (CatalogFacts) and a pool's default transaction isolation, which are read from the primary.
+
+// Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
+bool Pools::query_default_isolation(ServerConnection &server) {
+    if (!server.pool().wants_default_isolation() || !may_query_catalog_on(server.node()) ||
+        server.settings()->find("default_transaction_isolation") != nullptr) {
+        return false;
+    }
+    server.pool().set_isolation_reader(server);
+    run_query(server, "SHOW default_transaction_isolation", Purpose::defaults);
+    return true;
+}
+
+void Pools::use_idle_for_facts(ServerConnection &server) {
+    Database &known = server.pool().database_state();
+    if (!known.facts.loaded() && inspect_after_ddl(server)) {
+        return;
+    }
+    // Only the primary is normally asked, because a standby's catalog may lag.
+    if (known.facts_loading || !known.facts_wanted || !may_query_catalog_on(server.node())) {
+        return;
+    }
+    const uint64_t generation = known.version.facts.load(std::memory_order_acquire);
+    const auto expire = worker_.config().relcache_expire.count();
+    const bool outdated =
+        known.facts_generation != generation || (expire > 0 && worker_.now_ms() - known.facts_ms > expire);
+    if ((known.facts.loaded() && !outdated) || worker_.now_ms() < known.retry_ms) {
+        return;
+    }
+    if (inspect_after_ddl(server)) {
+        return; // the function check comes first, so loaded facts imply checked functions
+    }
+    if (save_sequences(server, nullptr)) {
+        return; // save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile
+    }
+    // Facts that have only expired stay in use, and many databases expire together, so their query is charged double.
+    const int64_t cost_ms = known.cost_ms * (known.facts.loaded() && known.facts_generation == generation ? 2 : 1);
+    if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), cost_ms)) {
+        known.retry_ms = worker_.now_ms() + kBudgetRetryMs;
+        return;
+    }
+    if (known.facts_generation != generation) {
+        known.facts.forget(); // sessions must not rely on the old facts while the new ones are read
+        known.sequence_sources.forget();
+    }
+    known.facts_loading = true;
+    known.facts_wanted = false;
+    known.used = false;
+    known.facts_generation = generation;
+    known.asked_ms = worker_.now_ms();
+    known.retry_ms = known.asked_ms + kFactsIntervalMs;
+    run_query(server, catalog_facts_query(), Purpose::facts);
+}
+
+void Pools::outdate_facts() {
+    for (const auto &[name, known] : databases_) {
+        outdate_facts(*known);
+    }
+}
+
+void Pools::outdate_facts(Database &known) {
+    known.facts_generation = UINT64_MAX;
+    known.facts_wanted = true;
+}
+
+// Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
+void Pools::want_outdated_facts() {
+    const auto expire = worker_.config().relcache_expire.count();
+    if (primary_ < 0 || is_held(primary_)) {
+        return;
+    }
+    for (const auto &[key, pool] : pools_) {
+        Database &known = pool->database_state();
+        Subpool &subpool = pool->subpool(primary_);
+        const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
+        if (known.facts.loaded() ? !expired : !known.facts_wanted) {
+            continue;
+        }
+        known.facts_wanted = true;
+        if (!subpool.idle.empty() && !known.facts_loading) {
+            ServerConnection &server = *subpool.idle.back();
+            use_idle_for_facts(server);
+            if (!server.is_idle()) {
+                subpool.idle.pop_back();
+            }
+        }
+    }
+    worker_.to_servers().flush();
+}
+
+// -- Inspections. An inspection is a function check (FunctionWatch), or the probe that finds what a login trigger has
+// left on a new connection.
+
+// Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
+bool Pools::inspect(ServerConnection &server) {
+    Database &known = server.pool().database_state();
+    Inspection &inspection = server.inspection();
+    if (inspection.discard_due) {
+        if (!save_sequences(server, nullptr)) { // otherwise inspect() runs again after the values are saved
+            inspection.discard_due = false;
+            run_query(server, "DISCARD ALL", Purpose::discard);
+        }
+        return true;
+    }
+    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+    const uint64_t result_key = check_result_key(server, known.functions.digest(server.node()));
+    known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(result_key), generation);
+    inspection.question =
+        known.functions.check_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
+    if (inspection.question) {
+        begin_inspection(server, inspection.question.sql());
+        return true;
+    }
+    if (known.functions.details().login_trigger && !std::exchange(inspection.login_probed, true)) {
+        if (server.was_leased()) { // a probe could not tell the trigger's state from a session's
+            server.mark_stale();
+            give_back(server);
+        } else {
+            begin_inspection(server, probe_query({.custom_settings = known.custom_settings}));
+        }
+        return true;
+    }
+    inspection.next_ms = known.functions.due_ms(server.node());
+    return false;
+}
+
+// The check that comes with the probe is too late for a function that is replaced again while its caller's transaction
+// is open. So after DDL for a function there is a check before the next lease, too. Returns true if a check is running.
+bool Pools::inspect_after_ddl(ServerConnection &server) {
+    Inspection &inspection = server.inspection();
+    if (server.node() != primary_ || inspection.just_checked) {
+        return false;
+    }
+    Database &known = server.pool().database_state();
+    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+    inspection.question = known.functions.check_after_ddl(primary_, worker_.now_ms(), generation);
+    if (inspection.question) {
+        begin_inspection(server, inspection.question.sql());
+    }
+    return inspection.under_way;
+}
+
+void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
+    server.inspection().under_way = true;
+    subpool_of(server).inspecting++;
+    saving_++; // makes a session wait for this connection if its sequence values are there
+    run_query(server, sql, Purpose::inspection);
+}
+
+void Pools::end_inspection(ServerConnection &server) {
+    if (std::exchange(server.inspection().under_way, false)) {
+        subpool_of(server).inspecting--;
+        saving_--;
+    }
+}
+
+// Runs the function checks in idle databases too, because a client may connect at any time.
+void Pools::inspect_idle(int64_t now_ms) {
+    for_each_subpool([&](Subpool &subpool) {
+        if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool.node) ||
+            now_ms < subpool.pool->database_state().functions.due_ms(subpool.node)) {
+            return;
+        }
+        ServerConnection &server = *subpool.idle.back();
+        subpool.idle.pop_back();
+        if (!inspect(server)) {
+            subpool.idle.push_back(&server);
+        }
+    });
+}
+
+void Pools::on_inspected(ServerConnection &server, const Error *error) {
+    Inspection &inspection = server.inspection();
+    ProbeResult found = server.take_probe();
+    const bool complete = inspection.question.asks == FunctionCheckQuery::Asks::details ||
+                          found.functions.digest == inspection.question.known_digest;
+    if (error != nullptr) {
+        log_at(LogLevel::warning, "node {}, database {}: could not check {}: {}", server.node_number(),
+               server.pool().database(),
+               inspection.question ? "whether functions have changed" : "the state of a new server connection",
+               error->message);
+    }
+    if (!inspection.question) {
+        inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
+                                      server.pool().database_state().functions.details().login_trigger_keeps_state;
+        if (!found.settings.empty()) {
+            inspection.replace_ms = server.opened_ms() + kLoginSettingsValidMs;
+        }
+        server.connection_settings().note_login_settings(std::move(found.settings));
+    } else if (error != nullptr) {
+        server.pool().database_state().functions.take_failure(server.node(), inspection.question);
+    } else {
+        take_function_check_result(server, std::move(found.functions));
+    }
+    Subpool &subpool = subpool_of(server);
+    end_inspection(server);
+    server.end_inspection();
+    if (!std::exchange(inspection.sequences_wanted, false) || !save_sequences(server, nullptr)) {
+        inspection.just_checked = complete;
+        give_back(server);
+        inspection.just_checked = false;
+    }
+    open_for(subpool);
+}
+
+void Pools::take_function_check_result(ServerConnection &server, FunctionCheckResult answer) {
+    Database &known = server.pool().database_state();
+    const bool primary = server.node() == primary_;
+    const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
+    worker_.shared().function_checks().note(check_result_key(server, answer.digest),
+                                            server.inspection().question.sent_ms);
+    const std::vector<std::string> names = std::move(answer.custom_settings);
+    const FunctionWatch::Change change =
+        known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
+    // A standby's digest also differs while it lags, so it counts only if the primary is not being checked.
+    const bool decides = primary || primary_ < 0 || worker_.now_ms() > known.functions.due_ms(primary_) + kCheckLateMs;
+    if (facts_differ && !known.facts_loading && decides) {
+        if (known.facts_generation == known.version.facts.load(std::memory_order_acquire)) {
+            // The DDL has bypassed pgbalancer. Writes since then may have changed tables that were not marked.
+            mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
+        }
+        outdate_facts(known);
+    }
+    if (change.any) {
+        renew_after_change(server, change);
+    }
+    const bool had_too_many = known.too_many_settings;
+    known.add_settings_of_functions(names);
+    if (known.too_many_settings && !had_too_many) {
+        log_at(LogLevel::warning,
+               "database {}: functions set more than {} custom settings; sessions that call a function are pinned",
+               server.pool().database(), known.custom_settings.size());
+    }
+}
+
+// Renews the connections to one database and node, on which changed functions may have run without a probe. Each
+// connection gets DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed
+// sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
+void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
+    const Database &known = checked.pool().database_state();
+    log_at(LogLevel::debug, "node {}, database {}: functions have changed; renewing server connections",
+           checked.node_number(), checked.pool().database());
+    for (const auto &server : slots_) {
+        if (server == nullptr || &server->pool().database_state() != &known || server->node() != checked.node() ||
+            server->is_opening()) {
+            continue;
+        }
+        Inspection &inspection = server->inspection();
+        inspection.discard_due = true;
+        inspection.next_ms = 0;
+        inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
+        if (server->connection_settings().has_login_settings()) {
+            server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
+        }
+        if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
+            server->connection_settings().distrust_settings_after(known.custom_settings.size());
+        }
+        if (server->is_free()) {
+            std::erase(subpool_of(*server).idle, server.get());
+            give_back(*server);
+        }
+    }
+}
+
+// -- Saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and lastval() on the
+// server connection that drew them. Before another session gets that connection, Pools reads the values, and the
+// session that owns them keeps them (sequence_values.cpp).
+
+// Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
+Session *Pools::owner_of(const ServerConnection &server) const {
+    Session *owner = session_at(server.sequence_state().owner_index());
+    return owner != nullptr && server.has_sequences_of(*owner) ? owner : nullptr;
+}
+
+// Saves the sequence values before `next` (may be null) gets the connection. Returns true if it is busy with that now.
+bool Pools::save_sequences_for_owner(ServerConnection &server, const Session *next) {
+    Session *owner = owner_of(server);
+    if (owner == nullptr || owner == next || !owner->sequences.need_saving(*owner) ||
+        (next != nullptr && save_sequences_ahead(*next, server, *owner))) {
+        return false;
+    }
+    read_sequence_values(server, *owner, owner->sequences.values()->from);
+    return true;
+}
+
+// Sends the query for the values in front of the next session's statement. It cannot be repeated then, so this is only
+// for one sequence: an error loses no other value. Not used if `next` asks for values itself.
+bool Pools::save_sequences_ahead(const Session &next, ServerConnection &server, const Session &owner) {
+    const SessionSequenceValues &drawn = *owner.sequences.values();
+    const auto *known = drawn.hidden ? nullptr : server.pool().database_state().sequence_sources.find(drawn.from);
+    if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 ||
+        next.sequences.will_be_read(next) || next.blocked() ||
+        !server.send_sequence_query_ahead(
+            quick_sequence_statements(worker_, known->sequences),
+            {.sources = drawn.from, .sequences = known->sequences, .owner = owner.sequences.user(owner)})) {
+        return false;
+    }
+    server.sequence_state().forget();
+    return true;
+}
+
+// Returns the session whose values were requested, or null if it has ended or has discarded its values.
+Session *Pools::owner_of(const SequenceQuery &question) const {
+    Session *owner = session_at(question.owner.index);
+    const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
+                      owner->sequences.user(*owner).draws == question.owner.draws;
+    return same && owner->sequences.need_saving(*owner) ? owner : nullptr;
+}
+
+void Pools::on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered) {
+    const auto saved = answered.failed ? std::nullopt : parse_quick_values(answered.answer, answered.sequences);
+    if (!saved) {
+        server.pool().database_state().sequence_sources.mark_unreliable(answered.sources);
+    }
+    if (!saved && !answered.no_value_yet) {
+        server.sequence_state().disown(); // DISCARD SEQUENCES was skipped
+    }
+    Session *owner = owner_of(answered);
+    if (owner != nullptr && (saved || answered.no_value_yet)) {
+        owner->sequences.on_saved(*owner, saved ? saved->values : SequenceValueSet());
+    } else if (owner != nullptr) {
+        owner->sequences.on_lost(*owner);
+    }
+}
+
+void Pools::read_sequence_values(ServerConnection &server, const Session &owner, std::string sources) {
+    const auto *known = server.pool().database_state().sequence_sources.find(sources);
+    const bool hidden = owner.sequences.values()->hidden || sources.empty();
+    const bool search = !hidden && (known == nullptr || known->missing);
+    SequenceQuery query{.sources = std::move(sources), .searched = search};
+    std::string sql;
+    if (hidden || search || !known->complete) {
+        query.in_open_transaction = server.transaction_status() != 'I';
+        sql = search_sequences_query(search ? query.sources : std::string_view(), query.in_open_transaction);
+    } else if (known->sure && server.transaction_status() == 'I') {
+        query.sequences = known->sequences;
+        query.sure = true;
+    } else {
+        sql = safe_sequence_query(known->sequences);
+    }
+    saving_++;
+    if (query.sure) {
+        server.send_internal_batch(quick_sequence_statements(worker_, query.sequences), Purpose::sequence_values);
+    } else {
+        server.send_internal_query(sql, Purpose::sequence_values);
+    }
+    server.sequence_state().set_pending_query(std::move(query));
+    worker_.to_servers().flush();
+}
+
+// Restores the session's saved sequence values on its leased server connection, which has none.
+void Pools::restore_sequence_values(ServerConnection &server, const Session &owner, SequenceReads reads) {
+    const bool in_transaction = server.transaction_status() != 'I';
+    saving_++;
+    server.sequence_state().set_pending_query({.in_open_transaction = in_transaction, .restored = reads});
+    run_query(server, restore_sequences_query(owner.sequences.values()->saved, reads, in_transaction),
+              Purpose::sequence_values);
+}
+
+void Pools::on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text) {
+    const auto restored = text != nullptr ? parse_restore_result(*text) : std::nullopt;
+    SequenceState &there = server.sequence_state();
+    if (server.session() == nullptr) {
+        there.disown();
+        return;
+    }
+    const SequenceUser user = server.session()->sequences.user(*server.session());
+    if (!restored) {
+        there.disown(); // some of the values may have been restored
+        there.note_attempt(user);
+        return;
+    }
+    if (restored->temporary) {
+        server.note_temp_schema();
+        there.note_temporary(there.has_temporary() || !query.in_open_transaction);
+    }
+    const bool may_vanish = restored->temporary && !there.has_temporary();
+    if (!restored->last) {
+        there.forget();
+    } else {
+        const SequenceReads lasting = may_vanish         ? SequenceReads::nothing
+                                      : restored->failed ? SequenceReads::last
+                                                         : query.restored;
+        there.note_restored(user, lasting, !restored->failed && !restored->denied);
+    }
+    if (!restored->last || restored->failed || may_vanish) {
+        there.note_attempt(user);
+    }
+    Pool &pool = server.pool();
+    if (restored->denied || pool.restores_sequences_ == Pool::Restores::unknown) {
+        pool.restores_sequences_ = restored->denied ? Pool::Restores::no : Pool::Restores::yes;
+    }
+}
+
+// Fetches the session's sequence values from another connection that still has them. Returns true if they are coming.
+bool Pools::fetch_sequence_values(const Session &waiter) {
+    for (const auto &server : slots_) {
+        if (server != nullptr && server->sequence_query_ahead() != nullptr &&
+            owner_of(*server->sequence_query_ahead()) == &waiter) {
+            worker_.to_servers().flush(); // the query may have been sent ahead of this session's own statement
+            return true;
+        }
+        if (server == nullptr || !server->has_sequences_of(waiter) || server->session() != nullptr) {
+            continue;
+        }
+        if (server->is_idle()) {
+            std::erase(subpool_of(*server).idle, server.get());
+            read_sequence_values(*server, waiter, waiter.sequences.values()->from);
+        }
+        server->inspection().sequences_wanted = server->inspection().under_way;
+        return server->is_internal();
+    }
+    return false;
+}
+
+// Closes an idle connection, after its sequence values have been saved for their owner.
+void Pools::retire(ServerConnection &idle) {
+    if (!save_sequences(idle, nullptr)) {
+        idle.close();
+        return;
+    }
+    idle.mark_stale();
+    std::erase(subpool_of(idle).idle, &idle);
+}
+
+// Whether a connection is about to be closed, and so will free its slot in a moment.
+bool Pools::is_retiring() const {
+    return saving_ > 0 && std::ranges::any_of(slots_, [](const auto &server) {
+               return server != nullptr && server->stale() && server->session() == nullptr && server->is_internal();
+           });
+}
+
+bool Pools::on_sequence_values(ServerConnection &server, const std::string *text) {
+    saving_--;
+    const SequenceQuery query = server.sequence_state().take_pending_query();
+    if (query.restored != SequenceReads::nothing) {
+        on_restored(server, query, text);
+        return true;
+    }
+    SequenceSources &sources = server.pool().database_state().sequence_sources;
+    std::optional<SavedSequenceValues> saved;
+    if (text != nullptr) {
+        saved = query.sure ? parse_quick_values(*text, query.sequences) : parse_saved_values(*text);
+    }
+    Session *owner = server.session() != nullptr ? server.session() : owner_of(server);
+    if (!saved && query.sure) {
+        sources.mark_unreliable(query.sources);
+        if (owner != nullptr) {
+            read_sequence_values(server, *owner, query.sources);
+            return false;
+        }
+    }
+    if (query.searched) {
+        sources.learn(query.sources, saved.value_or(SavedSequenceValues()));
+    } else if (saved && !query.sure) {
+        sources.confirm(query.sources, saved->values);
+    }
+    if (saved) {
+        server.sequence_state().forget();
+    } else {
+        log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
+               server.server_pid());
+        server.sequence_state().disown();
+    }
+    if (owner != nullptr && saved) {
+        if (query.in_open_transaction && !saved->complete && owner->sequences.values() != nullptr &&
+            owner->sequences.values()->earlier) {
+            owner->sequences.forget(); // the answer is incomplete, so drop the saved values, which may be outdated
+        }
+        owner->sequences.on_saved(*owner, saved->values);
+    } else if (owner != nullptr) {
+        owner->sequences.on_lost(*owner);
+    }
+    return true;
+}
+
+// The values remain on those connections, but no session will ask for them.
+void Pools::disown(const Session &waiter, const ServerConnection *own) {
+    for (const auto &server : slots_) {
+        if (server != nullptr && server.get() != own && server->sequence_state().owner() == waiter.identity()) {
+            server->sequence_state().disown();
+        }
+    }
+}
+
+// If all slots are taken, asks sessions to release connections that they keep only for currval() and do not use now.
+// One connection is released for each waiter for which none is being opened.
+void Pools::release_sequence_pins(const Subpool &needy) {
+    if (free_slot() >= 0 || !serves(needy.node) || unavailable_since_ms(needy.node) != 0) {
+        return;
+    }
+    constexpr int64_t kLongWaitMs = 1000;
+    const bool urgent =
+        !needy.waiters.empty() && worker_.now_ms() - needy.waiters.front()->waiting_since_ms() >= kLongWaitMs;
+    std::vector<ServerConnection *> kept;
+    for (const auto &server : slots_) {
+        if (server != nullptr && server->session() == nullptr && server->is_internal()) {
+            return; // that connection will be free in a moment
+        }
+        if (server != nullptr && server->session() != nullptr &&
+            server->session()->sequences.can_unpin(*server->session(), urgent)) {
+            kept.push_back(server.get());
+        }
+    }
+    std::ranges::sort(kept, {}, [](const auto *server) { return server->session()->activity_ms(); });
+    const auto opening = std::min(static_cast<size_t>(needy.opening), needy.waiters.size());
+    kept.resize(std::min(kept.size(), needy.waiters.size() - opening));
+    for (ServerConnection *server : kept) {
+        server->session()->sequences.unpin(*server->session());
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,378 @@
+#include "child/routing/router.h"
+
+#include <limits>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+using Kind = RedirectTarget::Kind;
+
+constexpr double kRandomRange = 4294967296.0; // 2^32, the number of 32-bit random values
+constexpr size_t kMaxKeptBytes = 4096;        // a larger read on the primary is not worth copying for a retry
+
+// Chooses the node for one Query or batch that a standby may run.
+class Choice {
+  public:
+    Choice(const RoutingNeed &need, const RouteSession &session, const Topology &nodes, const LoadBalancing &how,
+           int64_t global_mark_us, uint64_t random)
+        : session_(session), nodes_(nodes), how_(how), need_(need),
+          // Without positions no standby is ever known to be fresh, so only the session's own writes count.
+          mark_us_(std::max(how.by_table && nodes.positions_expected() ? need.table_mark_us : session.mark_us,
+                            global_mark_us)),
+          shown_lsn_(std::max(session.visible_lsn, need.visible_lsn)), random_(random) {}
+
+    Route make();
+    // Chooses a fresh standby for a hint, ignoring redirect preferences and lag limits. Falls back to the primary.
+    Route standby();
+
+    // Whether the standby is known to have replayed everything that the session must see.
+    bool is_fresh_enough(int index) const {
+        const RoutingNode &node = nodes_[index];
+        if (node.visible_lsn < shown_lsn_ || node.settings_unknown) {
+            return false;
+        }
+        // The standby must have replayed the role's and database's default settings that the session has.
+        if (node.fresh_until_us < session_.defaults_us && node.fresh_until_us != 0) {
+            return false;
+        }
+        if (!how_.fresh) {
+            return true;
+        }
+        // A session that changes to another standby must not see older data than on the previous one.
+        if (index != session_.read_from && session_.read_us != 0 &&
+            node.fresh_until_us <= std::min(session_.read_us, session_.changed_us)) {
+            return false;
+        }
+        return (mark_us_ == 0 || node.fresh_until_us > mark_us_) && node.fresh_until_us >= session_.seen_us &&
+               (node.fresh_until_us != 0 || !nodes_.positions_expected());
+    }
+
+  private:
+    // The nodes that pick() may pick.
+    struct Candidates {
+        bool primary = true;
+        bool standbys = true;
+        bool fresh_only = false;
+        bool unweighted = false; // ignore weights, so that a node with weight 0 is eligible too
+        int only = -1;
+        int except = -1;
+        bool except_standbys = false;
+    };
+
+    bool lags(int index) const {
+        const RoutingNode &node = nodes_[index];
+        return (how_.max_lag_bytes != 0 && (!node.lag_known || node.lag_bytes > how_.max_lag_bytes)) ||
+               (how_.max_delay_us != 0 && (node.delay_us < 0 || node.delay_us > how_.max_delay_us));
+    }
+    bool eligible(int index, const Candidates &candidates) const;
+    int pick(const Candidates &candidates, uint32_t random) const;
+    double weight(int index, const Candidates &candidates) const {
+        return candidates.unweighted ? 1 : nodes_[index].weight;
+    }
+    int choose(RouteReason &reason) const;
+    Candidates preferred() const;
+    Route resolve(int chosen, RouteReason reason) const;
+    Route to_primary(RouteReason reason) const { return {.node = nodes_.primary(), .reason = reason}; }
+    // Routes to the primary because no standby is fresh enough, and finds the reason to report.
+    Route to_primary() const {
+        bool any = shown_lsn_ == 0;
+        bool lacks_table = false;
+        for (int i = 0; i < nodes_.size(); i++) {
+            const RoutingNode &node = nodes_[i];
+            any = any || (node.standby && node.visible_lsn >= shown_lsn_);
+            lacks_table |= node.standby && node.fresh_until_us != 0 && node.fresh_until_us <= need_.table_mark_us;
+        }
+        Route route = to_primary(any ? RouteReason::stale : RouteReason::ticket);
+        route.table = any && lacks_table ? need_.table : kNoTable;
+        return route;
+    }
+    uint32_t low_bits() const { return static_cast<uint32_t>(random_); }
+
+    const RouteSession &session_;
+    const Topology &nodes_;
+    const LoadBalancing &how_;
+    const RoutingNeed &need_;
+    int64_t mark_us_;
+    uint64_t shown_lsn_;
+    uint64_t random_;
+};
+
+bool Choice::eligible(int index, const Candidates &candidates) const {
+    const RoutingNode &node = nodes_[index];
+    if ((candidates.only >= 0 && index != candidates.only) || index == candidates.except ||
+        (candidates.except_standbys && node.standby) || node.silent || node.settings_differ) {
+        return false;
+    }
+    if (node.standby) {
+        return candidates.standbys && (node.weight > 0 || candidates.unweighted) &&
+               (!candidates.fresh_only || is_fresh_enough(index));
+    }
+    return candidates.primary && index == nodes_.primary() && node.up && !nodes_.isolated() &&
+           (node.weight > 0 || candidates.unweighted);
+}
+
+// Picks a node by weight; with least_connections, only among those with the lowest load per weight. Returns -1 if none.
+int Choice::pick(const Candidates &candidates, uint32_t random) const {
+    const auto load = [&](int i) { return nodes_[i].active / weight(i, candidates); };
+    double most = std::numeric_limits<double>::infinity();
+    for (int i = 0; how_.policy == LoadBalancePolicy::least_connections && i < nodes_.size(); i++) {
+        most = eligible(i, candidates) ? std::min(most, load(i)) : most;
+    }
+    const auto may = [&](int i) { return eligible(i, candidates) && load(i) <= most; };
+    double total = 0;
+    int last = -1;
+    for (int i = 0; i < nodes_.size(); i++) {
+        if (may(i)) {
+            total += weight(i, candidates);
+            last = i;
+        }
+    }
+    double point = total * (static_cast<double>(random) / kRandomRange);
+    for (int i = 0; i < last; i++) {
+        if (may(i)) {
+            if (point < weight(i, candidates)) {
+                return i;
+            }
+            point -= weight(i, candidates);
+        }
+    }
+    return last;
+}
+
+Choice::Candidates Choice::preferred() const {
+    switch (session_.redirect.kind) {
+    case Kind::primary: return {.standbys = false, .unweighted = true};
+    case Kind::standby: return {.primary = false};
+    case Kind::node: return {.unweighted = true, .only = nodes_.find_id(session_.redirect.node_id)};
+    case Kind::none: break;
+    }
+    return {};
+}
+
+// Chooses a node for the session, transaction or statement, regardless of lag. Returns -1 if no node is eligible.
+int Choice::choose(RouteReason &reason) const {
+    const RedirectTarget &redirect = session_.redirect;
+    const Candidates all{};
+    if (redirect.kind == Kind::none || (redirect.kind == Kind::node && nodes_.find_id(redirect.node_id) < 0)) {
+        return pick(all, low_bits());
+    }
+    const auto threshold = static_cast<double>(redirect.ratio) * kRandomRange;
+    if (static_cast<double>(random_ >> 32) < threshold) {
+        Candidates target = preferred();
+        int node = pick(target, low_bits());
+        if (node < 0) { // the preferred nodes may all have weight 0
+            target.unweighted = true;
+            node = pick(target, low_bits());
+        }
+        if (node >= 0) {
+            reason = RouteReason::preference;
+            return node;
+        }
+        return pick(all, low_bits());
+    }
+    // The choices outside the preference's ratio go to the other nodes.
+    Candidates others{};
+    switch (redirect.kind) {
+    case Kind::primary: others.primary = false; break;
+    case Kind::standby: others.except_standbys = true; break;
+    case Kind::node: others.except = nodes_.find_id(redirect.node_id); break;
+    case Kind::none: break;
+    }
+    const int node = pick(others, low_bits());
+    return node >= 0 ? node : pick(all, low_bits());
+}
+
+// Returns the route for this statement: the chosen node, or another node if the chosen standby is stale or lags.
+Route Choice::resolve(int chosen, RouteReason reason) const {
+    if (!nodes_[chosen].standby) {
+        return to_primary(reason);
+    }
+    if (!is_fresh_enough(chosen)) {
+        chosen = pick({.primary = false, .fresh_only = true}, low_bits());
+        if (chosen < 0) {
+            return to_primary();
+        }
+    }
+    if (!lags(chosen)) {
+        return {.node = chosen, .reason = reason};
+    }
+    if (!how_.prefer_lower_lag) {
+        return to_primary(RouteReason::lagging);
+    }
+    int least = -1;
+    for (int i = 0; i < nodes_.size(); i++) {
+        if (eligible(i, {.primary = false, .fresh_only = true}) && !lags(i) &&
+            (least < 0 || std::pair(nodes_[i].lag_bytes, nodes_[i].delay_us) <
+                              std::pair(nodes_[least].lag_bytes, nodes_[least].delay_us))) {
+            least = i;
+        }
+    }
+    return least < 0 ? to_primary(RouteReason::lagging) : Route{.node = least, .reason = RouteReason::lower_lag};
+}
+
+Route Choice::make() {
+    const bool keeps = !how_.per_statement || session_.announced != DeferredKind::no_transaction;
+    RouteReason reason = RouteReason::balanced;
+    int chosen = session_.chosen;
+    if (!keeps || chosen < 0 || session_.chosen_version != nodes_.version()) {
+        chosen = choose(reason);
+    } else if (session_.chosen_by_preference) {
+        reason = RouteReason::preference;
+    }
+    if (chosen < 0) {
+        return to_primary(RouteReason::unusable);
+    }
+    Route route = resolve(chosen, reason);
+    route.chosen = keeps ? static_cast<int16_t>(chosen) : int16_t{-1};
+    route.by_preference = reason == RouteReason::preference;
+    return route;
+}
+
+Route Choice::standby() {
+    int node = pick({.primary = false, .fresh_only = true}, low_bits());
+    if (node < 0) {
+        node = pick({.primary = false, .fresh_only = true, .unweighted = true}, low_bits());
+    }
+    return node >= 0 ? Route{.node = node, .reason = RouteReason::hint} : to_primary();
+}
+
+RouteReason reason_of(StayReason stay_reason) {
+    switch (stay_reason) {
+    case StayReason::pinned: return RouteReason::pinned;
+    case StayReason::session_mode: return RouteReason::session_mode;
+    default: return RouteReason::in_transaction;
+    }
+}
+
+bool disabled_by_write(const RouteSession &session, DisableOnWrite on_write) {
+    switch (on_write) {
+    case DisableOnWrite::always: return session.wrote;
+    case DisableOnWrite::trans_transaction:
+        return session.wrote_in_transaction && session.announced != DeferredKind::no_transaction;
+    default: return false;
+    }
+}
+
+} // namespace
+
+void RoutingNeed::merge(const RoutingNeed &other) {
+    if (standby && !other.standby) {
+        why = other.why;
+    }
+    standby &= other.standby;
+    hintable &= other.hintable;
+    changes |= other.changes;
+    uses_now |= other.uses_now;
+    several |= other.several;
+    queries |= other.queries;
+    visible_lsn = std::max(visible_lsn, other.visible_lsn);
+    if (other.table_mark_us > table_mark_us) {
+        table_mark_us = other.table_mark_us;
+        table = other.table;
+    }
+    if (other.hint == RoutingHint::none || hint == RoutingHint::primary) {
+        return;
+    }
+    const bool differs = hint != RoutingHint::none && (hint != other.hint || hint_node != other.hint_node);
+    hint = differs ? RoutingHint::primary : other.hint;
+    hint_node = other.hint_node;
+}
+
+LoadBalancing LoadBalancing::of(const Config &config) {
+    using std::chrono::microseconds;
+    return {.enabled = config.load_balance_mode,
+            .per_statement = config.statement_level_load_balance,
+            .prefer_lower_lag = config.prefer_lower_delay_standby,
+            .fresh = config.read_your_writes != ReadYourWrites::off,
+            .by_table = config.read_your_writes == ReadYourWrites::table,
+            .global = config.read_your_writes == ReadYourWrites::global,
+            .policy = config.load_balance_policy,
+            .on_write = config.disable_load_balance_on_write,
+            .max_lag_bytes = config.delay_threshold,
+            .max_delay_us = microseconds(config.delay_threshold_by_time).count()};
+}
+
+Route decide_route(const RoutingNeed &need, const RouteSession &session, const Topology &nodes,
+                   const LoadBalancing &how, int64_t global_mark_us, uint64_t random) {
+    const auto to_primary = [&](RouteReason reason) { return Route{.node = nodes.primary(), .reason = reason}; };
+    if (session.stay_reason != StayReason::none) {
+        return to_primary(reason_of(session.stay_reason));
+    }
+    if (!nodes.any_standby()) {
+        return to_primary(RouteReason::single);
+    }
+    if (need.hint == RoutingHint::primary) {
+        return to_primary(RouteReason::hint);
+    }
+    const int hinted = need.hint == RoutingHint::node ? nodes.find_id(need.hint_node) : -1;
+    if (hinted >= 0 && hinted == nodes.primary()) {
+        return to_primary(RouteReason::hint);
+    }
+    const bool to_standby = need.hint == RoutingHint::standby || (hinted >= 0 && nodes[hinted].standby);
+    if (!need.standby && !(to_standby && need.hintable)) {
+        return to_primary(need.why);
+    }
+    // Several statements that need the same snapshot or the same now() go to the primary, because a retry could split
+    // them between two nodes.
+    if (session.announced == DeferredKind::isolated || session.isolation == DefaultIsolation::serializable ||
+        (need.several && session.isolation != DefaultIsolation::read_committed)) {
+        return to_primary(RouteReason::isolation);
+    }
+    if (need.uses_now && (need.several || session.announced != DeferredKind::no_transaction)) {
+        return to_primary(RouteReason::now_in_transaction);
+    }
+    if (to_standby && hinted >= 0) {
+        const bool shows = nodes[hinted].visible_lsn >= std::max(session.visible_lsn, need.visible_lsn);
+        return shows ? Route{.node = hinted, .reason = RouteReason::hint} : to_primary(RouteReason::ticket);
+    }
+    Choice choice(need, session, nodes, how, global_mark_us, random);
+    if (to_standby) {
+        return choice.standby();
+    }
+    if (!how.enabled) {
+        return to_primary(RouteReason::off);
+    }
+    if (disabled_by_write(session, how.on_write)) {
+        return to_primary(RouteReason::wrote);
+    }
+    return choice.make();
+}
+
+void note_route(RouteSession &session, const Route &route, const Topology &nodes) {
+    if (route.chosen >= 0) {
+        session.chosen = route.chosen;
+        session.chosen_version = nodes.version();
+        session.chosen_by_preference = route.by_preference;
+    }
+    if (route.node >= 0 && nodes[route.node].standby) {
+        session.seen_us = std::max(session.seen_us, nodes[route.node].fresh_until_us);
+    }
+}
+
+void note_transaction_end(RouteSession &session, const LoadBalancing &how) {
+    if (how.per_statement) {
+        session.chosen = -1;
+    }
+}
+
+void NodeChoice::choose(const Route &route, int primary, size_t bytes, bool repeatable) {
+    reconsider();
+    set_route(route);
+    if (route.node != primary) {
+        left_ = static_cast<uint32_t>(bytes);
+        state_ = State::chosen;
+    } else if (repeatable && bytes <= kMaxKeptBytes && !is_retried()) { // retry once: the read may crash servers
+        kept_ = static_cast<uint16_t>(bytes);
+    }
+}
+
+void NodeChoice::reconsider() {
+    left_ = kept_ = 0;
+    if (state_ == State::chosen) {
+        state_ = State::none;
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,104 @@
+// topology.h: a worker's copy of the nodes' states (NodeSnapshot) and positions (NodePosition), used for routing. The
+// worker copies them from shared memory when a generation number there has changed.
+//
+// Owned by the worker. Reading the copy is as cheap as reading a vector; nothing blocks. Times are microseconds of the
+// monotonic clock.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <vector>
+
+namespace pgbalancer {
+
+class SharedState;
+struct Config;
+struct NodePosition;
+
+struct RoutingNode {
+    int32_t id = 0; // N of backend_*N
+    bool up = false;
+    bool standby = false;        // the node is a standby that is up and may get reads
+    bool leaving = false;        // the node is being taken out of service, or is out; nothing new starts on it
+    bool out = false;            // as `leaving`, and running work on the node must end now
+    bool silent = false;         // the node's machine does not answer this worker
+    bool refuses_logins = false; // the node serves open connections but refuses new ones, so keep the open ones
+    double weight = 0;           // 0 with the tag noloadbalance
+    // A standby has replayed everything written before this time. 0 if unknown, or measured against another primary.
+    int64_t fresh_until_us = 0;
+    // A standby has replayed the primary's WAL up to this position. 0 if unknown, or from another primary.
+    uint64_t visible_lsn = 0;
+    bool lag_known = false;
+    uint64_t lag_bytes = 0;
+    int64_t delay_us = -1; // replay delay; -1 if unknown
+    // The standby differs from the primary in a setting that affects results, so only a hint `node=N` selects it.
+    bool settings_differ = false;
+    // The standby's settings have not been compared with the primary's yet, or not since a client caused a reload.
+    bool settings_unknown = false;
+    // This worker's leased server connections to the node. Leases update the count, and refresh() keeps it.
+    uint32_t active = 0;
+};
+
+class Topology {
+  public:
+    // Copies the nodes again if they have changed, and returns true if so. Use `force` after a reload.
+    bool refresh(const SharedState &shared, const Config &config, bool force = false);
+
+    // While isolated, the primary gets no reads; from the next refresh(), standbys get them only with no_quorum_reads.
+    void isolate(bool on) { isolated_ = on; }
+    bool isolated() const { return isolated_; }
+
+    // The index of the current or last primary, or -1 if no primary has been known yet.
+    int primary() const { return primary_; }
+    // Whether the cluster has a primary now.
+    bool has_primary() const { return has_primary_; }
+    // Whether some standby may get reads. If not, there is no routing decision to make.
+    bool any_standby() const { return standbys_ > 0; }
+    int standbys() const { return standbys_; }
+    // Whether replay positions are being measured. If so, a standby without a position is not considered fresh.
+    bool positions_expected() const { return positions_expected_; }
+    // Increases when a node's role, state or weight has changed. Sessions then choose their node again.
+    uint32_t version() const { return version_; }
+    // The value of SharedState::nodes_generation() at the last refresh().
+    uint64_t nodes_generation() const { return nodes_generation_; }
+    // The timeline of the current or last primary, or 0 if unknown.
+    uint32_t timeline() const { return timeline_; }
+    int size() const { return static_cast<int>(nodes_.size()); }
+    const RoutingNode &operator[](int index) const { return nodes_[static_cast<size_t>(index)]; }
+    // Returns the index of the node with this id, or -1 if there is none.
+    int find_id(int id) const;
+
+    // Records whether a node's machine has stopped answering. A silent node counts as up, but load balancing avoids it.
+    void note_silent(int index, bool silent) {
+        nodes_[static_cast<size_t>(index)].silent = silent;
+        version_++;
+    }
+
+    // Marks all nodes' settings as unknown at once. The next refresh() learns of the reload from shared memory.
+    void note_server_reload();
+
+    void lease_begins(int index) { nodes_[static_cast<size_t>(index)].active++; }
+    void lease_ends(int index) { nodes_[static_cast<size_t>(index)].active--; }
+
+    // Builds a Topology from the given nodes, without shared memory. Used by tests.
+    static Topology of(std::vector<RoutingNode> nodes, int primary, bool positions_expected, uint32_t version = 1);
+
+  private:
+    void read_nodes(const SharedState &shared, const Config &config);
+    void read_positions(const SharedState &shared);
+    void compare_settings(RoutingNode &node, const NodePosition &own, const NodePosition &primary, int64_t reload_us);
+
+    std::vector<RoutingNode> nodes_;
+    uint64_t nodes_generation_ = ~uint64_t{0};
+    uint64_t positions_generation_ = ~uint64_t{0};
+    uint64_t primary_epoch_ = 0; // NodeSnapshot::epoch of the primary
+    uint32_t version_ = 0;
+    uint32_t timeline_ = 0;
+    int primary_ = -1;
+    int standbys_ = 0;
+    bool has_primary_ = false;
+    bool isolated_ = false; // this pgbalancer does not hold the right to write; see WriteLease
+    bool positions_expected_ = false;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,116 @@
+#include "child/server/connection_state.h"
+
+#include "child/state/database.h"
+#include "child/state/sequences.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+bool ConnectionSettings::set(ParameterSetRef settings) {
+    now_ = std::move(settings);
+    bool differs = false;
+    for (const auto &entry : now_->entries()) {
+        differs = note_custom(entry.name) || differs;
+    }
+    return differs;
+}
+
+bool ConnectionSettings::note_custom(const std::string &name) {
+    const bool leaves_trace =
+        name.find('.') != std::string::npos ||
+        std::ranges::find(login_settings_, name, &ParameterSet::Entry::name) != login_settings_.end();
+    if (!leaves_trace || std::ranges::find(custom_, name) != custom_.end()) {
+        return false;
+    }
+    custom_.push_back(name);
+    return true;
+}
+
+ParameterSet::Entries ConnectionSettings::settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
+                                                              const std::vector<std::string> &asked) const {
+    for (const ParameterSet::Entry &at_login : login_settings_) {
+        const auto is_it = [&at_login](const ParameterSet::Entry &entry) { return entry.name == at_login.name; };
+        const auto now = std::ranges::find_if(found, is_it);
+        if (now == found.end()) {
+            if (at_start.find(at_login.name) == nullptr) { // otherwise RESET restores the client's startup value
+                found.push_back({at_login.name, reset_statement(at_login.name)});
+            }
+        } else if (now->value == at_login.value && now_->find(at_login.name) == nullptr) {
+            std::erase_if(found, is_it);
+        }
+    }
+    for (size_t i = trusted_settings_; i < asked.size(); i++) {
+        if (std::ranges::find(custom_, asked[i]) == custom_.end()) {
+            std::erase_if(found, [&](const ParameterSet::Entry &entry) { return entry.name == asked[i]; });
+        }
+    }
+    return found;
+}
+
+bool ConnectionSettings::fits(const Needs &needs) const {
+    return (startup_settings_ == needs.startup || startup_settings_ == needs.at_start) &&
+           !(has_temp_schema_ && needs.no_temp_schema) &&
+           std::ranges::all_of(custom_, [&needs](const auto &name) { return needs.now->find(name) != nullptr; });
+}
+
+const std::string *ConnectionSettings::digest() const {
+    const auto at = std::ranges::find(digests_, now_, &decltype(digests_)::value_type::first);
+    return at == digests_.end() ? nullptr : &at->second;
+}
+
+void ConnectionSettings::note_digest(std::string digest) {
+    std::erase_if(digests_, [this](const auto &known) { return known.first == now_; });
+    if (digests_.size() == kMaxDigests) {
+        digests_.erase(digests_.begin());
+    }
+    digests_.emplace_back(now_, std::move(digest));
+}
+
+void append_columns(std::string_view body, std::string &text) {
+    FieldReader fields(body);
+    for (uint16_t columns = fields.u16(); columns > 0 && fields.ok(); columns--) {
+        text.append(fields.bytes(fields.u32())).push_back(kNextColumn);
+    }
+}
+
+void OwnQueryResult::begin(Purpose purpose) {
+    failed_ = false;
+    if (purpose == Purpose::probe || purpose == Purpose::inspection) {
+        probe_ = {};
+    }
+}
+
+void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &known) {
+    if (purpose == Purpose::probe || purpose == Purpose::inspection) {
+        failed_ = !read_probe_row(body, probe_) || failed_;
+        return;
+    }
+    FieldReader fields(body);
+    uint16_t columns = fields.u16();
+    if (purpose == Purpose::sequence_values || purpose == Purpose::ticket || purpose == Purpose::check) {
+        append_columns(body, value_);
+    } else if (purpose == Purpose::defaults || purpose == Purpose::login_right) {
+        value_ = fields.bytes(fields.u32());
+    } else if (purpose == Purpose::facts) {
+        CatalogRow row;
+        for (std::string_view *column : {&row.kind, &row.object, &row.detail, &row.schema, &row.name, &row.text}) {
+            if (columns > 0) {
+                columns--;
+                *column = fields.bytes(fields.u32());
+            }
+        }
+        if (fields.ok()) {
+            known.facts.add_row(row);
+        }
+        failed_ = failed_ || !fields.ok();
+    }
+}
+
+void OwnQueryResult::note_error(const ServerReport &report, std::string_view body) {
+    failed_ = true;
+    error_ = {std::string(report.message), std::string(report.sqlstate)};
+    report_ = body;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,388 @@
+#include "child/server/server_closing.h"
+
+#include "child/base/worker_state.h"
+#include "child/pool/pool.h"
+#include "child/protocol/wire.h"
+#include "child/server/server_connection.h"
+#include "child/session/session.h"
+#include "common/log.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <sys/socket.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// Interval for repeating a cancel request. A request has no effect if it arrives before the statement starts, and the
+// next pipelined statement starts after the cancelled one.
+constexpr int64_t kCancelAgainMs = 500;
+
+// Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
+constexpr size_t kMaxErrorBytes = 4096;
+
+} // namespace
+
+// -- Cancel requests.
+
+bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) {
+    const TlsConnectorRef connector = server.encrypted() ? worker_.connectors().to(server.node()) : nullptr;
+    if (!start(server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
+        return false;
+    }
+    requests_.back().sender = sender;
+    server.cancel_started();
+    return true;
+}
+
+bool CancelRequests::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
+                           ServerConnection *server) {
+    sockaddr_storage storage{};
+    socklen_t size = sizeof storage;
+    if (getpeername(peer, reinterpret_cast<sockaddr *>(&storage), &size) != 0) {
+        return false; // the connection is already broken
+    }
+    UniqueFd fd(socket(storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (!fd) {
+        log_at(LogLevel::warning, "could not forward a cancel request: could not create a socket");
+        return false;
+    }
+    if (connect(fd.get(), reinterpret_cast<const sockaddr *>(&storage), size) != 0 && errno != EINPROGRESS) {
+        log_at(LogLevel::warning, "could not forward a cancel request: could not connect to the server");
+        return false;
+    }
+    Request &request = requests_.emplace_back();
+    request.owner = this;
+    request.server = server;
+    request.pid = pid;
+    request.secret = secret;
+    request.fd = std::move(fd);
+    if (connector != nullptr) {
+        request.connector = std::move(connector);
+        request.encryption = std::make_unique<TlsNegotiation>(*request.connector, request.fd.get());
+    }
+    request.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
+    request.wait_for(EV_WRITE);
+    return true;
+}
+
+void CancelRequests::Request::wait_for(short what) {
+    io.arm<&Request::on_io>(owner->worker_.loop(), fd.get(), what, this);
+}
+
+void CancelRequests::Request::on_io(short) {
+    if (done) {
+        return;
+    }
+    if (encryption != nullptr) {
+        encrypt();
+        return;
+    }
+    if (!sent) {
+        write();
+        return;
+    }
+    char byte = 0;
+    const ssize_t n = tls != nullptr ? tls->read({&byte, 1}) : recv(fd.get(), &byte, 1, 0);
+    if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
+        return;
+    }
+    owner->finish(*this); // the server closes the socket after it has sent the signal
+}
+
+void CancelRequests::Request::encrypt() {
+    switch (encryption->resume()) {
+    case TlsNegotiation::Step::wants_to_read: wait_for(EV_READ); return;
+    case TlsNegotiation::Step::wants_to_write: wait_for(EV_WRITE); return;
+    case TlsNegotiation::Step::encrypted: tls = encryption->take(); [[fallthrough]];
+    case TlsNegotiation::Step::plain:
+        encryption.reset();
+        write();
+        return;
+    case TlsNegotiation::Step::lost:
+    case TlsNegotiation::Step::failed: break;
+    }
+    log_at(LogLevel::warning, "could not forward a cancel request: {}", encryption->problem());
+    owner->finish(*this);
+}
+
+void CancelRequests::Request::write() {
+    std::string packet;
+    MessageWriter w(packet);
+    w.begin_untyped().u32(kCancelRequestCode).u32(pid).u32(secret).end();
+    const iovec all{packet.data(), packet.size()};
+    const ssize_t n =
+        tls != nullptr ? tls->write({&all, 1}) : ::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL);
+    if (n != static_cast<ssize_t>(packet.size())) {
+        owner->finish(*this); // an empty socket buffer takes 16 bytes unless the socket is broken
+        return;
+    }
+    sent = true;
+    wait_for(EV_READ);
+}
+
+void CancelRequests::finish(Request &request) {
+    request.done = true;
+    request.io.disarm();
+    request.tls.reset();
+    request.fd.reset();
+    if (ServerConnection *server = std::exchange(request.server, nullptr)) {
+        server->cancel_finished();
+    }
+    worker_.on_cancel_done(request.sender);
+}
+
+void CancelRequests::forget(const ServerConnection &server) {
+    for (Request &request : requests_) {
+        if (request.server == &server) {
+            request.server = nullptr;
+        }
+    }
+}
+
+bool CancelRequests::all_sent() const {
+    return std::ranges::all_of(requests_, [](const Request &request) { return request.sent || request.done; });
+}
+
+void CancelRequests::tick(int64_t now_ms) {
+    for (Request &request : requests_) {
+        if (!request.done && now_ms >= request.deadline_ms) {
+            // The request may still arrive later, so the target connection must not serve another session.
+            if (request.server != nullptr) {
+                request.server->mark_stale();
+            }
+            finish(request);
+        }
+    }
+}
+
+void CancelRequests::reap() {
+    if (!requests_.empty()) { // this runs in every turn of the loop
+        requests_.remove_if([](const Request &request) { return request.done; });
+    }
+}
+
+// -- Connections that were closed while their server process was busy.
+
+void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, bool finishes) {
+    auto &entry = slots_[static_cast<size_t>(server.slot())];
+    entry.reset(new ClosingConnection{.all = this,
+                                      .slot = server.slot(),
+                                      .node = server.node(),
+                                      .pid = server.server_pid(),
+                                      .secret = server.server_secret(),
+                                      .encrypted = server.encrypted(),
+                                      .cancelled = !finishes,
+                                      .cancelled_ms = 0,
+                                      .fd = std::move(fd),
+                                      .io = {}});
+    count_++;
+    log_at(LogLevel::debug, "node {}: server process {} {}", entry->node, entry->pid,
+           finishes ? "keeps running although no session is waiting for it"
+                    : "is canceled because no session is waiting for it");
+    if (entry->cancelled) {
+        cancel(*entry);
+    }
+    shutdown(entry->fd.get(), SHUT_WR);
+    entry->io.arm<&ClosingConnection::on_io>(pools_.worker().loop(), entry->fd.get(), EV_READ, entry.get());
+}
+
+void ClosingConnections::cancel(ClosingConnection &connection) {
+    connection.cancelled_ms = pools_.worker().now_ms();
+    pools_.cancels().send(connection.fd.get(), connection.pid, connection.secret,
+                          connection.encrypted ? pools_.worker().connectors().to(connection.node) : nullptr);
+}
+
+void ClosingConnections::ClosingConnection::on_io(short) {
+    const ssize_t n = recv(fd.get(), all->pools_.worker().server_scratch(), Worker::kScratchBytes, 0);
+    if (n == 0 || (n < 0 && errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)) {
+        all->finish(slot);
+    }
+}
+
+void ClosingConnections::finish(int slot) {
+    auto &entry = slots_[static_cast<size_t>(slot)];
+    entry->io.disarm();
+    entry->fd.reset();
+    finished_.push_back(std::move(entry));
+    count_--;
+    pools_.on_process_exited(slot);
+}
+
+void ClosingConnections::forget_node(int node) {
+    for (size_t slot = 0; slot < slots_.size(); slot++) {
+        if (slots_[slot] != nullptr && slots_[slot]->node == node) {
+            finish(static_cast<int>(slot));
+        }
+    }
+}
+
+void ClosingConnections::tick(int64_t now_ms) {
+    finished_.clear();
+    for (const auto &entry : slots_) {
+        if (entry != nullptr && entry->cancelled && now_ms - entry->cancelled_ms >= kCancelAgainMs) {
+            cancel(*entry);
+        }
+    }
+}
+
+// -- Whether the server is shutting down.
+
+void ShutdownCheck::ask(ServerConnection &server) {
+    for (Attempt &attempt : attempts_) {
+        if (!attempt.done && attempt.node == server.node()) {
+            attempt.late.push_back(&server);
+            return;
+        }
+    }
+    begin({&server});
+}
+
+void ShutdownCheck::begin(std::vector<ServerConnection *> waiting) {
+    const ServerConnection &first = *waiting.front();
+    const ResolvedAddress &address = first.address();
+    Attempt &attempt = attempts_.emplace_back();
+    attempt.check = this;
+    attempt.node = first.node();
+    attempt.waiting = std::move(waiting);
+    attempt.deadline_ms = worker_.now_ms() + kTimeoutMs;
+    attempt.fd.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (attempt.fd &&
+        connect(attempt.fd.get(), reinterpret_cast<const sockaddr *>(&address.storage), address.size) != 0 &&
+        errno != EINPROGRESS) {
+        attempt.fd.reset();
+    }
+    if (!attempt.fd) {
+        unreachable_.arm<&ShutdownCheck::on_unreachable>(worker_.loop(), std::chrono::milliseconds(0), this);
+        return; // the timer reports the failure, because the caller is not ready for a callback
+    }
+    attempt.io.arm<&Attempt::on_io>(worker_.loop(), attempt.fd.get(), EV_WRITE, &attempt);
+}
+
+void ShutdownCheck::Attempt::on_io(short) {
+    if (done) {
+        return;
+    }
+    if (!sent) {
+        const Pool &pool = (waiting.empty() ? late : waiting).front()->pool();
+        const std::string packet = make_startup_packet(pool, *check->worker_.no_settings());
+        if (::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(packet.size())) {
+            check->finish(*this, false);
+            return;
+        }
+        sent = true;
+        io.arm<&Attempt::on_io>(check->worker_.loop(), fd.get(), EV_READ, this);
+        return;
+    }
+    char bytes[kMaxErrorBytes];
+    const ssize_t n = recv(fd.get(), bytes, sizeof bytes, 0);
+    if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
+        return;
+    }
+    received.append(bytes, n > 0 ? static_cast<size_t>(n) : 0);
+    if (n > 0 && received.size() < kHeaderBytes) {
+        return;
+    }
+    if (n <= 0 || received[0] != 'E') {
+        check->finish(*this, n > 0); // an authentication message means that the server is running
+        return;
+    }
+    const MessageHeader header = read_header(received.data());
+    if (received.size() >= std::min(header.total(), kMaxErrorBytes)) {
+        check->finish(*this, !read_report(std::string_view(received).substr(kHeaderBytes)).is_server_going_down());
+    }
+}
+
+void ShutdownCheck::Attempt::close() {
+    done = true;
+    io.disarm();
+    fd.reset();
+}
+
+void ShutdownCheck::finish(Attempt &attempt, bool is_running) {
+    attempt.close();
+    if (!is_running) {
+        attempt.waiting.insert(attempt.waiting.end(), attempt.late.begin(), attempt.late.end());
+        attempt.late.clear();
+    }
+    // Remove one connection at a time, because on_shutdown_checked() may close other connections in the list.
+    while (!attempt.waiting.empty()) {
+        ServerConnection *server = attempt.waiting.back();
+        attempt.waiting.pop_back();
+        server->on_shutdown_checked(is_running);
+    }
+    if (!attempt.late.empty()) {
+        begin(std::exchange(attempt.late, {}));
+    }
+}
+
+void ShutdownCheck::forget(const ServerConnection &server) {
+    for (Attempt &attempt : attempts_) {
+        std::erase(attempt.waiting, &server);
+        std::erase(attempt.late, &server);
+        if (!attempt.done && attempt.waiting.empty() && attempt.late.empty()) {
+            attempt.close(); // no connection is waiting for the result any more
+        }
+    }
+}
+
+void ShutdownCheck::tick(int64_t now_ms) {
+    for (Attempt &attempt : attempts_) {
+        if (!attempt.done && now_ms >= attempt.deadline_ms) {
+            finish(attempt, false);
+        }
+    }
+}
+
+void ShutdownCheck::on_unreachable() {
+    for (Attempt &attempt : attempts_) {
+        if (!attempt.done && !attempt.fd) {
+            finish(attempt, false);
+        }
+    }
+}
+
+void ShutdownCheck::reap() {
+    if (!attempts_.empty()) { // this runs in every turn of the loop
+        attempts_.remove_if([](const Attempt &attempt) { return attempt.done; });
+    }
+}
+
+// -- ServerConnection's side, used when its process is terminated while a client waits for a reply.
+
+// True if the connection was reset, which shows that the server did not read all input. The process was then terminated
+// before the client's statement arrived, so the statement was not the reason.
+bool ServerConnection::was_reset() const {
+    int error = 0;
+    socklen_t size = sizeof error;
+    getsockopt(fd_.get(), SOL_SOCKET, SO_ERROR, &error, &size);
+    return broken() || error != 0;
+}
+
+// Starts a shutdown check. Returns false if its result would make no difference to the session.
+bool ServerConnection::check_for_shutdown() {
+    if (termination_ == Termination::none || session_ == nullptr || !expected().owes(Purpose::client) || was_reset()) {
+        return false;
+    }
+    end_ = End::awaited;
+    wait_for(0);
+    session_->pause_input(Wait::ready);
+    pools_.shutdown_check().ask(*this);
+    return true;
+}
+
+void ServerConnection::on_shutdown_checked(bool is_running) {
+    if (is_running) {
+        termination_ = Termination::alone;
+        if (holding()) {
+            release_held(); // the read was terminated on purpose, so it must not be retried on the primary
+        }
+    }
+    lose();
+    worker_.to_clients().flush();
+    worker_.to_servers().flush();
+}
+
+} // namespace pgbalancer

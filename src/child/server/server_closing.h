@@ -1,0 +1,164 @@
+// server_closing.h: what a worker does when a server process must stop, or has stopped. It sends cancel requests, waits
+// for the processes of closed connections to exit, and finds out whether a terminated process means a shutdown.
+// Pools owns one object of each class. Nothing blocks.
+#pragma once
+
+#include "child/protocol/tls_stream.h"
+#include "child/server/server_login.h"
+#include "common/event_loop.h"
+#include "common/unique_fd.h"
+#include "ipc/control_channel.h"
+
+#include <cstdint>
+#include <list>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+class Pools;
+class ServerConnection;
+class Worker;
+
+// CancelRequests sends cancel requests to servers (manual: Message Flow, Cancelling Requests in Progress).
+//
+// Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
+// connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
+// are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
+// each request may take connect_timeout, or one second if that setting is lower.
+class CancelRequests {
+  public:
+    explicit CancelRequests(Worker &worker) : worker_(worker) {}
+    CancelRequests(const CancelRequests &) = delete;
+    CancelRequests &operator=(const CancelRequests &) = delete;
+
+    // Returns true if the request was started. Worker::on_cancel_done() is then called when the request has ended.
+    bool send(ServerConnection &server, const CancelSender &sender = {});
+    // Cancels a server process that no longer has a session. The request goes to the remote address of socket `peer`.
+    // `connector` encrypts the request; it is null if the process's own connection is not encrypted.
+    void send(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector) {
+        (void)start(peer, pid, secret, std::move(connector), nullptr);
+    }
+    // Detaches pending requests from a server connection that is being closed.
+    void forget(const ServerConnection &server);
+    // Returns true if no request is waiting to be sent.
+    bool all_sent() const;
+    void tick(int64_t now_ms);
+    void reap();
+
+  private:
+    struct Request {
+        CancelRequests *owner;
+        ServerConnection *server;
+        uint32_t pid;
+        uint32_t secret;
+        UniqueFd fd;
+        int64_t deadline_ms = 0;
+        TlsConnectorRef connector;
+        CancelSender sender;
+        IoEvent io;
+        std::unique_ptr<TlsNegotiation> encryption; // set during the TLS negotiation
+        std::unique_ptr<TlsStream> tls;             // null if the request is not encrypted
+        bool sent = false;
+        bool done = false;
+        void wait_for(short what);
+        void on_io(short what);
+        void encrypt();
+        void write();
+    };
+    bool start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector, ServerConnection *server);
+    void finish(Request &request);
+
+    Worker &worker_;
+    std::list<Request> requests_;
+};
+
+// ClosingConnections tracks server connections that were closed while their server process was still busy.
+//
+// A server process notices a closed connection only after it has finished its work. Until the process exits, it counts
+// as one of the worker's connections and keeps its slot. The worker shuts down the sending side, discards all input and
+// waits for end of file: PostgreSQL leaves the socket open until the process exits. Work that would not be committed is
+// cancelled.
+class ClosingConnections {
+  public:
+    ClosingConnections(Pools &pools, int slots) : pools_(pools), slots_(static_cast<size_t>(slots)) {}
+    ClosingConnections(const ClosingConnections &) = delete;
+    ClosingConnections &operator=(const ClosingConnections &) = delete;
+
+    // Takes over the socket of a connection that is being closed. Its work is cancelled unless `finishes` is set.
+    void add(const ServerConnection &server, UniqueFd fd, bool finishes);
+    bool holds(int slot) const { return slots_[static_cast<size_t>(slot)] != nullptr; }
+    int count() const { return count_; }
+    // Frees the slots of a lost node, whose processes may never be seen to exit.
+    void forget_node(int node);
+    void tick(int64_t now_ms);
+
+  private:
+    struct ClosingConnection {
+        ClosingConnections *all;
+        int slot;
+        int node;
+        uint32_t pid;
+        uint32_t secret;
+        bool encrypted;
+        bool cancelled; // the process's work must be cancelled
+        int64_t cancelled_ms;
+        UniqueFd fd;
+        IoEvent io;
+        void on_io(short what);
+    };
+    void cancel(ClosingConnection &connection);
+    void finish(int slot);
+
+    Pools &pools_;
+    std::vector<std::unique_ptr<ClosingConnection>> slots_;    // indexed by slot
+    std::vector<std::unique_ptr<ClosingConnection>> finished_; // finished entries, kept until the next tick()
+    int count_ = 0;
+};
+
+// ShutdownCheck finds out whether a server is still running after one of its processes was terminated.
+//
+// pg_terminate_backend() and a shutdown send the same error (57P01). But a server that shuts down refuses new logins
+// before it signals its processes (postmaster.c). So a test connection opened after the error shows the difference.
+// At most one test runs per node, asynchronously in the worker. No answer within kTimeoutMs counts as a shutdown.
+class ShutdownCheck {
+  public:
+    explicit ShutdownCheck(Worker &worker) : worker_(worker) {}
+    ShutdownCheck(const ShutdownCheck &) = delete;
+    ShutdownCheck &operator=(const ShutdownCheck &) = delete;
+
+    // Calls server.on_shutdown_checked() later. If the connection closes before that, forget() must be called.
+    void ask(ServerConnection &server);
+    void forget(const ServerConnection &server);
+    void tick(int64_t now_ms);
+    void reap();
+
+  private:
+    static constexpr int64_t kTimeoutMs = 1000;
+
+    struct Attempt {
+        ShutdownCheck *check;
+        int node;
+        std::vector<ServerConnection *> waiting;
+        std::vector<ServerConnection *> late; // asked during this test, so they need another if this one succeeds
+        UniqueFd fd;
+        IoEvent io;
+        int64_t deadline_ms = 0;
+        std::string received;
+        bool sent = false;
+        bool done = false;
+        void on_io(short what);
+        void close();
+    };
+    void begin(std::vector<ServerConnection *> waiting);
+    void finish(Attempt &attempt, bool is_running);
+    void on_unreachable();
+
+    Worker &worker_;
+    std::list<Attempt> attempts_;
+    TimerEvent unreachable_;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,521 @@
+#include "child/server/server_login.h"
+
+#include "child/base/worker_state.h"
+#include "child/login/passwords.h"
+#include "child/pool/pool.h"
+#include "child/protocol/wire.h"
+#include "child/server/server_connection.h"
+#include "child/session/session.h"
+#include "common/clock.h"
+#include "common/log.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+#include <utility>
+#include <variant>
+
+namespace pgbalancer {
+
+namespace {
+
+enum AuthenticationRequest : uint32_t {
+    kAuthOk = 0,
+    kAuthCleartextPassword = 3,
+    kAuthMd5Password = 5,
+    kAuthSasl = 10,
+    kAuthSaslContinue = 11,
+    kAuthSaslFinal = 12,
+};
+
+Result<ResolvedAddress> unix_socket_address(const std::string &directory, uint16_t port) {
+    ResolvedAddress out{.size = sizeof(sockaddr_un)};
+    auto &address = reinterpret_cast<sockaddr_un &>(out.storage);
+    const std::string path = fmt::format("{}/.s.PGSQL.{}", directory, port);
+    if (path.size() >= sizeof address.sun_path) {
+        return make_error("socket path too long: {}", directory);
+    }
+    address.sun_family = AF_UNIX;
+    memcpy(address.sun_path, path.c_str(), path.size() + 1);
+    return out;
+}
+
+std::optional<ResolvedAddress> numeric_address(const std::string &host, uint16_t port) {
+    addrinfo hints{};
+    hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
+    hints.ai_socktype = SOCK_STREAM;
+    addrinfo *list = nullptr;
+    if (getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &list) != 0) {
+        return std::nullopt;
+    }
+    ResolvedAddress out{.size = list->ai_addrlen};
+    memcpy(&out.storage, list->ai_addr, list->ai_addrlen);
+    freeaddrinfo(list);
+    return out;
+}
+
+constexpr size_t kMaxLoginMessageBytes = 65536;
+
+// True for names that are not settings in a startup packet. A client can still give a setting such a name through
+// `options`. The caller then sends it in upper case: these fields are case-sensitive, but setting names are not.
+bool is_startup_field(std::string_view name) {
+    return name == "user" || name == "database" || name == "options" || name == "replication" ||
+           name.starts_with("_pq_.");
+}
+
+std::string as_sentence(std::string text) {
+    if (!text.empty()) {
+        text.front() = static_cast<char>(::toupper(static_cast<unsigned char>(text.front())));
+        text += '.';
+    }
+    return text;
+}
+
+} // namespace
+
+LoginToServer::Outcome LoginToServer::fail(std::string message, std::string_view sqlstate) {
+    failure_ = {std::move(message), std::string(sqlstate)};
+    return Outcome::failed;
+}
+
+LoginToServer::Outcome LoginToServer::protocol_violation(std::string_view what) {
+    failure_ = {std::string(what), "08P01"};
+    return Outcome::violation;
+}
+
+LoginToServer::Outcome LoginToServer::take(char type, std::string_view body, std::string &answer) {
+    switch (type) {
+    case 'R': return on_authentication(body, answer);
+    case 'S': {
+        FieldReader fields(body);
+        const std::string_view name = fields.string();
+        const std::string_view value = fields.string();
+        if (!fields.ok()) {
+            return protocol_violation("malformed ParameterStatus");
+        }
+        reported_.push_back({std::string(name), std::string(value)});
+        return Outcome::resume;
+    }
+    case 'K':
+        if (body.size() != 8) {
+            return protocol_violation("malformed BackendKeyData");
+        }
+        process_id_ = read_u32(body.data());
+        cancel_secret_ = read_u32(body.data() + 4);
+        return Outcome::resume;
+    case 'E': return Outcome::refused;
+    case 'N':
+    case 'v': return Outcome::resume;
+    case 'Z':
+        return lacks_proof() ? protocol_violation("login finished before the server proved its identity")
+                             : Outcome::done;
+    default: return protocol_violation("unexpected message during login");
+    }
+}
+
+LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, std::string &answer) {
+    FieldReader fields(body);
+    const uint32_t code = fields.u32();
+    if (!fields.ok()) {
+        return protocol_violation("malformed authentication request");
+    }
+    const Secret *secret = secret_ ? &*secret_ : nullptr;
+    const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
+    const bool have_key = verifier != nullptr && keys_.client_key(*verifier) != nullptr;
+    const auto can_answer = [&](ServerAuthRequest request) {
+        const Status decision = decide_server_auth(request, secret, have_key);
+        if (!decision) {
+            (void)fail(decision.error().message, "28000");
+        }
+        return static_cast<bool>(decision);
+    };
+    MessageWriter w(answer);
+    switch (code) {
+    case kAuthOk:
+        return lacks_proof() ? protocol_violation("AuthenticationOk received before the server proved its identity")
+                             : Outcome::resume;
+    case kAuthCleartextPassword:
+        if (!can_answer(ServerAuthRequest::cleartext_password)) {
+            return Outcome::failed;
+        }
+        w.begin('p').string(std::get<PlainSecret>(*secret).password.view()).end();
+        return Outcome::resume;
+    case kAuthMd5Password: {
+        if (!can_answer(ServerAuthRequest::md5_password)) {
+            return Outcome::failed;
+        }
+        const std::string_view given = fields.bytes(4);
+        if (!fields.ok()) {
+            return protocol_violation("malformed authentication request");
+        }
+        Md5Salt salt{};
+        std::ranges::copy(given, salt.begin());
+        const auto response = md5_response(*secret, user_, salt);
+        if (!response) {
+            return fail(response.error().message, "28000");
+        }
+        w.begin('p').string(response->view()).end();
+        return Outcome::resume;
+    }
+    case kAuthSasl:
+        if (!can_answer(ServerAuthRequest::sasl_scram)) {
+            return Outcome::failed;
+        }
+        scram_ = std::make_unique<ScramClient>(*secret, keys_);
+        [[fallthrough]];
+    case kAuthSaslContinue:
+    case kAuthSaslFinal: return on_sasl(code, fields.rest(), answer);
+    default: return fail("the server asks for an authentication method that is not supported", "28000");
+    }
+}
+
+LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view data, std::string &answer) {
+    if (scram_ == nullptr) {
+        return protocol_violation("SASL message out of order");
+    }
+    if (code == kAuthSaslFinal) {
+        const Status verified = scram_->on_final(data);
+        return verified ? Outcome::resume : fail(verified.error().message, "08P01");
+    }
+    const auto response = code == kAuthSasl ? scram_->on_mechanisms(data) : scram_->on_continue(data);
+    if (!response) {
+        return fail(response.error().message, "08P01");
+    }
+    MessageWriter(answer).begin('p').bytes(*response).end();
+    return Outcome::resume;
+}
+
+void Resolver::resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
+                       const std::function<void(const Result<ResolvedAddress> &)> &done) {
+    const std::string key = fmt::format("{}:{}", host, port);
+    const auto on_addresses = [this, done, key](const DnsClient::Addresses &found) {
+        if (found) {
+            known_[key] = {found->front(), monotonic_now() + kCacheTime};
+            done(found->front());
+        } else {
+            done(make_error("could not translate host name: {}", found.error().message));
+        }
+    };
+    if (host.starts_with('/')) {
+        done(unix_socket_address(host, port));
+    } else if (const auto address = numeric_address(host, port)) {
+        done(*address);
+    } else if (const auto known = known_.find(key); known != known_.end() && known->second.until > monotonic_now()) {
+        done(known->second.address);
+    } else if (!names_.resolve(host, port, AF_UNSPEC, on_addresses, &ticket)) {
+        done(make_error("no DNS resolver is available for host name {}", host));
+    }
+}
+
+std::string make_startup_packet(const Pool &pool, const ParameterSet &settings) {
+    std::string packet;
+    MessageWriter w(packet);
+    w.begin_untyped().u32(3 << 16);
+    w.string("user").string(pool.user()).string("database").string(pool.database());
+    for (const auto &entry : settings.entries()) {
+        ParameterSet::Entry given = setting_in_statement(entry.value);
+        if (is_startup_field(given.name)) {
+            std::transform(given.name.begin(), given.name.end(), given.name.begin(), ::toupper);
+        }
+        w.string(given.name).string(given.value);
+    }
+    w.u8(0).end();
+    return packet;
+}
+
+// -- The steps of opening a ServerConnection.
+
+void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &startup) {
+    // Usually only the user and the database are sent. Each session applies its own settings when it gets the lease.
+    if (!startup->empty()) {
+        settings_.set_startup_settings(startup);
+        set_settings(startup);
+        pool_.mark_not_plain();
+    }
+    begin_opening(node, make_startup_packet(pool_, *startup), {});
+}
+
+void ServerConnection::open_replication(const NodeSnapshot &node, std::string startup_packet) {
+    pass_through_ = true;
+    begin_opening(node, std::move(startup_packet), pin_reason_text(kPinnedByReplication));
+}
+
+void ServerConnection::begin_opening(const NodeSnapshot &node, std::string startup_packet,
+                                     std::string_view pinned_reason) {
+    node_host_ = node.where();
+    node_port_ = node.port;
+    opening_ = make_opening(std::move(startup_packet));
+    opening_->host = node.hostname.view();
+    opening_->connector = worker_.connectors().to(node_);
+    opening_->encrypts = opening_->connector != nullptr && opening_->connector->begins_encrypted();
+    publish_info(pinned_reason);
+    publish_lease();
+    if (uses_password_command(worker_.config(), pool_.user())) {
+        request_password();
+    } else {
+        resolve_host();
+    }
+}
+
+std::unique_ptr<Opening> ServerConnection::make_opening(std::string startup_packet) const {
+    return std::make_unique<Opening>(pool_.user(), worker_.secret_of(pool_.database(), pool_.user()), worker_.keys(),
+                                     std::move(startup_packet));
+}
+
+// Abandons the current attempt and returns the state for repeating the login from the first packet.
+std::unique_ptr<Opening> ServerConnection::make_opening_again(std::string_view refusal) {
+    auto again = make_opening(std::move(opening_->startup_packet));
+    again->connector = opening_->connector;
+    again->encrypts = opening_->encrypts;
+    again->second = opening_->second;
+    again->renewed = opening_->renewed;
+    again->host = std::move(opening_->host);
+    again->issued = std::move(opening_->issued);
+    if (again->issued.number != 0) {
+        again->login.use_password(again->issued.password);
+    }
+    again->refusal = refusal;
+    io_.disarm();
+    tls_.reset();
+    pending_.clear();
+    return again;
+}
+
+void ServerConnection::request_password() {
+    opening_->password.ask(password_socket(worker_.config().work_dir), {.user = pool_.user(),
+                                                                        .host = opening_->host,
+                                                                        .port = node_port_,
+                                                                        .database = pool_.database(),
+                                                                        .refused = opening_->issued.number});
+    on_password(0);
+}
+
+void ServerConnection::on_password(short) {
+    opening_->asking.disarm();
+    if (state_ != State::resolving) {
+        return;
+    }
+    auto answer = opening_->password.read();
+    if (!answer) {
+        opening_->asking.arm<&ServerConnection::on_password>(worker_.loop(), opening_->password.fd(), EV_READ, this);
+        return;
+    }
+    if (opening_->renewed && (!*answer || (*answer)->number == opening_->issued.number)) {
+        login_refused(std::string(opening_->refusal)); // password_command has no newer password
+        return;
+    }
+    if (!*answer) {
+        fail_login(answer->error().message, answer->error().sqlstate);
+        return;
+    }
+    opening_->issued = std::move(**answer);
+    opening_->login.use_password(opening_->issued.password);
+    resolve_host();
+}
+
+// Retries a refused login with a new password from password_command, at most once. The cached one may be outdated.
+bool ServerConnection::try_another_password(std::string_view sqlstate, std::string_view refusal) {
+    if (opening_->issued.number == 0 || opening_->renewed || (sqlstate != "28P01" && sqlstate != "28000")) {
+        return false;
+    }
+    opening_ = make_opening_again(refusal);
+    opening_->renewed = true;
+    state_ = State::resolving;
+    request_password();
+    return true;
+}
+
+void ServerConnection::resolve_host() {
+    const auto on_resolved = [this](const Result<ResolvedAddress> &address) {
+        if (state_ == State::resolving && address) {
+            start_connect(*address);
+        } else if (state_ == State::resolving) {
+            fail_login(address.error().message, "08001");
+        }
+    };
+    pools_.resolver().resolve(node_host_, node_port_, opening_->resolving, on_resolved);
+}
+
+void ServerConnection::start_connect(const ResolvedAddress &address) {
+    address_ = address;
+    state_ = State::connecting;
+    fd_.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (!fd_) {
+        fail_login(fmt::format("could not create socket: {}", strerror(errno)), "53000");
+        return;
+    }
+    if (address.family() != AF_UNIX) {
+        const int on = 1;
+        setsockopt(fd_.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+        setsockopt(fd_.get(), SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+    }
+    if (connect(fd_.get(), reinterpret_cast<const sockaddr *>(&address.storage), address.size) == 0) {
+        on_connected();
+        return;
+    }
+    // A Unix-domain socket with a full listen queue returns EAGAIN, which counts as an unreachable server.
+    if (errno != EINPROGRESS) {
+        fail_login(fmt::format("could not connect to server: {}", strerror(errno)), "08001");
+        return;
+    }
+    wait_for(EV_WRITE);
+}
+
+void ServerConnection::on_connected() {
+    const bool network = address_.family() != AF_UNIX;
+    if (network && opening_->connector == nullptr) {
+        fail_login("could not set up SSL for the server connection", "F0000",
+                   "a file named in a backend_ssl parameter could not be loaded",
+                   "Run \"pgbalancer check\" to find the file.");
+    } else if (network && opening_->encrypts) {
+        state_ = State::encrypting;
+        opening_->encryption = std::make_unique<TlsNegotiation>(*opening_->connector, fd_.get());
+        encrypt();
+    } else {
+        log_in();
+    }
+}
+
+void ServerConnection::encrypt() {
+    switch (opening_->encryption->resume()) {
+    case TlsNegotiation::Step::wants_to_read: wait_for(EV_READ); return;
+    case TlsNegotiation::Step::wants_to_write: wait_for(EV_WRITE); return;
+    case TlsNegotiation::Step::encrypted:
+        tls_ = opening_->encryption->take();
+        log_in();
+        return;
+    case TlsNegotiation::Step::plain: log_in(); return;
+    case TlsNegotiation::Step::lost: fail_login(opening_->encryption->problem(), "08006"); return;
+    case TlsNegotiation::Step::failed: break;
+    }
+    if (!opening_->refusal.empty()) {
+        login_refused(opening_->refusal); // the server's earlier refusal explains more than the TLS error
+    } else if (!retry_with_other_encryption()) {
+        fail_login(opening_->encryption->problem(), "08004");
+    }
+}
+
+void ServerConnection::log_in() {
+    opening_->encryption.reset();
+    state_ = State::authenticating;
+    wait_for(EV_READ);
+    send_copy(opening_->startup_packet);
+    worker_.to_servers().flush();
+}
+
+// With sslmode allow or prefer, retries a failed login once with the opposite encryption. Returns true if it does.
+bool ServerConnection::retry_with_other_encryption(std::string_view refusal) {
+    if (opening_->second || address_.family() == AF_UNIX || !opening_->connector->may_fall_back()) {
+        return false;
+    }
+    opening_ = make_opening_again(refusal);
+    opening_->encrypts = !opening_->encrypts;
+    opening_->second = true;
+    start_connect(address_);
+    return true;
+}
+
+void ServerConnection::give_up_login(const char *why) {
+    if (is_opening() && opening_->asking.armed()) {
+        fail_login("password_command did not finish within connect_timeout", "28000");
+    } else if (is_opening()) {
+        fail_login(why, "08001");
+    }
+}
+
+void ServerConnection::fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause,
+                                  std::string_view hint) {
+    log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: {}{}{}", node_number(), node_host_, node_port_,
+           pool_.database(), pool_.user(), message, cause.empty() ? "" : ": ", cause);
+    std::string report;
+    append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
+    // Only a network failure makes the node suspect. A missing password is pgbalancer's own problem.
+    const bool unreachable = sqlstate == "08001" || sqlstate == "08006";
+    if (unreachable) {
+        worker_.report_suspect(node_);
+    }
+    pools_.on_open_failed(*this, std::string_view(report).substr(kHeaderBytes), unreachable);
+}
+
+void ServerConnection::login_refused(std::string_view report) {
+    const ServerReport server_error = read_report(report);
+    log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: server refused the login: {}", node_number(),
+           node_host_, node_port_, pool_.database(), pool_.user(), server_error.message);
+    pools_.on_open_failed(*this, report, false);
+}
+
+size_t ServerConnection::process_login(std::string_view data) {
+    size_t pos = 0;
+    while (state_ == State::authenticating && data.size() - pos >= kHeaderBytes) {
+        const MessageHeader header = read_header(data.data() + pos);
+        if (header.length < 4 || header.length > kMaxLoginMessageBytes) {
+            protocol_violation("invalid message length during login");
+            return pos;
+        }
+        if (data.size() - pos < header.total()) {
+            return pos;
+        }
+        const std::string_view body = data.substr(pos + kHeaderBytes, header.body());
+        pos += header.total();
+        std::string answer;
+        const LoginToServer::Outcome outcome = opening_->login.take(header.type, body, answer);
+        server_pid_ = opening_->login.process_id();
+        switch (outcome) {
+        case LoginToServer::Outcome::resume:
+            if (!answer.empty()) {
+                send_copy(answer);
+                worker_.to_servers().flush();
+                wipe(answer.data(), answer.size());
+            }
+            break;
+        case LoginToServer::Outcome::done: logged_in(); return pos;
+        case LoginToServer::Outcome::refused: {
+            // SQLSTATE 28000 may mean that pg_hba.conf has no line for this kind of encryption.
+            const std::string sqlstate(read_report(body).sqlstate);
+            if ((sqlstate != "28000" || !retry_with_other_encryption(body)) && !try_another_password(sqlstate, body)) {
+                login_refused(body);
+            }
+            return data.size();
+        }
+        case LoginToServer::Outcome::failed: {
+            const Error &why = opening_->login.failure();
+            fail_login(
+                fmt::format("could not log in to the server as user \"{}\"", pool_.user()), why.sqlstate, why.message,
+                "Check the user's password in pool_passwd, and the authentication method in the server's pg_hba.conf.");
+            return pos;
+        }
+        case LoginToServer::Outcome::violation:
+            protocol_violation(opening_->login.failure().message.c_str());
+            return pos;
+        }
+    }
+    return pos;
+}
+
+void ServerConnection::logged_in() {
+    server_secret_ = opening_->login.cancel_secret();
+    ParameterSet::Entries reported = opening_->login.take_reported();
+    for (auto &entry : reported) {
+        entry.value = client_visible_value(entry.name, entry.value);
+    }
+    if (tls_ != nullptr) {
+        opening_->connector->note_encrypted();
+    }
+    settings_.log_in(worker_.parameters().intern(std::move(reported)));
+    opening_.reset();
+    state_ = State::idle;
+    gather(worker_.batched_sends());
+    idle_since_ms_ = worker_.now_ms();
+    publish_info(pass_through_ ? pin_reason_text(kPinnedByReplication) : std::string_view());
+    publish_lease();
+    log_at(LogLevel::debug, "node {}: connected as {} to {}, server process {}", node_number(), pool_.user(),
+           pool_.database(), server_pid_);
+    pools_.on_opened(*this);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,360 @@
+#include "child/server/statement_replay.h"
+
+#include "child/server/server_connection.h"
+#include "sql/statement_text.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+#include <string>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// True if $n in this kind of statement is a parameter of the statement itself. In PREPARE, for example, it is not.
+bool takes_parameters(StatementKind kind) {
+    switch (kind) {
+    case StatementKind::read:
+    case StatementKind::write:
+    case StatementKind::explain:
+    case StatementKind::declare_cursor:
+    case StatementKind::call: return true;
+    default: return false;
+    }
+}
+
+// True if the server evaluates the statement's literals at Parse. It does not for COMMIT, SET or most DDL.
+bool is_analyzed(const Classification &what) { return what.runs_query || takes_parameters(what.kind); }
+
+void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
+                uint32_t note) {
+    std::string message;
+    message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
+    MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
+    server.send_copy(message);
+    server.expect(Reply::parse, purpose, note);
+}
+
+void send_close(ServerConnection &server, std::string_view name, Purpose purpose, uint32_t note) {
+    std::string message;
+    MessageWriter(message).begin('C').u8('S').string(name).end();
+    server.send_copy(message);
+    server.expect(Reply::close, purpose, note);
+}
+
+ReplyNote note_about(const PreparedStatementRef &statement, std::string_view client_name = {}) {
+    ReplyNote note;
+    note.statement = statement;
+    note.name = client_name;
+    return note;
+}
+
+// Sends Close for a statement that was already removed from the server connection's list.
+void evict(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
+    ReplyNote note = note_about(statement);
+    note.version = version;
+    send_close(server, statement->server_name(), Purpose::evict, server.add_note(std::move(note)));
+}
+
+void make_room(ServerConnection &server) {
+    for (auto oldest = server.statements().evict(); oldest.statement; oldest = server.statements().evict()) {
+        evict(server, oldest.statement, oldest.version);
+    }
+}
+
+// Adds a client's or pgbalancer's statement to the server connection's list. Returns the note for its Parse.
+uint32_t add_statement(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
+    const uint32_t number = server.add_note(note_about(statement));
+    server.statements().add(statement, version, number, server.batch());
+    return number;
+}
+
+} // namespace
+
+void send_execute(ServerConnection &server, std::string_view name) {
+    std::string messages;
+    MessageWriter w(messages);
+    w.begin('B').string("").string(name).u16(0).u16(0).u16(0).end();
+    w.begin('E').string("").u32(0).end();
+    server.send_copy(messages);
+}
+
+void run_prepared(ServerConnection &server, const PreparedStatementRef &statement, Purpose purpose) {
+    if (server.statements().touch(*statement) == nullptr) {
+        make_room(server);
+        send_parse(server, statement->server_name(), statement, purpose,
+                   add_statement(server, statement, statement->version()));
+    }
+    send_execute(server, statement->server_name());
+    server.expect(Reply::bind, purpose);
+    server.expect(Reply::execute, purpose);
+}
+
+void force_error(ServerConnection &server, std::string_view sqlstate, std::string_view message, std::string_view detail,
+                 std::string_view hint) {
+    ReplyNote note;
+    append_error(note.substitute, "ERROR", sqlstate, message, detail, hint);
+    std::string bind;
+    MessageWriter(bind).begin('B').string("").string(kNoStatement).u16(0).u16(0).u16(0).end();
+    server.send_copy(bind);
+    server.expect(Reply::bind, Purpose::client, server.add_note(std::move(note)));
+}
+
+ClientStatement *StatementReplay::find(std::string_view name, bool &wait) {
+    if (name.empty()) {
+        wait = server_.unnamed_undecided();
+        return wait ? nullptr : &client_.unnamed();
+    }
+    NamedStatement *named = client_.find_named(name);
+    if (named == nullptr) {
+        return nullptr;
+    }
+    wait = (named->undecided != 0 && named->batch != server_.batch()) || is_undecided(*named->statement);
+    return wait || (named->undecided != 0 && named->closed) ? nullptr : named;
+}
+
+// True if the statement's existence on the server connection depends on an earlier, unanswered batch.
+bool StatementReplay::is_undecided(const PreparedStatement &statement) const {
+    const auto *there = server_.statements().touch(statement);
+    return there != nullptr && there->undecided != 0 && there->batch != server_.batch();
+}
+
+// -- Forwarding the client's Parse and Close messages.
+
+StatementReplay::Parsed StatementReplay::parse_unnamed(const PreparedStatementRef &statement,
+                                                       std::string_view message) {
+    const uint32_t note = server_.change_unnamed(client_.unnamed(), {true, statement, statement->version()});
+    client_.unnamed() = ClientStatement(statement);
+    server_.expect(Reply::parse, Purpose::client, note);
+    server_.send(message);
+    return Parsed::sent;
+}
+
+StatementReplay::Parsed StatementReplay::parse_named(std::string_view name, const PreparedStatementRef &statement,
+                                                     std::string_view message) {
+    bool wait = false;
+    const ClientStatement *old = find(name, wait);
+    if (wait || is_undecided(*statement)) {
+        return Parsed::waits;
+    }
+    NamedStatement named(name, statement);
+    named.batch = server_.batch();
+    ReplyNote note = note_about(statement, name);
+    if (client_.real_names() && !name.starts_with(kServerStatementPrefix) && (old == nullptr || old->has_client_name)) {
+        uint32_t number = 0;
+        if (old == nullptr) {
+            note.statement = {};
+            number = server_.add_note(std::move(note));
+            named.undecided = number;
+            named.has_client_name = true;
+            client_.define(std::move(named));
+        }
+        server_.expect(Reply::parse, Purpose::client, number);
+        server_.send(message);
+        return Parsed::pins_session;
+    }
+    if (old != nullptr) {
+        // Parse the text first: an error in the statement takes precedence over the duplicate name.
+        send_parse(server_, kNoStatement, statement, Purpose::prepare, 0);
+        send_close(server_, kNoStatement, Purpose::evict, 0);
+        force_error(server_, "42P05", fmt::format("prepared statement \"{}\" already exists", name));
+        return Parsed::sent;
+    }
+    if (const auto *there = server_.statements().touch(*statement)) {
+        // Parse the statement again, as the client asked: the objects that it refers to may have changed.
+        const uint32_t version = there->version;
+        server_.statements().remove(*statement);
+        evict(server_, statement, version);
+    } else {
+        make_room(server_);
+    }
+    named.undecided = server_.add_note(std::move(note));
+    server_.statements().add(statement, named.version, named.undecided, named.batch);
+    send_parse(server_, statement->server_name(), statement, Purpose::client, named.undecided);
+    client_.define(std::move(named));
+    return Parsed::sent;
+}
+
+void StatementReplay::close(std::string_view name, bool exists, std::string_view message) {
+    NamedStatement *named = exists ? client_.find_named(name) : nullptr;
+    if (named != nullptr && !named->has_client_name) {
+        ReplyNote note = note_about(named->statement, name);
+        note.shape = named->shape;
+        note.version = named->version;
+        named->closed = true;
+        named->undecided = server_.add_note(std::move(note));
+        named->batch = server_.batch();
+        server_.expect_locally(Reply::close_locally, named->undecided);
+        return;
+    }
+    uint32_t note = 0;
+    if (named != nullptr) {
+        client_.remove(name);
+    } else if (name.empty()) {
+        note = drop_unnamed();
+    } else if (name.starts_with(kServerStatementPrefix)) {
+        server_.expect_locally(Reply::close_locally, 0);
+        return;
+    }
+    server_.expect(Reply::close, Purpose::client, note);
+    server_.send(message);
+}
+
+// -- Work needed before a client's message is forwarded.
+
+StatementReplay::Ready StatementReplay::prepare(std::string_view name, const ClientStatement &known) {
+    if (known.has_client_name) {
+        return Ready::yes;
+    }
+    const uint64_t parse_context = here_.other_parse_context(*known.statement, *server_.settings());
+    LeaseStatements::OnServer there;
+    if (name.empty()) {
+        const Unnamed &last = server_.unnamed();
+        there = {.exists = last.statement == known.statement, .version = last.version, .shape = last.shape};
+    } else if (const auto *prepared = server_.statements().touch(*known.statement)) {
+        there = {.exists = true, .version = prepared->version_for(parse_context), .shape = prepared->shape};
+    }
+    const LeaseStatements::Need need = here_.need_of(known, there);
+    const Ready ready = need == LeaseStatements::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
+    if (parse_context != 0 && !name.empty() && is_analyzed(known.statement->statement()->what())) {
+        server_.statements().reserve(*known.statement, parse_context);
+    }
+    return ready;
+}
+
+StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const ClientStatement &known,
+                                                   LeaseStatements::Need need, LeaseStatements::OnServer there) {
+    using Need = LeaseStatements::Need;
+    const bool unnamed = name.empty();
+    const PreparedStatementRef &statement = known.statement;
+    if (need == Need::refusal) {
+        force_error(server_, "0A000", "cached plan must not change result type");
+        return Ready::refused;
+    }
+    const std::string_view its_name = unnamed ? std::string_view() : std::string_view(statement->server_name());
+    if (need != Need::compare) {
+        const bool serves_once = unnamed && here_.other_parse_context(*statement, *server_.settings()) != 0;
+        const uint32_t version = serves_once ? 0 : here_.version_of(known);
+        uint32_t note_number = 0;
+        if (unnamed) {
+            note_number = server_.change_unnamed(known, {true, statement, version});
+        } else {
+            if (there.exists) {
+                server_.statements().remove(*statement);
+                evict(server_, statement, there.version);
+            } else {
+                make_room(server_);
+            }
+            note_number = add_statement(server_, statement, version);
+        }
+        send_parse(server_, its_name, statement, need == Need::parse ? Purpose::prepare : Purpose::compare,
+                   note_number);
+    }
+    if (need == Need::parse) {
+        return Ready::yes;
+    }
+    ReplyNote note = note_about(statement);
+    note.unnamed = unnamed;
+    note.shape = known.shape;
+    std::string message;
+    MessageWriter w(message);
+    w.begin('D').u8('S').string(its_name).end();
+    w.begin('H').end();
+    server_.send_copy(message);
+    server_.expect(Reply::describe_statement, Purpose::compare, server_.add_note(std::move(note)));
+    here_.note_compared(*statement);
+    return Ready::comparing;
+}
+
+bool StatementReplay::hide(std::string_view name) {
+    if (name.starts_with(kServerStatementPrefix)) {
+        force_error(server_, "26000", fmt::format("prepared statement \"{}\" does not exist", name));
+        return true;
+    }
+    if (name.empty() && server_.unnamed().exists && !client_.unnamed().has_client_name) {
+        send_close(server_, {}, Purpose::evict, server_.change_unnamed(client_.unnamed(), {}));
+    }
+    return false;
+}
+
+bool StatementReplay::refuse_parameters(std::string_view name, const PreparedStatement &statement,
+                                        std::string_view values, const LexRules &rules) {
+    if (server_.transaction_status() != 'E') {
+        return false;
+    }
+    FieldReader fields(values);
+    (void)fields.bytes(size_t{2} * fields.u16()); // skip the format codes
+    const uint32_t given = fields.u16();
+    const uint32_t typed = FieldReader(statement.types()).u16();
+    const uint32_t in_text = parameter_count(statement.text(), rules);
+    const uint32_t wanted = std::max(typed, in_text);
+    if (!fields.ok() || given == wanted || (in_text > 0 && !takes_parameters(statement.statement()->what().kind))) {
+        return false;
+    }
+    force_error(server_, "08P01",
+                fmt::format("bind message supplies {} parameters, but prepared statement \"{}\" requires {}", given,
+                            name, wanted));
+    return true;
+}
+
+uint32_t StatementReplay::drop_unnamed() {
+    if (server_.surely_no_unnamed(client_.unnamed())) {
+        return 0;
+    }
+    const uint32_t note = server_.change_unnamed(client_.unnamed(), {});
+    client_.remove({});
+    return note;
+}
+
+void StatementReplay::drop_begin_portal() {
+    if (!std::exchange(here_.begin_portal, false)) {
+        return;
+    }
+    std::string message;
+    MessageWriter(message).begin('C').u8('P').string("").end();
+    server_.send_copy(message);
+    server_.expect(Reply::close, Purpose::begin);
+}
+
+StatementReplay::Made StatementReplay::materialise(const Classification &what) {
+    Made made;
+    const auto make = [&](NamedStatement &named) {
+        if (!named.has_client_name && !named.closed) {
+            ReplyNote note = note_about({}, named.name);
+            note.materialise = true;
+            send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
+            named.has_client_name = true;
+            made.any = true;
+            made.pins_session |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it; see settle_traces()
+        }
+    };
+    if (here_.deallocating) {
+        made.pins_session = true; // the previous DEALLOCATE was skipped
+        here_.deallocating.reset();
+    }
+    if (what.kind == StatementKind::deallocate || what.kind == StatementKind::execute ||
+        what.kind == StatementKind::explain || what.kind == StatementKind::prepare) {
+        if (NamedStatement *named = client_.find_named(what.name)) {
+            make(*named);
+            if (what.kind == StatementKind::deallocate) {
+                here_.deallocating = std::make_unique<std::string>(what.name);
+                made.any = true;
+            }
+            return made;
+        }
+        if (what.kind != StatementKind::explain) {
+            return made;
+        }
+    }
+    // A statement that can see all prepared statements must see the client's and no others.
+    for (auto shared = server_.statements().take_any(); shared.statement; shared = server_.statements().take_any()) {
+        evict(server_, shared.statement, shared.version);
+    }
+    for (NamedStatement &named : client_.named()) {
+        make(named);
+    }
+    return made;
+}
+
+} // namespace pgbalancer

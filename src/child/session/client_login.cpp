@@ -1,0 +1,523 @@
+#include "child/session/client_login.h"
+
+#include "child/session/serving_worker.h"
+#include "common/clock.h"
+#include "common/passwords.h"
+#include "common/text.h"
+#include "shm/layout.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+ParameterSet::Entries startup_entries(const StartupMessage &startup) {
+    const bool other_encoding = std::ranges::any_of(startup.settings, [](const auto &setting) {
+        const auto &[name, value] = setting;
+        return equals_ignoring_case(name, "client_encoding") && !equals_ignoring_case(value, "UTF8");
+    });
+    ParameterSet::Entries entries;
+    for (const auto &[name, value] : startup.settings) {
+        // PostgreSQL does not convert the values in a startup packet, whatever client_encoding is. It would refuse a
+        // literal with bytes that are not valid in the server's encoding, so those are left to be converted.
+        const bool unconverted = other_encoding && !std::ranges::all_of(value, is_ascii) && is_utf8(value);
+        entries.push_back({lower_case(name),
+                           unconverted ? unconverted_setting_statement(name, value) : setting_statement(name, value)});
+    }
+    return entries;
+}
+
+Login::Rules login_rules(Session &session) {
+    return {.config = session.worker.config(),
+            .hba = session.worker.hba(),
+            .passwords = session.worker.passwords(),
+            .keys = session.worker.keys(),
+            .uses_auth_query = session.worker.auth_query().is_on(),
+            .members = session.worker.members(),
+            .socket = session.descriptor(),
+            .offers_tls = session.worker.tls() != nullptr};
+}
+
+bool awaits_lookup(const Session &session) {
+    return session.phase() == Phase::authenticating && session.buffer.is_waiting_for(Wait::own_query);
+}
+
+// Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
+bool count_client(Session &session) {
+    session.registration.show();
+    const auto max_clients = static_cast<uint32_t>(session.worker.config().max_client_conn);
+    // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
+    if (!session.registration.admit_to_slot(kAllClients, max_clients) &&
+        !(session.worker.evict_slow_login(true) && session.registration.admit_to_slot(kAllClients, max_clients))) {
+        session.end(too_many_clients());
+        return false;
+    }
+    return true;
+}
+
+// Returns the parameters cached from an earlier login with the same startup settings, or null. With
+// application_name_add_host, each client has a different application_name, so the lookup ignores that setting.
+ParameterSetRef cached_parameters(const Session &session) {
+    const ParameterSetRef &start = session.settings.at_start();
+    return session.worker.config().application_name_add_host
+               ? with_name_of(session.pool()->reported_for(without_application_name(start)), start)
+               : session.pool()->reported_for(start);
+}
+
+void cache_parameters(Session &session) {
+    const ParameterSetRef &start = session.settings.at_start();
+    session.pool()->remember_reported(
+        session.worker.config().application_name_add_host ? without_application_name(start) : start,
+        session.settings.reported());
+}
+
+} // namespace
+
+size_t ClientLogin::process(Session &session, std::string_view data) {
+    if (session.phase() == Phase::login || session.phase() == Phase::refused) {
+        return 0; // further input stays in the buffer for now
+    }
+    size_t taken = 0;
+    std::string out;
+    const Login::Outcome outcome = login_->take(data, login_rules(session), taken, out);
+    act_on(session, outcome, out);
+    return taken;
+}
+
+void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_view answer) {
+    if (!answer.empty()) {
+        session.reply(answer);
+    }
+    switch (outcome) {
+    case Login::Outcome::more: break;
+    case Login::Outcome::started: begin_authentication(session); break;
+    case Login::Outcome::starts_tls: want_tls(session); break;
+    case Login::Outcome::cancels: {
+        const CancelRequest request = login_->cancel_request();
+        session.pause_input(Wait::own_query); // until on_cancel_done()
+        session.worker.route_cancel(session, uint64_t{request.pid} << 32 | request.secret);
+        break;
+    }
+    case Login::Outcome::needs_secret:
+        await_lookup(session);
+        if (const auto *known = session.worker.auth_query().fetch(login_->startup().database, login_->startup().user,
+                                                                  session.index(), session.identity())) {
+            on_secret_fetched(session, *known);
+        }
+        break;
+    case Login::Outcome::needs_host_name:
+        await_lookup(session);
+        if (const std::string *known =
+                session.worker.lookups().host_name(login_->address(), session.index(), session.identity())) {
+            on_lookup_done(session, known);
+        }
+        break;
+    case Login::Outcome::needs_members:
+        await_lookup(session);
+        session.worker.lookups().await_members(session.index(), session.identity());
+        break;
+    case Login::Outcome::needs_external_check: check_password(session); break;
+    case Login::Outcome::authenticated: on_authenticated(session); break;
+    case Login::Outcome::refused: refuse(session, login_->refusal()); break;
+    }
+}
+
+void ClientLogin::begin_authentication(Session &session) {
+    if (session.worker.draining()) {
+        session.end({"57P03", "the database system is shutting down"});
+        return;
+    }
+    const Pools &pools = session.worker.pools();
+    if ((pools.isolated() && login_->startup().replication) ||
+        (pools.cut_off() && !session.worker.topology().any_standby())) {
+        session.end(session.worker.pools().unavailable_error()); // a driver with several hosts then tries the next host
+        return;
+    }
+    if (!count_client(session)) {
+        return;
+    }
+    std::string out;
+    const Login::Outcome outcome = login_->authenticate(login_rules(session), out);
+    if (outcome == Login::Outcome::more) {
+        session.phase_ = Phase::authenticating;
+    }
+    act_on(session, outcome, out);
+}
+
+void ClientLogin::refuse(Session &session, const Login::Refusal &why) {
+    if (why.auth_failed) {
+        const StartupMessage &startup = login_->startup();
+        log_at(LogLevel::warning, "client {}, database \"{}\", user \"{}\": {}{}{}", session.client_address(),
+               startup.database, startup.user, why.message, why.log_detail.empty() ? "" : ": ", why.log_detail);
+    } else if (why.sqlstate.empty()) {
+        log_at(why.log_detail.empty() ? LogLevel::debug : LogLevel::warning, "session {}: client {}: {}{}",
+               session.index(), session.client_address(), why.message, why.log_detail);
+        session.end_with({});
+        return;
+    }
+    // A refusal by an external check (LDAP or PAM) also counts as a wrong password.
+    const bool is_guess = why.sqlstate == "28P01" || login_->external_password() != nullptr;
+    if (!is_guess || !postpone_refusal(session)) {
+        send_refusal(session);
+    }
+}
+
+// Delays the error for a wrong password, or returns false if no delay is due. The socket is not read meanwhile, so the
+// client still counts against the limits if it disconnects.
+bool ClientLogin::postpone_refusal(Session &session) {
+    bump(session.worker.counters().login_failures);
+    const int64_t delay_ms = note_failed_login(session.worker.shared(), login_->address(), session.worker.now_ms(),
+                                               session.worker.config().login_failure_delay.count());
+    if (delay_ms == 0) {
+        return false;
+    }
+    login_->postpone_refusal(session.worker.now_ms() + delay_ms);
+    session.phase_ = Phase::refused;
+    session.buffer.await(Wait::own_query);
+    return true;
+}
+
+void ClientLogin::send_refusal(Session &session) {
+    const Login::Refusal &why = login_->refusal();
+    std::string out;
+    append_error(out, "FATAL", why.sqlstate, why.message, why.detail);
+    session.end_with(out);
+}
+
+// -- Waiting for auth_query, lookups and external password checks.
+
+// Makes the login wait for auth_query, a host name or the role memberships.
+void ClientLogin::await_lookup(Session &session) {
+    session.phase_ = Phase::authenticating;
+    session.buffer.await(Wait::own_query);
+}
+
+void ClientLogin::on_secret_fetched(Session &session, const FetchedSecret &answer) {
+    if (!awaits_lookup(session)) {
+        return;
+    }
+    if (answer.no_server) {
+        session.end(session.worker.pools().unavailable_error()); // a driver with several hosts then tries the next host
+        return;
+    }
+    std::string out;
+    const Login::Outcome outcome = login_->resume(answer, login_rules(session), out);
+    resume_after_lookup(session, outcome, out);
+}
+
+void ClientLogin::on_lookup_done(Session &session, const std::string *host_name) {
+    if (!awaits_lookup(session)) {
+        return;
+    }
+    std::string out;
+    const Login::Outcome outcome = login_->resume(host_name, login_rules(session), out);
+    resume_after_lookup(session, outcome, out);
+}
+
+void ClientLogin::check_password(Session &session) {
+    session.buffer.await(Wait::own_query);
+    if (!session.worker.checks().enqueue(login_->check_request(), session.index(), session.identity())) {
+        session.end({"53300", "too many logins are waiting for a password check",
+                     "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
+    }
+}
+
+void ClientLogin::on_password_checked(Session &session, const PasswordCheckResult &answer) {
+    if (awaits_lookup(session)) {
+        resume_after_lookup(session, login_->resume(answer), {});
+    }
+}
+
+void ClientLogin::resume_after_lookup(Session &session, Login::Outcome outcome, std::string_view answer) {
+    act_on(session, outcome, answer);
+    const bool waits_again = session.phase() == Phase::refused || outcome == Login::Outcome::needs_secret ||
+                             outcome == Login::Outcome::needs_host_name || outcome == Login::Outcome::needs_members;
+    if (!waits_again) {
+        session.resume(Wait::own_query);
+    }
+}
+
+// -- After authentication.
+
+// Called when the client has authenticated. Only now may its user and database names be counted and shown.
+void ClientLogin::on_authenticated(Session &session) {
+    login_->release_slot();
+    const Config &config = session.worker.config();
+    const StartupMessage &startup = login_->startup();
+    if (!count_for_user_and_database(session)) {
+        return;
+    }
+    const bool has_database = !startup.replication || startup.replication_value == "database";
+    const std::string &server_user =
+        config.server_user_for(has_database ? startup.database : std::string(), startup.user);
+    if (server_user != startup.user) {
+        set_client_user(startup.user);
+    } else {
+        note_password(session);
+    }
+    session.pool_ = &session.worker.pools().find_or_make(startup.database, server_user);
+    session.pool()->session_added();
+    session.worker.share_secret(*session.pool());
+    session.phase_ = Phase::login;
+    if (startup.replication) {
+        start_replication(session, server_user);
+        return;
+    }
+    const auto app_name =
+        std::ranges::find(startup.settings, "application_name", &std::pair<std::string, std::string>::first);
+    session.node_choice.memory().redirect = session.worker.preferences().target_for(
+        startup.user, startup.database, app_name != startup.settings.end() ? app_name->second : std::string());
+    if (startup.client_options != ClientOptions()) {
+        const uint64_t cluster = session.worker.shared().system_identifier();
+        if (const auto ticket = read_ticket(ticket_text(startup.client_options.ticket), cluster); !ticket) {
+            session.end({ticket.error().sqlstate, ticket.error().message});
+            return;
+        }
+        session.options.adopt(session, PoolerSettings(startup.client_options), {});
+    }
+    session.settings.start_with(startup_settings(session));
+    if (config.pool_mode_for(startup.database, startup.user) == PoolMode::session) {
+        session.pins_ = kPinnedByMode;
+        require_startup_settings(session);
+    }
+    fetch_server_parameters(session);
+}
+
+// Counts the client against the limits of its user and database. Ends the session and returns false at a limit.
+bool ClientLogin::count_for_user_and_database(Session &session) {
+    const Config &config = session.worker.config();
+    const StartupMessage &startup = login_->startup();
+    struct Limit {
+        LimitKind kind;
+        const std::string &name;
+        int limit;
+        const char *noun;
+        const char *detail;
+    };
+    const Limit limits[] = {
+        {LimitKind::user, startup.user, config.max_user_client_connections, "role",
+         "The user has reached pgbalancer's max_user_client_connections."},
+        {LimitKind::database, startup.database, config.max_db_client_connections, "database",
+         "The database has reached pgbalancer's max_db_client_connections."},
+    };
+    for (const Limit &limit : limits) {
+        if (limit.limit == 0) {
+            continue;
+        }
+        const int slot = session.registration.admit_by_name(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
+        if (slot < 0) {
+            session.registration.release_limit_slots(); // at once, not only after the client has read the error
+            if (slot == SharedState::kLimitReached) {
+                session.end(
+                    {"53300", fmt::format("too many connections for {} \"{}\"", limit.noun, limit.name), limit.detail});
+            } else {
+                session.end(
+                    {"53300", "too many different users and databases are connected",
+                     fmt::format("With max_user_client_connections or max_db_client_connections, at most {} users and "
+                                 "databases can be connected at a time.",
+                                 kMaxLimitedNames)});
+            }
+            return false;
+        }
+    }
+    return true;
+}
+
+// Remembers an externally checked password, which the pool needs to open server connections.
+void ClientLogin::note_password(Session &session) {
+    const StartupMessage &startup = login_->startup();
+    if (const SecretText *password = login_->external_password()) {
+        session.worker.proven().learn(startup.database, startup.user, PlainSecret{*password});
+    } else if (login_->used_auth_query()) {
+        session.worker.proven().forget(startup.database, startup.user); // auth_query applies to this user now
+    }
+}
+
+// Opens a dedicated server connection for a replication client, with the client's own startup parameters.
+void ClientLogin::start_replication(Session &session, const std::string &server_user) {
+    const StartupMessage &startup = login_->startup();
+    session.pins_ = kPinnedByReplication;
+    std::string packet;
+    MessageWriter w(packet);
+    w.begin_untyped().u32(3 << 16).string("user").string(server_user).string("database").string(startup.database);
+    w.string("replication").string(startup.replication_value);
+    if (!startup.raw_options.empty()) {
+        w.string("options").string(startup.raw_options);
+    }
+    for (const auto &[name, value] : startup.settings) {
+        w.string(name).string(value);
+    }
+    w.u8(0).end();
+    if (session.worker.pools().open_replication(session, std::move(packet)) == nullptr) {
+        session.pins_ = kNotPinned;
+        session.end({"53300", "no server connection is free for replication",
+                     "All server connections of this worker are in use, or there is no primary.",
+                     "Try again, or raise max_pool."});
+        return;
+    }
+    session.buffer.await(Wait::lease);
+    session.waiting_since_ms_ = session.worker.now_ms();
+}
+
+ParameterSetRef ClientLogin::startup_settings(Session &session) {
+    ParameterSet::Entries settings = startup_entries(login_->startup());
+    clean_application_name(settings, session.worker.shared());
+    if (const auto known = session.worker.config().application_name_add_host ? session.client_socket() : std::nullopt) {
+        add_host(settings, *known);
+    }
+    return session.worker.parameters().intern(std::move(settings));
+}
+
+// Gets the server's parameters to report to the client. They are cached for a pool and startup settings seen before.
+// Otherwise the session applies its settings on a server connection, which also validates them. In both cases, a server
+// must recently have accepted a login for this pool (Pools::admit()).
+void ClientLogin::fetch_server_parameters(Session &session) {
+    const ParameterSetRef cached = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
+    if (!session.repeats_request_) {
+        session.waiting_since_ms_ = session.worker.now_ms();
+    }
+    const Pools::Entry entry = session.worker.pools().admit(session, !cached);
+    if (entry == Pools::Entry::waits) {
+        session.buffer.await(Wait::lease);
+        return;
+    }
+    if (entry == Pools::Entry::refused) {
+        session.on_lease_failed(session.worker.pools().refusal_of(*session.pool()));
+        return;
+    }
+    if (cached && entry == Pools::Entry::admitted) {
+        session.settings.note_reported(cached);
+        complete(session);
+        return;
+    }
+    ensure_server(session);
+    if (session.server() != nullptr && session.buffer.can_proceed()) {
+        complete(session);
+    }
+}
+
+void ClientLogin::complete(Session &session) {
+    if (session.server() != nullptr) {
+        session.settings.note_reported(session.server()->reported());
+        if (!session.is_replication() && !session.server()->stale()) {
+            cache_parameters(session); // not from a stale connection, whose defaults may be outdated
+        }
+    }
+    std::string out;
+    MessageWriter(out).begin('R').u32(0).end(); // AuthenticationOk
+    for (const auto &entry : session.settings.reported()->entries()) {
+        append_parameter_status(out, entry.name, entry.value);
+    }
+    // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(). Otherwise
+    // it is random and positive, and higher than that of any server process.
+    const uint64_t random = random_u64();
+    const uint32_t pid = session.server() != nullptr && session.pins() != kNotPinned
+                             ? session.server()->server_pid()
+                             : static_cast<uint32_t>(random >> 34) + kLowestOwnPid;
+    const uint32_t secret = std::max(static_cast<uint32_t>(random), uint32_t{1}); // a key of 0 means no key
+    publish_client(session, monotonic_now_us());
+    session.registration.set_cancel_key(uint64_t{pid} << 32 | secret);
+    MessageWriter w(out);
+    w.begin('K').u32(pid).u32(secret).end();
+    append_ready(out, 'I');
+    session.reply(out);
+    session.phase_ = Phase::ready;
+    session.gather(session.worker.batched_sends());
+    session.activity_ms_ = session.worker.now_ms();
+    if (session.worker.config().log_connections) {
+        log_at(LogLevel::log, "session {}: client {}, database \"{}\", user \"{}\"{}{}", session.index(),
+               session.client_address(), session.pool()->database(),
+               client_user_ ? *client_user_ : session.pool()->user(),
+               client_user_ ? fmt::format(", server user \"{}\"", session.pool()->user()) : "",
+               session.tls_ == nullptr ? "" : fmt::format(" SSL enabled ({})", session.tls_->description()));
+    }
+    login_.reset();
+    if (session.server() != nullptr) {
+        session.server()->publish_info(pin_reason_text(session.pins()));
+        session.server()->publish_lease();
+        if (session.pins() == kNotPinned) {
+            session.worker.to_clients().flush();
+            session.finish_lease();
+        }
+    }
+}
+
+// Publishes the client in shared memory. Other workers can find the entry once the session has a cancel key.
+void publish_client(Session &session, int64_t active_us) {
+    ClientInfo info;
+    // The REST API pools its sessions. They are not counted for a database, so that they do not block DROP DATABASE.
+    const std::string *application = session.settings.application_name();
+    const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
+    info.database = session.is_replication() || of_api ? 0 : SharedState::name_key(session.pool()->database());
+    info.server_user.set(session.pool()->user());
+    ClientShm &entry = session.worker.shared().client(session.worker.index(), session.index());
+    entry.info.write(info);
+    entry.active_us.store(active_us, std::memory_order_relaxed);
+}
+
+// -- Registration.
+
+void Registration::show() {
+    bump(shared_.worker(worker_).counters.clients);
+    shown_ = true;
+    shared_.set_cancel_key(worker_, session_, cancel_key_);
+}
+
+void Registration::hide() {
+    if (std::exchange(shown_, false)) {
+        drop(shared_.worker(worker_).counters.clients);
+        shared_.set_cancel_key(worker_, session_, 0);
+    }
+}
+
+void Registration::set_cancel_key(uint64_t key) {
+    cancel_key_ = key;
+    shared_.set_cancel_key(worker_, session_, key);
+}
+
+bool Registration::admit_to_slot(int slot, uint32_t limit) {
+    if (!shared_.admit_to_slot(worker_, slot, limit)) {
+        return false;
+    }
+    *std::ranges::find(slots_, kNone) = static_cast<int16_t>(slot);
+    return true;
+}
+
+int Registration::admit_by_name(LimitKind kind, std::string_view name, uint32_t limit) {
+    const int slot = shared_.admit_by_name(worker_, kind, name, limit);
+    if (slot >= 0) {
+        *std::ranges::find(slots_, kNone) = static_cast<int16_t>(slot);
+    }
+    return slot;
+}
+
+void Registration::release_limit_slots() {
+    for (int16_t &slot : slots_) {
+        if (slot != kNone) {
+            shared_.release_from_slot(worker_, std::exchange(slot, kNone));
+        }
+    }
+}
+
+Registration::Transferred Registration::transferred() const {
+    return {.cancel_key = cancel_key_,
+            .slots = slots_,
+            .worker = worker_,
+            .generation = shared_.worker(worker_).generation.load(std::memory_order_relaxed)};
+}
+
+void Registration::arrive(const Transferred &transferred) {
+    cancel_key_ = transferred.cancel_key;
+    slots_ = transferred.slots;
+    for (const int16_t slot : slots_) {
+        if (slot != kNone) {
+            shared_.move_slot_count(slot, transferred.worker, transferred.generation, worker_);
+        }
+    }
+}
+
+} // namespace pgbalancer

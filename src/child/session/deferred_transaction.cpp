@@ -1,0 +1,181 @@
+#include "child/session/deferred_transaction.h"
+
+#include "child/session/serving_worker.h"
+#include "child/state/statement_text.h"
+
+#include <utility>
+
+namespace pgbalancer {
+
+char DeferredTransaction::status() const {
+    switch (state_) {
+    case State::deferred:
+    case State::lost: return 'T';
+    case State::failed:
+    case State::failed_here: return 'E';
+    default: return 'I';
+    }
+}
+
+void DeferredTransaction::begin(PreparedStatementRef with) {
+    state_ = State::deferred;
+    queried_ = false;
+    begin_ = std::move(with);
+}
+
+DeferredTransaction::Answer DeferredTransaction::on_command(const Classification &what, std::string_view text) {
+    if (what.kind == StatementKind::multiple && what.ends_transaction &&
+        (state_ == State::failed_here || (state_ == State::lost && what.begins_with_rollback))) {
+        state_ = State::failed; // let a server run this text; with ROLLBACK first, the loss need not be reported
+    }
+    const bool ends = what.kind == StatementKind::commit || what.kind == StatementKind::rollback;
+    const bool chains = (what.effects & kChain) != 0;
+    if (state_ >= State::lost) {
+        if (what.kind == StatementKind::rollback && !chains) {
+            state_ = State::none;
+            return Answer::rolled_back;
+        }
+        const Answer why = state_ == State::uncertain_batch ? Answer::uncertain : Answer::lost;
+        const bool over = lost_batch() || (ends && !chains);
+        state_ = over ? State::none : State::failed_here;
+        return why;
+    }
+    if (ends && !chains) {
+        const bool commits = deferred() && what.kind == StatementKind::commit;
+        state_ = State::none;
+        begin_ = {};
+        return commits ? Answer::committed : Answer::rolled_back;
+    }
+    if (ends && failed() && begin_) {
+        state_ = State::deferred;
+        queried_ = false;
+        return Answer::rolled_back;
+    }
+    if (deferred()) {
+        const bool plain = what.kind == StatementKind::begin && what.access == TransactionAccess::unspecified &&
+                           what.isolation == TransactionIsolation::unspecified && keeps(text) && !has_options(text);
+        return plain ? Answer::already_begun : Answer::none;
+    }
+    if (fails_on_server()) {
+        return Answer::none;
+    }
+    // Savepoints were lost with the server. Report the loss again, so that the client retries the whole transaction.
+    return !begin_ && what.kind == StatementKind::savepoint ? Answer::lost : Answer::aborted;
+}
+
+DeferredTransaction::Opening DeferredTransaction::open() {
+    state_ = State::none;
+    return {.begin = std::exchange(begin_, {}), .queried = queried_, .bound = bound_};
+}
+
+void DeferredTransaction::note_failure() {
+    if (deferred()) {
+        state_ = State::failed;
+    } else if (state_ == State::lost) {
+        state_ = State::failed_here;
+    } else if (lost_batch()) {
+        state_ = State::none;
+    }
+}
+
+Loss DeferredTransaction::refuse() {
+    if (failed()) {
+        return Loss::aborted;
+    }
+    const Loss why = state_ == State::uncertain_batch ? Loss::unknown : Loss::rolled_back;
+    note_failure();
+    return why;
+}
+
+// -- Answers to the client, and messages to the server.
+
+// Answers a transaction command without a server, in `out` and without ReadyForQuery. Returns false if a server must.
+bool DeferredTransaction::run_command(Session &session, const StatementRef &statement, std::string_view text,
+                                      std::string &out) {
+    using Answer = DeferredTransaction::Answer;
+    const Classification &what = statement->what();
+    if (none()) {
+        if (what.kind != StatementKind::begin || !session.worker.config().lazy_begin ||
+            !DeferredTransaction::keeps(text) || session.pins() != kNotPinned) {
+            return false;
+        }
+        begin(intern_statement(session, text, std::string_view("\0\0", 2)));
+        append_command_complete(out, starts_transaction(text) ? "START TRANSACTION" : "BEGIN");
+        return true;
+    }
+    const Answer answer = on_command(what, text);
+    if (none()) {
+        end_transaction(session, answer == Answer::committed);
+    }
+    switch (answer) {
+    case Answer::none: return false;
+    case Answer::already_begun:
+        append_notice(out, "WARNING", "25001", "there is already a transaction in progress");
+        append_command_complete(out, starts_transaction(text) ? "START TRANSACTION" : "BEGIN");
+        break;
+    case Answer::committed: append_command_complete(out, "COMMIT"); break;
+    case Answer::rolled_back: append_command_complete(out, "ROLLBACK"); break;
+    case Answer::aborted: append_loss(session, out, Loss::aborted); break;
+    case Answer::lost: append_loss(session, out, Loss::rolled_back); break;
+    case Answer::uncertain: append_loss(session, out, Loss::unknown); break;
+    }
+    return true;
+}
+
+bool DeferredTransaction::answer_query(Session &session, const StatementRef &statement, std::string_view text) {
+    if (none() && statement->what().kind != StatementKind::begin) {
+        return false;
+    }
+    std::string out;
+    if (!run_command(session, statement, text, out)) {
+        return false;
+    }
+    session.statements.remove({});
+    note_bound(false);
+    send_answer(session, std::move(out), status());
+    if (none()) {
+        bump(session.worker.counters().transactions);
+    }
+    return true;
+}
+
+void DeferredTransaction::send_begin(Session &session) {
+    ServerConnection &server = *session.server();
+    DeferredTransaction::Opening opening = open();
+    session.this_lease.traces.follow(sent_kind(StatementKind::begin));
+    // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
+    std::string messages;
+    MessageWriter w(messages);
+    w.begin('P').string("").string(opening.begin->text()).u16(0).end();
+    w.begin('B').string("").string("").u16(0).u16(0).u16(0).end();
+    w.begin('E').string("").u32(0).end();
+    server.send_copy(messages);
+    server.expect(Reply::parse, Purpose::begin);
+    server.expect(Reply::bind, Purpose::begin);
+    server.expect(Reply::execute, Purpose::begin);
+    if (opening.queried) {
+        // A standby has run a query. This Parse takes a snapshot, so that a late SET TRANSACTION fails as it should.
+        std::string query;
+        MessageWriter(query).begin('P').string("").string("SELECT").u16(0).end();
+        server.send_copy(query);
+        server.expect(Reply::parse, Purpose::begin);
+    }
+    // The server's unnamed statement is not the client's now.
+    server.set_unnamed({true, std::move(opening.begin)});
+    session.this_lease.statements.begin_portal = !opening.bound;
+}
+
+// Opens a failed transaction on the primary, when the client continues a deferred transaction that failed on a standby.
+// PostgreSQL can then give its exact errors, such as a syntax error or an unknown savepoint. The client's message is
+// handled again afterwards.
+void DeferredTransaction::fail_on_server(Session &session) {
+    if (!ensure_server(session)) {
+        return;
+    }
+    const PreparedStatementRef begin = open().begin;
+    std::string sql(begin ? begin->text() : "BEGIN");
+    sql.append(";\nRELEASE ").append(kNoStatement);
+    run_own_query(session, sql, Purpose::fail);
+}
+
+} // namespace pgbalancer

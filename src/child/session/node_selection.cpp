@@ -1,0 +1,316 @@
+// node_selection.cpp: choosing the node for a session's next Query or batch, and counting and logging the choice.
+// The router (../routing/router.h) decides; this file collects its inputs.
+#include "child/console/pooler_commands.h"
+#include "child/session/serving_worker.h"
+#include "child/state/statement_text.h"
+#include "common/passwords.h"
+
+#include <fmt/core.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+RoutingNeed unfit_batch() { return {.standby = false, .why = RouteReason::batch, .hintable = false}; }
+
+inline CounterShm &counter_of(NodeCountersShm &counters, StatementVerb verb) {
+    switch (verb) {
+    case StatementVerb::select: return counters.selects;
+    case StatementVerb::insert: return counters.inserts;
+    case StatementVerb::update: return counters.updates;
+    case StatementVerb::delete_: return counters.deletes;
+    case StatementVerb::ddl: return counters.ddl;
+    case StatementVerb::other: break;
+    }
+    return counters.others;
+}
+
+// Counts all statements of one text.
+inline void count_statements(NodeCountersShm &counters, const Classification &what) {
+    if (what.kind != StatementKind::multiple && what.kind != StatementKind::empty) {
+        bump(counter_of(counters, what.verb));
+        return;
+    }
+    for (size_t verb = 0; verb < what.verbs.size(); verb++) {
+        if (what.verbs[verb] > 0) {
+            bump(counter_of(counters, static_cast<StatementVerb>(verb)), what.verbs[verb]);
+        }
+    }
+}
+
+// Updates and returns what the router knows of the session: its settings, its ticket, and the isolation level of its
+// deferred or next transaction.
+RouteSession &update_route_state(Session &session) {
+    RouteSession &memory = session.node_choice.memory();
+    memory.defaults_us = session.pool()->defaults_us();
+    memory.visible_lsn = session.options.in_use() ? session.worker.required_lsn(session.options.now().ticket) : 0;
+    TransactionIsolation level = session.settings.now()->default_isolation();
+    if (level == TransactionIsolation::unspecified) {
+        level = session.pool()->default_isolation();
+    }
+    switch (level) {
+    case TransactionIsolation::read_uncommitted:
+    case TransactionIsolation::read_committed: memory.isolation = DefaultIsolation::read_committed; break;
+    case TransactionIsolation::repeatable_read: memory.isolation = DefaultIsolation::repeatable_read; break;
+    default: memory.isolation = DefaultIsolation::serializable; break; // also if the level is not known yet
+    }
+    memory.announced = session.transaction.deferred()
+                           ? deferred_kind_of(session.transaction.begun_with()->statement()->what(), memory.isolation)
+                           : DeferredKind::no_transaction;
+    return memory;
+}
+
+// Asks the router for the node of a request of `bytes` bytes.
+void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
+    const Topology &nodes = session.worker.topology();
+    const LoadBalancing &how = session.worker.routing().balancing();
+    Route route;
+    if (session.node_choice.is_retried()) {
+        route = {.node = nodes.primary(), .reason = RouteReason::retried};
+    } else if (session.statements.real_names()) {
+        // The session uses the client's own statement names, which exist only on its own server connection.
+        route = {.node = nodes.primary(), .reason = RouteReason::session};
+    } else {
+        RouteSession &memory = update_route_state(session);
+        if (memory.read_from >= 0 && nodes.standbys() > 1 && how.fresh) {
+            memory.changed_us = session.worker.last_change_us();
+        }
+        route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.rng().next());
+        if (route.node != nodes.primary() && session.worker.pools().is_unreachable(*session.pool(), route.node)) {
+            route = {.node = nodes.primary(), .reason = RouteReason::unusable};
+        }
+        note_route(memory, route, nodes);
+    }
+    session.node_choice.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
+    session.transaction.note_read(session.node_choice.is_chosen() && need.queries);
+}
+
+StayReason stay_reason_of(const Session &session) {
+    if ((session.pins() & kPinnedByMode) != 0) {
+        return StayReason::session_mode;
+    }
+    if (session.pins() != kNotPinned) {
+        return StayReason::pinned;
+    }
+    return session.server() != nullptr ? StayReason::transaction : StayReason::none;
+}
+
+RoutingNeed need_of_prepared(Session &session, const PreparedStatementRef &statement) {
+    (void)effects_of(session, statement->statement()); // drops outdated catalog facts first
+    return session.worker.need_of(*statement->statement(), session.database().facts, statement->text(),
+                                  *session.settings.now());
+}
+
+// Adds the need of statement `name`. Returns false if the statement is unknown, or is prepared under the client's name.
+bool merge_need_of(Session &session, std::string_view name, const ParsedAhead &parsed, RoutingNeed &need) {
+    if (parsed.find(name) != nullptr) {
+        return true; // the need was merged at the statement's Parse
+    }
+    const ClientStatement *named = session.statements.find(name);
+    if (named == nullptr || !named->statement || named->has_client_name) {
+        return false;
+    }
+    need.merge(need_of_prepared(session, named->statement));
+    return true;
+}
+
+// Merges into `need` what the batch needs, up to Sync or to a Flush before any Bind; `bytes` gets the size examined.
+// Stops early if the batch needs the primary, or if the client has stalled. Returns false to wait for the rest.
+bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size_t &bytes) {
+    ParsedAhead parsed;
+    BatchReader reader(data);
+    bool bound = false;
+    bool portal = false; // a portal is bound and not executed yet
+    bool executed = false;
+    while (need.standby || (need.hintable && need.hint != RoutingHint::none)) {
+        const BatchReader::Step step = reader.next();
+        if (step == BatchReader::Step::incomplete && !session.buffer.is_cut()) {
+            return false;
+        }
+        bytes = reader.bytes();
+        FieldReader fields(reader.body());
+        bool fits = step == BatchReader::Step::message;
+        switch (fits ? reader.type() : '\0') {
+        case 'S': return true;
+        case 'H':
+            if (!bound && reader.body().empty()) {
+                return true;
+            }
+            fits = false; // after Flush, the client waits for answers before it sends the rest
+            break;
+        case 'P': {
+            const std::string_view name = fields.string();
+            const std::string_view text = fields.string();
+            if (fits = fields.ok(); fits) {
+                session.statements.last_scanned() = intern_statement(session, text, fields.rest());
+                need.merge(need_of_prepared(session, session.statements.last_scanned()));
+                fits = parsed.define(name, session.statements.last_scanned());
+            }
+            break;
+        }
+        case 'B': {
+            // Only the unnamed portal fits. In a transaction, a named or partly read portal outlives Sync.
+            const bool unnamed = fields.string().empty();
+            bound = portal = true;
+            fits = unnamed && merge_need_of(session, fields.string(), parsed, need);
+            break;
+        }
+        case 'D': {
+            const bool of_statement = fields.u8() == 'S';
+            const std::string_view name = fields.string();
+            fits = of_statement ? merge_need_of(session, name, parsed, need) : portal && name.empty();
+            break;
+        }
+        case 'E': {
+            const bool unnamed = fields.string().empty();
+            fits = std::exchange(portal, false) && unnamed && (fields.u32() == 0 || session.transaction.none());
+            need.several |= std::exchange(executed, true);
+            break;
+        }
+        case 'C': break;
+        default: fits = false; break;
+        }
+        if (!fits || !fields.ok()) {
+            need.merge(unfit_batch());
+        }
+    }
+    return true;
+}
+
+[[gnu::noinline]] bool route_batch(Session &session, std::string_view data) {
+    if (session.server() == nullptr) {
+        session.node_choice.reconsider();
+        if (session.worker.topology().any_standby()) {
+            RoutingNeed need;
+            size_t bytes = 0;
+            if (!scan_batch(session, data, need, bytes)) {
+                return false;
+            }
+            choose_route(session, need, bytes);
+        } else {
+            choose_only_node(session);
+        }
+    }
+    return session.lease(data);
+}
+
+// Implements log_per_node_statement and notice_per_node_statement, with pgpool's wording.
+void log_route(Session &session, std::string_view text) {
+    constexpr size_t kLongestShown = 1024;
+    NodeSnapshot node;
+    (void)session.worker.shared().read_node(session.server()->node(), node);
+    const std::string reason = route_reason(session);
+    if (session.worker.config().log_per_node_statement) {
+        log_at(LogLevel::log, "DB node id: {} backend pid: {} reason: {} statement: {}", node.id,
+               session.server()->server_pid(), reason, masked_statement(text, kLongestShown));
+    }
+    // A notice cannot be inserted in the middle of a server message.
+    if (session.worker.config().notice_per_node_statement && !session.server()->mid_reply()) {
+        std::string out;
+        append_notice(
+            out, "NOTICE", "00000",
+            fmt::format("DB node id: {} reason: {} statement: {}", node.id, reason, text.substr(0, kLongestShown)));
+        session.reply(out);
+    }
+}
+
+} // namespace
+
+// Leases a connection to the primary, unless the session has one. Returns false if the session must wait.
+bool ensure_server(Session &session) {
+    if (session.server() != nullptr) {
+        return true;
+    }
+    session.node_choice.reconsider();
+    session.node_choice.set_route(
+        {.node = session.worker.pools().primary(),
+         .reason = session.worker.topology().any_standby() ? RouteReason::unreadable : RouteReason::single});
+    return session.request_server();
+}
+
+// Leases a connection for the batch in `data`. Returns false if the session must wait for it, or for more of the batch.
+// Only the first message of a batch is routed.
+bool ensure_server_for_batch(Session &session, std::string_view data) {
+    return (session.server() != nullptr && !session.node_choice.is_chosen() && !session.node_choice.has_retry_bytes() &&
+            !session.server()->may_time_out()) ||
+           route_batch(session, data);
+}
+
+void route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes) {
+    RoutingNeed need = session.worker.need_of(*statement, session.database().facts, text, *session.settings.now());
+    if (bytes > BatchReader::kMaxBytes) {
+        need.merge(unfit_batch());
+    }
+    choose_route(session, need, bytes);
+    // Run such a SHOW outside the deferred transaction, so that later reads can still go to standbys.
+    if (session.node_choice.route().reason == RouteReason::not_shown && session.transaction.deferred() &&
+        shows_no_transaction_state(statement->what()) && session.worker.pools().primary() >= 0) {
+        session.node_choice.choose_as_read(bytes);
+    }
+}
+
+void choose_only_node(Session &session) {
+    session.node_choice.set_route({.node = session.worker.pools().primary(), .reason = RouteReason::single});
+}
+
+// Sets the route of the next Query or batch, which stays on the current server connection.
+void keep_route(Session &session) {
+    if (session.server() == nullptr || session.node_choice.is_read() || !session.node_choice.was_sent()) {
+        return;
+    }
+    if (session.worker.topology().any_standby()) {
+        RouteSession tied;
+        tied.stay_reason = stay_reason_of(session);
+        session.node_choice.set_route(
+            decide_route({}, tied, session.worker.topology(), session.worker.routing().balancing(), 0, 0));
+    } else {
+        session.node_choice.set_route(session.node_choice.route());
+    }
+}
+
+// Returns the session's state for SHOW POOL_… and EXPLAIN ROUTE.
+CommandContext console_context(Session &session) {
+    RouteSession state = update_route_state(session);
+    state.stay_reason = stay_reason_of(session);
+    return {.worker = session.worker,
+            .database = session.pool()->database(),
+            .facts = current_facts(session),
+            .settings = *session.settings.now(),
+            .lex_rules = session.settings.lex_rules(),
+            .client_encoding = session.settings.client_encoding(),
+            .route = state,
+            .node = session.server() != nullptr ? session.server()->node() : -1,
+            .reported = *session.settings.reported()};
+}
+
+// -- Counting.
+
+// Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
+NodeCountersShm &count_route(Session &session) {
+    NodeCountersShm &counters = session.worker.shared().node_counters(session.worker.index(), session.server()->node());
+    if (session.node_choice.note_sent()) {
+        bump(counters.routed[static_cast<size_t>(session.node_choice.route().reason)]);
+        session.server()->note_batch_begin(session.worker.turn_ms());
+        if (const TableKey table = session.node_choice.route().table; table != kNoTable) {
+            NamedCountsShm &held = session.worker.shared().counts_of(session.worker.index(), Counted::held_reads);
+            if (!held.count(table)) {
+                held.add(table, session.pool()->database(), session.database().facts.table_name(table));
+            }
+        }
+    }
+    return counters;
+}
+
+void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text) {
+    count_statements(count_route(session), statement->what());
+    if (session.worker.config().log_per_node_statement || session.worker.config().notice_per_node_statement) {
+        log_route(session, text);
+    }
+}
+
+std::string route_reason(const Session &session) {
+    return describe_reason(session.node_choice.route(), session.database().facts);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,245 @@
+// own_query.cpp: the queries that pgbalancer itself runs on a leased server connection, above all the probe
+// (../state/probe.h). The client's next message, and often its ReadyForQuery, wait for the answer.
+#include "child/session/serving_worker.h"
+#include "shm/shared_state.h"
+
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+void send_probe(Session &session) {
+    ServerConnection &server = *session.server();
+    Database &known = session.database();
+    const PendingWork *pending = session.this_lease.pending.get();
+    FunctionCheckQuery &check = server.inspection().question;
+    check = {};
+    if (pending != nullptr && (pending->unread_code || !pending->opaque_names.empty()) &&
+        server.node() == session.worker.pools().primary()) {
+        const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+        check = known.functions.check_with_probe(server.node(), session.worker.now_ms(), generation);
+    }
+    const ProbeRequest question{.custom_settings = known.custom_settings,
+                                .role = session.settings.chose_role(),
+                                .calls = pending != nullptr ? pending->unread_calls.get() : nullptr,
+                                .timeout = session.this_lease.own_query.timeout(),
+                                .settings = session.this_lease.own_query.settings(),
+                                .watched = session.pool()->watched_settings()};
+    if (question.is_one_statement() && !check) {
+        const PreparedStatementRef probe = session.worker.own_statement(probe_query(question));
+        server.send_internal_batch({&probe, 1}, Purpose::probe);
+    } else {
+        server.send_internal_query(probe_query(question) + check.sql(), Purpose::probe);
+    }
+    await_own_query(session);
+}
+
+// Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
+uint16_t pins_for_code(Session &session, const FunctionCheckResult &details) {
+    session.this_lease.pending->unread_code = false;
+    return details.keep_state.is_run_by(std::exchange(session.this_lease.pending->opaque_names, {})) ? kPinnedByUnknown
+                                                                                                     : kNotPinned;
+}
+
+// Stores the function check's answer. Returns true if functions have changed, so the probe may have missed some state.
+bool take_function_check_result(Session &session, FunctionCheckResult answer) {
+    const FunctionCheckQuery &question = session.server()->inspection().question;
+    const bool changed = answer.digest != question.known_digest;
+    if (question.asks == FunctionCheckQuery::Asks::details) {
+        // These details are newer than the session's statements, so further DDL is no reason to ask again.
+        session.set_pins(session.pins() | pins_for_code(session, answer));
+    }
+    session.worker.pools().take_function_check_result(*session.server(), std::move(answer));
+    return changed;
+}
+
+void apply_probe(Session &session) {
+    ServerConnection &server = *session.server();
+    Lease &lease = session.this_lease;
+    ProbeResult found = server.take_probe();
+    if (server.inspection().question && take_function_check_result(session, std::move(found.functions))) {
+        begin_probe(session, ProbedSettings::all);
+        return;
+    }
+    if (lease.own_query.settings() == ProbedSettings::digest) {
+        const std::string *before = server.digest();
+        if (before == nullptr || *before != found.digest) {
+            begin_probe(session, ProbedSettings::all);
+            return;
+        }
+    }
+    if (lease.pending) {
+        lease.pending->unread_calls.reset();
+        found.reasons |= pins_for_code(session, session.database().functions.details());
+    }
+    if (found.temp_schema) {
+        server.note_temp_schema();
+    }
+    session.set_pins(static_cast<uint16_t>((session.pins() & ~kProbedReasons) | found.reasons));
+    if (lease.own_query.settings() == ProbedSettings::digest) {
+        return;
+    }
+    for (const ParameterSet::Entry &entry : found.settings) {
+        // A library's setting is a custom setting on the connections that have not loaded the library.
+        if (entry.name.find('.') != std::string::npos) {
+            session.database().add_settings_of_functions({entry.name});
+        }
+    }
+    const std::vector<std::string> &asked = session.database().custom_settings;
+    ParameterSet::Entries own = server.connection_settings().settings_of_session(std::move(found.settings),
+                                                                                 *session.settings.at_start(), asked);
+    server.set_settings(session.settings.take_over(std::move(own), asked, server_has_startup_settings(session)));
+    if (!found.digest.empty()) {
+        server.note_digest(std::move(found.digest));
+    }
+    if (!found.watched.empty() && (found.reasons & kPinnedBySetting) == 0) { // another role may see fewer settings
+        session.pool()->watched_settings() = std::move(found.watched);
+    }
+    apply_settings(session); // restores any startup settings that hidden code has reset
+}
+
+} // namespace
+
+bool OwnQuery::retry_probe(std::string_view sqlstate) {
+    if (probe_ == Probe::digest) {
+        probe_ = Probe::all;
+        return true;
+    }
+    // The probe was hit by a late cancel request for the client's statement, or by the client's statement_timeout.
+    const bool cancelled = sqlstate == "57014" && probe_ == Probe::all;
+    probe_ = cancelled ? Probe::untimed : Probe::all;
+    return cancelled;
+}
+
+// Sends a query of pgbalancer's own. The client's next message waits for the answer.
+void run_own_query(Session &session, std::string_view sql, Purpose purpose) {
+    session.server()->send_internal_query(sql, purpose);
+    await_own_query(session);
+}
+
+// Sends the queued messages, and waits for an answer that pgbalancer needs. The client's message is then handled again.
+void await_own_query(Session &session) {
+    session.worker.to_servers().flush();
+    session.buffer.await(Wait::own_query);
+}
+
+void count_probe(Session &session) {
+    std::string cause =
+        session.this_lease.pending ? std::exchange(session.this_lease.pending->probe_cause, {}) : std::string();
+    if (cause.empty()) {
+        cause = "other";
+    }
+    const auto key = static_cast<TableKey>(SharedState::name_key(session.pool()->database() + '\0' + cause));
+    NamedCountsShm &probes = session.worker.shared().counts_of(session.worker.index(), Counted::probes);
+    if (!probes.count(key)) {
+        probes.add(key, session.pool()->database(), cause);
+    }
+}
+
+void begin_probe(Session &session, ProbedSettings settings) {
+    // The digest does not cover the settings of a library that was loaded after they were listed.
+    const PendingWork *pending = session.this_lease.pending.get();
+    const bool may_load =
+        pending != nullptr && session.database().functions.details().load_library.is_run_by(pending->opaque_names);
+    session.this_lease.own_query.begin_probe(may_load ? ProbedSettings::all : settings);
+    send_probe(session);
+}
+
+// Called when a query of pgbalancer's own has ended. If it has failed, `report_body` is the body of its ErrorResponse.
+void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body) {
+    Lease &lease = session.this_lease;
+    if (purpose == Purpose::compare || purpose == Purpose::sequence_values) {
+        session.resume(Wait::own_query);
+        deliver_cancel(session);
+        return;
+    }
+    if (purpose == Purpose::fail) {
+        (void)lease.own_query.take_cancel(); // drop a postponed cancel: its statement fails anyway
+        session.resume(Wait::own_query);
+        return;
+    }
+    if (purpose == Purpose::reading && error == nullptr) {
+        return; // encoding and quoting are set; wait for the answer to the other settings
+    }
+    if (error != nullptr && purpose == Purpose::probe) {
+        // Error 42501 means that the session's current role may not read one of the watched settings.
+        const bool denied = error->sqlstate == "42501" && !session.pool()->watched_settings().empty();
+        if (denied || lease.own_query.settings() == ProbedSettings::digest) {
+            session.pool()->watched_settings().clear();
+        }
+        if (lease.own_query.retry_probe(error->sqlstate) || denied) {
+            send_probe(session);
+            return;
+        }
+    }
+    if (error != nullptr) {
+        log_at(
+            session.phase() == Phase::login ? LogLevel::info : LogLevel::error, "session {}: {}: {}", session.index(),
+            purpose == Purpose::probe ? "could not probe the session state" : "could not apply the session's settings",
+            error->message);
+        if (session.phase() == Phase::ready && session.node_choice.is_chosen()) {
+            leave_standby(session);
+            return;
+        }
+        if (session.phase() == Phase::login || purpose != Purpose::probe) {
+            // At login, the client asked for a setting that the server refuses. Later, the refused setting is one that
+            // was accepted before. Ending the session is safer than continuing without the setting.
+            end_with_report(session, report_body);
+            return;
+        }
+        session.set_pins(session.pins() | kPinnedByUnknown); // the probe failed, so pin the session to be safe
+    } else if (purpose == Purpose::probe) {
+        session.buffer.end_wait(Wait::own_query);
+        apply_probe(session);
+        if (session.buffer.is_waiting_for(Wait::own_query)) {
+            return;
+        }
+    } else if (!lease.own_query.finish_goal(OwnQuery::Goal::restore)) {
+        session.server()->set_settings(session.settings.now());
+    }
+    session.buffer.end_wait(Wait::own_query);
+    if (session.phase() == Phase::login) {
+        session.login.complete(session);
+        session.worker.to_clients().flush();
+        session.handle_input();
+        return;
+    }
+    report_settings(session);
+    release_ready(session);
+    deliver_cancel(session);
+}
+
+// Forwards a cancel request that arrived during an internal query. The request waits until no internal query runs,
+// because the client's statement is not sent before that.
+void deliver_cancel(Session &session) {
+    if (!session.buffer.is_waiting_for(Wait::own_query) && session.this_lease.own_query.take_cancel() &&
+        session.server() != nullptr && !session.server()->quiet()) {
+        session.worker.pools().cancels().send(*session.server());
+    }
+}
+
+// Sends the ReadyForQuery that was held back during an internal query, and resumes the session.
+void release_ready(Session &session) {
+    Lease &lease = session.this_lease;
+    if (lease.own_query.held_ready() != 0 && session.options.report() != nullptr &&
+        session.options.report()->ticket_due() && !session.options.knows_ticket(session) &&
+        session.server()->transaction_status() == 'I') {
+        session.options.query_ticket(session);
+        return;
+    }
+    if (lease.own_query.held_ready() != 0) {
+        const char status = lease.own_query.release();
+        send_answer(session, {}, status);
+        session.worker.to_clients().flush();
+        if (status == 'I' && session.pins() == kNotPinned && session.server()->quiet() && session.buffer.rest() == 0) {
+            session.finish_lease();
+        }
+    } else if (lease.own_query.finish_goal(OwnQuery::Goal::unpin) && session.pins() == kNotPinned &&
+               session.server()->quiet()) {
+        session.finish_lease();
+    }
+    session.handle_input();
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,257 @@
+// restored_sequences.cpp: makes a server process answer currval() and lastval() with values from another connection.
+// This is needed only for calls in a function, view or default, where the saved value cannot be substituted.
+//
+// Only nextval() and setval() give a server process a value, and both change the sequence for all sessions. But the
+// process remembers a value after a rollback, whereas ALTER SEQUENCE is undone. So if the session's role owns the
+// sequence, the query restarts it at the value, calls nextval() and rolls back. No other session sees the change. For
+// lastval() alone, a temporary sequence is enough.
+#include "child/session/serving_worker.h"
+#include "sql/catalog_facts.h"
+#include "sql/statement_text.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// Only this many of the most recently used sequences are restored, because each takes a millisecond.
+constexpr size_t kMaxRestored = 100;
+
+constexpr std::string_view kRestoreBegin = R"sql(DO $pgb$
+DECLARE
+  numbers pg_catalog.refcursor := 'pgb_numbers';
+  patience pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+  tries pg_catalog.int4 := 20;
+  outcome pg_catalog.text := '';
+  latest pg_catalog.int8;
+  one record;
+BEGIN
+  PERFORM pg_catalog.set_config('lock_timeout', '5', true);)sql";
+
+// Outside a transaction the query commits nothing of value, so its commit waits for neither the disk nor a standby.
+constexpr std::string_view kAsynchronousCommit = R"sql(
+  PERFORM pg_catalog.set_config('synchronous_commit', 'off', true);)sql";
+
+// The cast to regclass qualifies the name as search_path requires. Bounds and increment are overridden, because they
+// may have changed since the value was taken.
+constexpr std::string_view kRestartEach = R"sql() k (s, v) LOOP
+    LOOP
+      BEGIN
+        EXECUTE pg_catalog.concat('ALTER SEQUENCE ', one.s::pg_catalog.regclass, ' AS pg_catalog.int8 INCREMENT 1 CACHE 1',
+          ' MINVALUE -9223372036854775808 MAXVALUE 9223372036854775807 RESTART ', one.v);
+        PERFORM pg_catalog.nextval(one.s::pg_catalog.regclass);
+        RAISE EXCEPTION USING ERRCODE = 'PGB01';
+      EXCEPTION
+        WHEN SQLSTATE 'PGB01' THEN
+          latest := one.v;
+          EXIT;
+        WHEN lock_not_available THEN
+          tries := tries OPERATOR(pg_catalog.-) 1;
+        WHEN insufficient_privilege THEN
+          outcome := outcome OPERATOR(pg_catalog.||) 'd';
+          EXIT;
+        WHEN query_canceled OR OTHERS THEN
+          tries := 0;
+      END;
+      IF tries OPERATOR(pg_catalog.<=) 0 THEN
+        outcome := outcome OPERATOR(pg_catalog.||) 'f';
+        EXIT;
+      END IF;
+      PERFORM pg_catalog.pg_sleep(0.045);
+    END LOOP;
+  END LOOP;)sql";
+
+constexpr std::string_view kRestoreLastval = R"sql( THEN
+    BEGIN
+      IF pg_catalog.to_regclass('pg_temp.pgb_lastval') IS NULL THEN
+        CREATE SEQUENCE pg_temp.pgb_lastval MINVALUE -9223372036854775808;
+        GRANT ALL ON SEQUENCE pg_temp.pgb_lastval TO PUBLIC;
+      END IF;
+      PERFORM pg_catalog.setval('pg_temp.pgb_lastval', wanted, false), pg_catalog.nextval('pg_temp.pgb_lastval')
+         FROM (SELECT )sql";
+constexpr std::string_view kLastvalRestored = R"sql(::pg_catalog.int8) w (wanted);
+      outcome := outcome OPERATOR(pg_catalog.||) 't';
+    EXCEPTION WHEN query_canceled OR OTHERS THEN
+      outcome := outcome OPERATOR(pg_catalog.||) 'n';
+    END;
+  END IF;)sql";
+
+// Makes lastval() undefined, by drawing from a temporary sequence whose creation is rolled back.
+constexpr std::string_view kNoLastval = R"sql(
+  IF latest IS NOT NULL THEN
+    BEGIN
+      CREATE SEQUENCE pg_temp.pgb_none;
+      PERFORM pg_catalog.nextval('pg_temp.pgb_none');
+      RAISE EXCEPTION USING ERRCODE = 'PGB01';
+    EXCEPTION
+      WHEN SQLSTATE 'PGB01' THEN NULL;
+      WHEN query_canceled OR OTHERS THEN outcome := outcome OPERATOR(pg_catalog.||) 'n';
+    END;
+  END IF;)sql";
+
+constexpr std::string_view kRestoreEnd = R"sql(
+  IF pg_catalog.strpos(outcome, 'n') OPERATOR(pg_catalog.>) 0 THEN
+    DISCARD SEQUENCES;
+  END IF;
+  PERFORM pg_catalog.set_config('lock_timeout', patience, true);
+  OPEN numbers FOR SELECT outcome;
+END $pgb$; FETCH ALL FROM pgb_numbers; CLOSE pgb_numbers)sql";
+
+} // namespace
+
+std::string restore_sequences_query(const SequenceValueSet &values, SequenceReads asked, bool in_transaction) {
+    std::vector<SequenceValue> current;
+    if (asked == SequenceReads::any) {
+        const size_t count = std::min(values.current.size(), kMaxRestored);
+        current.assign(values.current.end() - static_cast<std::ptrdiff_t>(count), values.current.end());
+        // The sequence restored last determines lastval(). std::ranges is avoided, because clang 14 cannot compile it.
+        std::stable_partition(current.begin(), current.end(),
+                              [&](const SequenceValue &one) { return one.value != values.last; });
+    }
+    std::string sql(kRestoreBegin);
+    sql.append(in_transaction ? "" : kAsynchronousCommit);
+    if (!current.empty()) {
+        sql.append("\n  FOR one IN SELECT k.s, k.v FROM (VALUES ");
+        for (const SequenceValue &one : current) {
+            sql.append(&one == current.data() ? "(" : ", (").append(std::to_string(one.sequence));
+            sql.append("::pg_catalog.oid, '").append(std::to_string(one.value)).append("'::pg_catalog.int8)");
+        }
+        sql.append(kRestartEach);
+    }
+    if (values.last) {
+        const std::string last = "'" + std::to_string(*values.last) + "'";
+        sql.append("\n  IF latest IS NULL OR latest OPERATOR(pg_catalog.<>) ").append(last);
+        sql.append(kRestoreLastval).append(last).append(kLastvalRestored);
+    } else {
+        sql.append(kNoLastval);
+    }
+    return sql.append(kRestoreEnd);
+}
+
+std::optional<RestoreResult> parse_restore_result(std::string_view text) {
+    RestoreResult restored;
+    text.remove_suffix(text.ends_with(kNextColumn) ? 1 : 0);
+    for (const char letter : text) {
+        switch (letter) {
+        case 'd': restored.denied = true; break;
+        case 'f': restored.failed = true; break;
+        case 't': restored.temporary = true; break;
+        case 'n': restored.last = false; break;
+        default: return std::nullopt;
+        }
+    }
+    return restored;
+}
+
+// Returns which sequence values a statement may read indirectly: in functions, views, defaults, DO blocks or stored
+// text. `statement` is null for an unread text. `unsearched` gets sources to look up in the catalog first.
+SequenceReads values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
+                                     std::string &unsearched) {
+    if (!statement) {
+        return may_read_sequences(session) ? SequenceReads::any : SequenceReads::nothing;
+    }
+    const Classification &what = statement->what();
+    if (what.kind == StatementKind::multiple) {
+        SequenceReads asked = SequenceReads::nothing;
+        for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
+            asked = std::max(asked, values_read_indirectly(session, classify_for(session, part), part, unsearched));
+        }
+        return asked;
+    }
+    constexpr uint32_t kExecutes = kNamesPrepared | kOpaque;
+    if ((what.effects & kExecutes) == kExecutes && may_read_sequences(session)) {
+        return SequenceReads::any; // an EXECUTE, whose prepared statement may read any value
+    }
+    const bool is_unread = what.kind == StatementKind::do_block || what.kind == StatementKind::unknown;
+    const bool keeps_question = (what.effects & kReadsSequenceState) != 0 && !what.runs_query;
+    const SequenceReads asked = is_unread || keeps_question ? sequence_reads_in(text) : SequenceReads::nothing;
+    const CatalogFacts &facts = session.database().facts;
+    if (facts.loaded() && (!facts.reads_sequence_values() || sequence_effects(session, statement) == 0)) {
+        return asked;
+    }
+    const std::string sources = sources_of(what, kOpaque, text, session.settings.lex_rules());
+    if (sources.empty()) {
+        return is_unread ? SequenceReads::any : asked;
+    }
+    const auto *known = session.database().sequence_sources.find(sources);
+    if (known == nullptr) {
+        unsearched = sources;
+        return asked;
+    }
+    return std::max(asked, known->asked);
+}
+
+// Restores the saved values on the server, for calls that cannot be replaced in the statement's text. `unsearched` is
+// as in values_read_indirectly().
+SequenceClaim SessionSequences::restore(Session &session, SequenceReads asked, std::string unsearched) {
+    SequenceState &there = session.server()->sequence_state();
+    if ((unsearched.empty() && there.has_restored(asked)) || session.server()->transaction_status() == 'E' ||
+        there.take_attempt(user(session))) {
+        return SequenceClaim::own;
+    }
+    if (!session.server()->quiet()) {
+        if (!session.server()->ends_by_itself()) {
+            return SequenceClaim::own; // no internal query can be sent within a batch
+        }
+        session.buffer.await(Wait::ready);
+        return SequenceClaim::wait;
+    }
+    if (!unsearched.empty() || values_->has_unsaved()) {
+        if (!add_sources(unsearched, values_->from)) {
+            return SequenceClaim::own; // too many sources for one query
+        }
+        session.worker.pools().read_sequence_values(*session.server(), session, std::move(unsearched));
+    } else {
+        session.worker.pools().restore_sequence_values(*session.server(), session, asked);
+    }
+    session.buffer.await(Wait::own_query);
+    return SequenceClaim::wait;
+}
+
+// Before a batch is sent, restores the sequence values that its `rest` needs. They cannot be restored in the middle of
+// a batch, and drivers send BEGIN and the first statement together. Returns false if the message must wait.
+bool SessionSequences::restore_for_batch(Session &session, SequenceClaim sequences, std::string_view rest) {
+    if (sequences != SequenceClaim::ahead) {
+        return sequences != SequenceClaim::wait;
+    }
+    SequenceReads asked = SequenceReads::nothing;
+    std::string unsearched;
+    while (rest.size() >= kHeaderBytes) {
+        const MessageHeader header = read_header(rest.data());
+        if (check_frontend_header(header) != FrontendCheck::ok || header.type == 'S' || rest.size() < header.total()) {
+            break;
+        }
+        FieldReader fields(rest.substr(kHeaderBytes, header.body()));
+        (void)fields.string(); // skip the statement name of a Parse, or the portal name of a Bind
+        const std::string_view second = fields.string();
+        if (header.type == 'P' && fields.ok()) {
+            const StatementRef statement = classify_for(session, second);
+            asked = std::max(asked, values_read_indirectly(session, statement, second, unsearched));
+        } else if (header.type == 'B' && fields.ok()) {
+            const ClientStatement *bound = session.statements.find(second);
+            if (bound != nullptr && bound->statement) {
+                asked = std::max(asked, values_read_indirectly(session, bound->statement->statement(),
+                                                               bound->statement->text(), unsearched));
+            }
+        }
+        rest.remove_prefix(header.total());
+    }
+    return (asked == SequenceReads::nothing && unsearched.empty()) ||
+           restore(session, asked, std::move(unsearched)) != SequenceClaim::wait;
+}
+
+// Returns a hint for a currval() or lastval() error that arises because the value came from another server connection.
+std::string_view SessionSequences::hint_on(const ServerReport &report) const {
+    if (report.sqlstate != "55000" || (report.routine != "currval_oid" && report.routine != "lastval") || !values_ ||
+        values_->saved.empty()) {
+        return {};
+    }
+    return "Call nextval() in the same transaction. Inside a function, view or default, currval() from an earlier "
+           "transaction is known only if your role owns the sequence, directly or by membership. It is not known while "
+           "another open transaction uses the sequence.";
+}
+
+} // namespace pgbalancer

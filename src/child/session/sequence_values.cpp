@@ -1,0 +1,420 @@
+#include "child/session/sequence_values.h"
+
+#include "child/session/serving_worker.h"
+#include "sql/catalog_facts.h"
+#include "sql/statement_text.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr size_t kMaxUnproven = 32;
+constexpr int64_t kSequenceKeptMs = 1000;
+
+// Returns the sources of the first statement in `text` whose sources have not been looked up in the catalog yet.
+std::string unsearched_sources(Session &session, const StatementRef &statement, std::string_view text) {
+    if (statement->what().kind == StatementKind::multiple) {
+        for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
+            std::string sources = unsearched_sources(session, classify_for(session, part), part);
+            if (!sources.empty()) {
+                return sources;
+            }
+        }
+        return {};
+    }
+    const uint32_t effects = sequence_effects(session, statement);
+    std::string sources =
+        effects != 0 ? sources_of(statement->what(), effects, text, session.settings.lex_rules()) : std::string();
+    return session.database().sequence_sources.find(sources) == nullptr ? sources : std::string();
+}
+
+// Whether a function, view or default may read sequence values, and restoring them on a server is not known to work.
+bool needs_values_on_server(const Session &session) {
+    return session.database().facts.reads_sequence_values() &&
+           session.pool()->restores_sequences() != Pool::Restores::yes;
+}
+
+// Whether the statement may advance a sequence through something that it does not name.
+bool uses_unnamed_sequences(const Session &session, const Classification &what) {
+    return ((what.effects & kOpaque) != 0 && !what.opaque_only_by_schema) ||
+           session.database().facts.may_advance_sequence_implicitly(what);
+}
+
+// Removes from `known` the values of the sequences that the statement itself may advance.
+void drop_advanced(const Session &session, SequenceValueSet &known, const StatementRef &statement,
+                   std::string_view text) {
+    const uint32_t effects = sequence_effects(session, statement);
+    if (effects == 0) {
+        return;
+    }
+    const Classification &what = statement->what();
+    const auto *sources =
+        session.database().sequence_sources.find(sources_of(what, effects, text, session.settings.lex_rules()));
+    if (sources == nullptr || uses_unnamed_sequences(session, what)) {
+        known = {};
+    } else if (!sources->nothing()) {
+        known.drop(sources->sequences);
+    }
+}
+
+} // namespace
+
+bool may_read_sequences(const Session &session) {
+    return session.database().reads_sequence_values(session.settings.at_start());
+}
+
+// Returns the statement's effects among kMayMoveSequences, and with those also kRunsCode. While the catalog is unknown,
+// any cast might be opaque, so only the tables and functions that the statement names count.
+uint32_t sequence_effects(const Session &session, const StatementRef &statement) {
+    const Classification &what = statement->what();
+    const CatalogFacts &facts = session.database().facts;
+    const uint32_t shown = what.opaque_only_by_schema ? what.effects & ~kOpaque : what.effects;
+    if (facts.loaded()) {
+        const uint32_t effects = shown == what.effects ? statement->effects(facts) : shown | facts.effects_of(what);
+        return (effects & kMayMoveSequences) != 0 ? effects & (kMayMoveSequences | kRunsCode) : kNoEffect;
+    }
+    return (shown & kMayMoveSequences) | (what.filled.empty() ? kNoEffect : kSerialInsert) |
+           (what.functions.empty() ? kNoEffect : kOpaque);
+}
+
+// -- Before a statement is sent.
+
+SessionSequenceValues &SessionSequences::make_values() {
+    if (!values_) {
+        values_ = std::make_unique<SessionSequenceValues>();
+    }
+    return *values_;
+}
+
+SequenceUser SessionSequences::user(const Session &session) const {
+    return {.identity = session.identity(), .index = session.index(), .draws = uses_};
+}
+
+// Whether the waiting statement calls currval() or lastval(), or a later statement is likely to.
+bool SessionSequences::will_be_read(const Session &session) const { return reading_ || may_read_sequences(session); }
+
+// Makes the server connection's sequence values right for this session. Another session's values are discarded, so they
+// stay hidden, and the server answers as it would in a session that never used the sequence.
+SequenceClaim SessionSequences::claim_values(Session &session, uint32_t effects, const StatementRef &statement,
+                                             std::string_view text) {
+    Lease &lease = session.this_lease;
+    const bool asks = (effects & kReadsSequenceState) != 0;
+    if (asks && !lease.used_sequence) { // currval() in the same transaction as nextval() needs no pin
+        session.database().sequence_readers.note_reader(session.settings.at_start());
+    }
+    const bool here = lease.used_sequence || session.server()->has_sequences_of(session);
+    if (values_ && values_->has_unsaved() && !here) {
+        if (session.worker.pools().fetch_sequence_values(session)) {
+            lease.own_query.set_goal(OwnQuery::Goal::sequences);
+            session.buffer.await(Wait::own_query);
+            return SequenceClaim::wait;
+        }
+        on_lost(session);
+    }
+    const bool has_saved = values_ && !values_->saved.empty();
+    const bool may_see_others = asks && !has_saved && !here && !session.server()->sequence_state().any() &&
+                                session.server()->sequence_state().written_by_another(session.identity());
+    if (may_see_others) {
+        session.database().suspect_facts(session.worker.now_ms());
+    } else if (!session.server()->sequence_state().any() || here) {
+        if (!has_saved || session.server()->sequence_state().has_all_values()) {
+            return SequenceClaim::own;
+        }
+        const SequenceClaim caught_up =
+            asks || may_read_sequences(session) ? refresh(session, asks, statement, text) : SequenceClaim::own;
+        if (caught_up != SequenceClaim::own || (asks && !statement)) { // a FunctionCall: substitute_call() handles it
+            return caught_up;
+        }
+        std::string unsearched;
+        const SequenceReads asked = values_read_indirectly(session, statement, text, unsearched);
+        if (asked != SequenceReads::nothing || !unsearched.empty()) {
+            return restore(session, asked, std::move(unsearched));
+        }
+        return session.server()->quiet() && may_read_sequences(session) ? SequenceClaim::ahead : SequenceClaim::own;
+    }
+    if (!asks && !session.worker.config().sequence_pin) {
+        return SequenceClaim::own;
+    }
+    if (!session.server()->quiet()) {
+        if (!session.server()->ends_by_itself()) {
+            return asks ? SequenceClaim::foreign : SequenceClaim::own; // no internal query can be sent within a batch
+        }
+        session.buffer.await(Wait::ready);
+        return SequenceClaim::wait;
+    }
+    if (session.server()->transaction_status() == 'E') {
+        return SequenceClaim::own; // the transaction has failed, so the server refuses the statement anyway
+    }
+    session.server()->sequence_state().forget();
+    session.server()->sequence_state().note_writer(0);
+    lease.own_query.set_goal(OwnQuery::Goal::restore);
+    run_own_query(session, "DISCARD SEQUENCES", Purpose::settings);
+    return SequenceClaim::wait;
+}
+
+// Finds out which saved values are still valid, for a session that reads sequence values now or may do so later. For
+// that, the server reports the session's values on this connection, and the sequences that this statement will use.
+SequenceClaim SessionSequences::refresh(Session &session, bool asks, const StatementRef &statement,
+                                        std::string_view text) {
+    const bool has_unsaved = values_->has_unsaved();
+    std::string sources =
+        (!asks || !has_unsaved) && statement ? unsearched_sources(session, statement, text) : std::string();
+    if ((sources.empty() && !(asks && has_unsaved)) || session.server()->transaction_status() == 'E') {
+        return SequenceClaim::own;
+    }
+    if (has_unsaved && !add_sources(sources, values_->from)) {
+        return SequenceClaim::own; // too many sources for one query
+    }
+    if (session.server()->quiet()) {
+        session.worker.pools().read_sequence_values(*session.server(), session, std::move(sources));
+        session.buffer.await(Wait::own_query);
+        return SequenceClaim::wait;
+    }
+    if (session.server()->ends_by_itself()) {
+        session.buffer.await(Wait::ready);
+        return SequenceClaim::wait;
+    }
+    if (asks) {
+        values_->saved = still_valid(session);
+    }
+    return SequenceClaim::own;
+}
+
+// Records the sequences that a statement may use. Call before the statement is sent.
+void SessionSequences::note_statement(Session &session, const StatementRef &statement, uint32_t effects,
+                                      std::string_view text) {
+    Lease &lease = session.this_lease;
+    note_use(session, statement->what(), effects, text);
+    if ((effects & kMovesSequences) == 0) {
+        return;
+    }
+    const size_t unproven_sequence_use = lease.pending ? lease.pending->unproven_sequence_use.size() : 0;
+    const bool first = unproven_sequence_use == 0 && !session.database().facts.loaded() &&
+                       may_read_sequences(session) && !lease.traces.ever_had(kMovesSequences);
+    if (first || (unproven_sequence_use > 0 && unproven_sequence_use < kMaxUnproven)) {
+        lease.make_pending().unproven_sequence_use.push_back(statement);
+    }
+}
+
+// Records the sources that the statement will use. Their values are fetched if another session needs the server
+// connection.
+void SessionSequences::note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    if (what.kind == StatementKind::discard) {
+        session.server()->sequence_state().forget_restored();
+        session.server()->sequence_state().note_temporary(false);
+    }
+    if (what.kind == StatementKind::discard && (what.name == "all" || what.name == "sequences")) {
+        values_.reset();
+        session.this_lease.used_sequence = false;
+        session.worker.pools().disown(session, session.server());
+        return;
+    }
+    if ((effects & kMayMoveSequences) == 0) {
+        return;
+    }
+    const std::string sources = sources_of(what, effects, text, session.settings.lex_rules());
+    const bool hidden = sources.empty() || uses_unnamed_sequences(session, what) || !session.database().facts.loaded();
+    if (!hidden) {
+        const auto *known = session.database().sequence_sources.find(sources);
+        if (known != nullptr && known->nothing()) {
+            return;
+        }
+    }
+    SessionSequenceValues &used = make_values();
+    used.hidden = !add_sources(used.from, sources) || hidden || used.hidden;
+    session.this_lease.used_sequence = true;
+}
+
+void SessionSequences::note_hidden_use(Session &session) {
+    make_values().hidden = true;
+    session.this_lease.used_sequence = true;
+}
+
+// -- Saving the values, and putting them into statements.
+
+// Whether the values on the session's last server connection must be read before they are discarded.
+bool SessionSequences::need_saving(const Session &session) const {
+    return session.worker.config().sequence_pin && session.phase() == Phase::ready && values_ && values_->has_unsaved();
+}
+
+// Takes the values that were read from a server connection and then discarded there.
+void SessionSequences::on_saved(Session &session, SequenceValueSet values) {
+    make_values().saved.add(std::move(values));
+    values_->from.clear();
+    values_->hidden = false;
+    values_->earlier = false;
+    session.this_lease.used_sequence = false;
+    if (session.this_lease.own_query.finish_goal(OwnQuery::Goal::sequences)) {
+        session.resume(Wait::own_query);
+        deliver_cancel(session);
+    }
+}
+
+// Called when the session's values on a server connection are lost before they could be read.
+void SessionSequences::on_lost(Session &session) {
+    if (values_) {
+        values_->saved = still_valid(session);
+    }
+    on_saved(session, {});
+}
+
+// Returns the saved values whose sequences the session has certainly not advanced since. A doubtful value is dropped,
+// because an error is better than an outdated value.
+SequenceValueSet SessionSequences::still_valid(const Session &session) const {
+    SequenceValueSet left;
+    if (!values_->has_unsaved()) {
+        return values_->saved;
+    }
+    const auto *known = values_->hidden ? nullptr : session.database().sequence_sources.find(values_->from);
+    if (known != nullptr && known->complete) {
+        left = values_->saved;
+        left.drop(known->sequences);
+    }
+    return left;
+}
+
+// Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
+std::string SessionSequences::substitute(const Session &session, const StatementRef &statement,
+                                         std::string_view text) const {
+    if (values_->saved.empty() || session.server()->sequence_state().has_all_values()) {
+        return {};
+    }
+    SequenceValueSet known = values_->saved;
+    const auto answer = [&](const StatementRef &one, std::string_view its) {
+        drop_advanced(session, known, one, its);
+        const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : CallTime::at_once;
+        return one->what().runs_query ? with_sequence_values(its, session.settings.lex_rules(), known, when)
+                                      : std::string();
+    };
+    if (statement->what().kind != StatementKind::multiple) {
+        return answer(statement, text);
+    }
+    std::string all;
+    bool any = false;
+    for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
+        const std::string other = answer(classify_for(session, part), part);
+        any = any || !other.empty();
+        all.append(other.empty() ? part : other);
+    }
+    return any ? all : std::string();
+}
+
+// Turns a FunctionCall of currval() or lastval() into a call of int8up(), which returns its argument, the saved value.
+// Returns an empty string if no value is known.
+std::string SessionSequences::substitute_call(std::string_view body) const {
+    constexpr uint32_t kInt8Up = 1910; // the OID of int8up() in pg_proc.dat
+    if (!values_ || values_->has_unsaved()) {
+        return {};
+    }
+    FieldReader fields(body);
+    const uint32_t function = fields.u32();
+    std::optional<int64_t> value;
+    const uint16_t formats = fields.u16();
+    if (function == kLastval && formats == 0 && fields.u16() == 0) {
+        value = values_->saved.last;
+    } else if (function == kCurrval && formats == 1 && fields.u16() == 1 /* binary */ && fields.u16() == 1 &&
+               fields.u32() == sizeof(uint32_t)) {
+        const auto known = std::ranges::find(values_->saved.current, fields.u32(), &SequenceValue::sequence);
+        value = known != values_->saved.current.end() ? std::optional(known->value) : std::nullopt;
+    }
+    const uint16_t format = fields.u16();
+    std::string call;
+    if (value && fields.ok()) {
+        const auto bits = static_cast<uint64_t>(*value);
+        MessageWriter w(call);
+        w.begin('F').u32(kInt8Up).u16(1).u16(1).u16(1).u32(sizeof bits);
+        w.u32(static_cast<uint32_t>(bits >> 32)).u32(static_cast<uint32_t>(bits)).u16(format).end();
+    }
+    return call;
+}
+
+// -- The end of a transaction, and the pin by sequence values.
+
+// Forgets the values of ON COMMIT DROP tables, whose sequences are dropped with them. `effects` are those of the ended
+// transaction. Returns them without kSerialInsert if no other sequence was used.
+uint32_t SessionSequences::forget_transient(Session &session, uint32_t effects) {
+    Lease &lease = session.this_lease;
+    if (!lease.pending || lease.pending->transient_tables.empty()) {
+        return effects;
+    }
+    const std::vector<std::string> tables = std::exchange(lease.pending->transient_tables, {});
+    // After DDL or opaque code, a table of that name may have been altered or replaced, so keep the values.
+    if (!lease.used_sequence || !values_ || session.pins() != kNotPinned ||
+        (effects & (kDdl | kOpaque | kPinTempObject)) != 0) {
+        return effects;
+    }
+    for (const std::string &table : tables) {
+        if (!session.database().facts.has_relation(table)) {
+            remove_source(values_->from, SourceKind::filled, table);
+        }
+    }
+    lease.used_sequence = values_->has_unsaved();
+    return lease.used_sequence ? effects : effects & ~kSerialInsert;
+}
+
+// Records that the server connection has this session's sequence values, if the ended transaction has used a sequence.
+void SessionSequences::end_transaction(Session &session) {
+    if (std::exchange(session.this_lease.used_sequence, false)) {
+        if (values_) {
+            values_->earlier = true;
+        }
+        uses_++;
+        session.server()->sequence_state().note_sequence_use(user(session));
+        on_servers_ = true;
+        session.pool()->mark_not_plain();
+    }
+}
+
+// Whether to pin a session that has advanced a sequence. True if its application is known to read sequence values, and
+// either saved values may not be enough or no other session waits for the connection.
+bool sequences_pin_session(const Session &session) {
+    return session.worker.config().sequence_pin && may_read_sequences(session) &&
+           (needs_values_on_server(session) || !session.worker.pools().has_waiters_for(*session.server()));
+}
+
+// Re-examines statements that ran while the catalog was unknown. If the catalog now proves that they advanced no
+// sequence, the sequence pin ends, and the probes skipped meanwhile are due. Returns the effects to settle.
+uint32_t release_unproven_pin(Session &session, uint32_t effects) {
+    Lease &lease = session.this_lease;
+    if (!lease.pending || lease.pending->unproven_sequence_use.empty() || !current_facts(session).loaded()) {
+        return effects;
+    }
+    const CatalogFacts &facts = session.database().facts;
+    const std::vector<StatementRef> unproven_sequence_use = std::exchange(lease.pending->unproven_sequence_use, {});
+    if (unproven_sequence_use.size() == kMaxUnproven ||
+        std::ranges::any_of(unproven_sequence_use, [&facts](const StatementRef &statement) {
+            return (statement->effects(facts) & kMovesSequences) != 0;
+        })) {
+        return effects;
+    }
+    session.set_pins(session.pins() & static_cast<uint16_t>(~kPinnedBySequence));
+    return (effects | lease.traces.earlier_effects()) & ~kMovesSequences;
+}
+
+// Whether the session is idle, is pinned only by sequence values, and can give up its connection. If saved values may
+// not be enough (needs_values_on_server()), the session must also have been silent for kSequenceKeptMs, which makes a
+// currval() unlikely. `urgent` skips that delay, because another session has waited too long.
+bool SessionSequences::can_unpin(const Session &session, bool urgent) {
+    return session.pins() == kPinnedBySequence && session.phase() == Phase::ready && session.buffer.can_proceed() &&
+           session.server()->quiet() && session.server()->transaction_status() == 'I' &&
+           session.this_lease.traces.effects() == 0 && session.buffer.empty() && session.buffer.rest() == 0 &&
+           (urgent || !needs_values_on_server(session) ||
+            session.worker.now_ms() - session.activity_ms() >= kSequenceKeptMs);
+}
+
+// Ends a pin by sequence values. No probe ran during the pin, so other possible state is probed before the lease ends.
+void SessionSequences::unpin(Session &session) {
+    session.set_pins(kNotPinned);
+    if ((session.this_lease.traces.earlier_effects() & kProbedEffects) == 0) {
+        session.finish_lease();
+        return;
+    }
+    session.this_lease.own_query.set_goal(OwnQuery::Goal::unpin);
+    begin_probe(session, ProbedSettings::all);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,478 @@
+#include "child/session/settings.h"
+
+#include "child/session/serving_worker.h"
+#include "child/state/statement_text.h"
+#include "common/network.h"
+#include "common/text.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <cstring>
+#include <strings.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+bool is_custom(const ParameterSet::SharedEntry &entry) { return entry.name.find('.') != std::string::npos; }
+
+constexpr std::string_view kSetting = "application_name";
+constexpr std::string_view kUnnamed = "app";
+constexpr size_t kMaxShownBytes = 63; // NAMEDATALEN - 1
+
+bool is_plain(char c) { return c >= ' ' && c <= '~'; }
+
+// Returns the highest server version of all nodes, or 0 if no health check has logged in yet.
+int server_version(const SharedState &shared) {
+    int version = 0;
+    for (int node = 0; node < shared.node_count(); node++) {
+        NodeObservation seen;
+        if (shared.read_observation(node, seen)) {
+            version = std::max(version, seen.server_version);
+        }
+    }
+    return version;
+}
+
+std::string in_ascii(std::string_view name, int version) {
+    constexpr int kFirstWithEscapes = 160000;
+    constexpr std::string_view kDigits = "0123456789abcdef";
+    std::string out;
+    for (const char c : name) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (is_ascii(c)) {
+            out += c;
+        } else if (version < kFirstWithEscapes) {
+            out += '?';
+        } else {
+            out += {'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 0xfU]};
+        }
+    }
+    return out;
+}
+
+// Takes over what a login trigger has done on the server connection.
+[[gnu::cold]] void take_login_state(Session &session) {
+    ServerConnection &server = *session.server();
+    session.settings.follow_login_trigger(server.connection_settings().login_settings());
+    if (server.inspection().login_left_state) {
+        server.mark_stale();
+        session.set_pins(session.pins() | (session.node_choice.is_read() ? kNotPinned : kPinnedByUnknown));
+    }
+}
+
+// Whether the server connection has prepared statements of another client user. A view or a function could show their
+// texts, so they are closed.
+[[gnu::cold]] bool inherits_statements(Session &session) {
+    ServerConnection &server = *session.server();
+    const std::string_view user =
+        session.login.client_user() ? std::string_view(*session.login.client_user()) : std::string_view();
+    if (server.mapped_user() == user) {
+        return false;
+    }
+    server.mapped_user() = user;
+    return server.statements().size() > 0;
+}
+
+// Sends the session's settings without waiting for the answer. Returns false, and sends nothing, if the
+// answer is needed first: a login reports the values, a read must leave a standby that refuses a setting, and some
+// settings decide how the server reads the next text.
+bool send_settings_ahead(Session &session) {
+    ServerConnection &server = *session.server();
+    const ParameterSet &from = *server.settings();
+    if (session.phase() != Phase::ready || session.node_choice.is_chosen() ||
+        !settings_statements(from, *session.settings.now(), SettingsPart::reading).empty()) {
+        return false;
+    }
+    server.send_settings_ahead(settings_statements(from, *session.settings.now(), SettingsPart::others));
+    server.set_settings(session.settings.now());
+    // Send nothing after this batch yet: if a setting fails, the server skips messages only up to the first Sync.
+    session.this_lease.barrier = session.this_lease.settings_ahead = true;
+    return true;
+}
+
+// Records the names of the custom settings in a statement, because a probe can read them only by name.
+void note_custom_settings(Session &session, const Classification &what, std::string_view text) {
+    for (std::string &name : custom_settings_in(what, text)) {
+        if (session.pins() != kNotPinned || session.server()->connection_settings().distrusts_settings()) {
+            session.server()->note_custom_setting(name); // there may be no later probe to record this name
+        }
+        if (!session.database().add_custom_setting(std::move(name))) {
+            session.this_lease.traces.add(kPinSession);
+        }
+    }
+    if (sets_unknown_custom_setting(text)) {
+        session.this_lease.traces.add(kPinSession);
+    }
+}
+
+// Records a SET or RESET. The session adopts the new value when the statement has succeeded.
+void note_setting(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    std::unique_ptr<PendingSetting> &setting = session.this_lease.make_pending().setting;
+    if (setting) {
+        setting->alone = false;
+    } else {
+        const bool first = session.server()->quiet() && session.server()->transaction_status() == 'I' &&
+                           session.this_lease.traces.effects() == effects;
+        setting = std::make_unique<PendingSetting>();
+        const std::string bare = first && !what.name.empty() ? without_comments(text) : std::string();
+        setting->alone = first && is_simple_set(what, effects, bare, session.settings.has_role()) &&
+                         ((effects & kResets) == 0 || !session.server()->connection_settings().has_login_settings());
+        if (setting->alone) {
+            setting->name = what.name;
+            setting->statement = (effects & kResets) == 0 ? bare : std::string();
+        }
+    }
+    if ((effects & kResets) != 0) {
+        for (std::string &name : settings_reset_in(what, text)) {
+            if (name == "all") {
+                session.options.reset_all(session);
+            }
+            setting->resets.push_back(std::move(name));
+        }
+    }
+}
+
+} // namespace
+
+void ClientSettings::arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &reported) {
+    at_start_ = std::move(at_start);
+    now_ = std::move(now);
+    note_reported(reported);
+}
+
+std::string_view ClientSettings::client_encoding() const {
+    const std::string *encoding = reported_->find("client_encoding");
+    return encoding != nullptr ? std::string_view(*encoding) : "UTF8";
+}
+
+bool ClientSettings::started_with(std::string_view name) const {
+    return std::ranges::any_of(at_start_->entries(), [name](const auto &entry) {
+        return entry.name.size() == name.size() && strncasecmp(entry.name.data(), name.data(), name.size()) == 0;
+    });
+}
+
+bool ClientSettings::started_with_one_of(const std::vector<std::string> &names) const {
+    return std::ranges::any_of(
+        names, [this](const std::string &name) { return name == "all" || at_start_->find(name) != nullptr; });
+}
+
+bool ClientSettings::has_custom() const {
+    return std::ranges::any_of(at_start_->entries(), is_custom) || std::ranges::any_of(now_->entries(), is_custom);
+}
+
+bool ClientSettings::searches_temp_schema() const {
+    const std::string *path = now_->find("search_path");
+    return path != nullptr && strcasestr(path->c_str(), "pg_temp") != nullptr;
+}
+
+// -- Recording what statements have done.
+
+// A custom setting that has been reset still exists for the session that had set it, with its default or empty.
+ParameterSetRef ClientSettings::keeping_custom(ParameterSet::Entries entries) const {
+    for (const auto &before : now_->entries()) {
+        if (is_custom(before) &&
+            std::none_of(entries.begin(), entries.end(), [&](const auto &now) { return now.name == before.name; })) {
+            entries.push_back({before.name, reset_statement(before.name)});
+        }
+    }
+    return now_->table().intern(std::move(entries));
+}
+
+void ClientSettings::set(std::string_view name, std::string_view statement) {
+    now_ = now_->table().with(*now_, name, statement);
+}
+
+void ClientSettings::follow_login_trigger(const ParameterSet::Entries &set_by_it) {
+    if (set_by_it.empty() || std::exchange(followed_login_trigger_, true)) {
+        return;
+    }
+    for (const ParameterSet::Entry &entry : set_by_it) {
+        const std::string *at_start = at_start_->find(entry.name);
+        const std::string *now = now_->find(entry.name);
+        if (at_start != nullptr && now != nullptr && *now == *at_start) {
+            set(entry.name, entry.value);
+        }
+    }
+}
+
+ParameterSetRef ClientSettings::reset(std::string_view name, bool restores) {
+    ParameterSetTable &table = now_->table();
+    const ParameterSetRef defaults = name == "all" ? table.empty() : table.without(*now_, name);
+    const std::string *at_start = at_start_->find(name);
+    const ParameterSetRef restored = name == "all"         ? at_start_
+                                     : at_start != nullptr ? table.with(*now_, name, *at_start)
+                                                           : defaults;
+    ParameterSetRef there = keeping_custom((restores ? restored : defaults)->copy());
+    now_ = keeping_custom(restored->copy());
+    return there;
+}
+
+ParameterSetRef ClientSettings::take_over(ParameterSet::Entries found, const std::vector<std::string> &asked,
+                                          bool restores) {
+    ParameterSet::Entries entries = at_start_->copy();
+    if (restores) {
+        // If the probe asked for a custom setting and did not find it, the setting's value is empty.
+        for (const std::string &name : asked) {
+            if (at_start_->find(name) != nullptr) {
+                entries.push_back({name, setting_statement(name, "")});
+            }
+        }
+    }
+    entries.insert(entries.end(), found.begin(), found.end());
+    ParameterSetRef now = keeping_custom(std::move(entries));
+    ParameterSetRef there = restores ? now : keeping_custom(std::move(found));
+    now_ = std::move(now);
+    return there;
+}
+
+std::string ClientSettings::to_restore(const std::vector<std::string> &names) const {
+    std::string sql;
+    for (const auto &entry : at_start_->entries()) {
+        if (std::ranges::any_of(names, [&](const std::string &name) { return name == "all" || name == entry.name; })) {
+            // Use SET, not a query: like RESET it takes no snapshot, so SET TRANSACTION may still follow.
+            sql += (sql.empty() ? "" : ";\n") + without_query(entry.value);
+        }
+    }
+    return sql;
+}
+
+bool ClientSettings::require_startup_settings() {
+    return !at_start_->empty() && !std::exchange(requires_startup_settings_, true);
+}
+
+// -- What was reported to the client.
+
+bool ClientSettings::was_reported(std::string_view name, std::string_view value) const {
+    const std::string *before = reported_->find(name);
+    return before != nullptr && *before == value;
+}
+
+void ClientSettings::note_reported(std::string_view name, std::string_view value) {
+    note_reported(reported_->table().with(*reported_, name, value));
+}
+
+void ClientSettings::note_reported(const ParameterSetRef &reported) {
+    reported_ = reported;
+    const std::string *scs = reported_->find("standard_conforming_strings");
+    const std::string *encoding = reported_->find("client_encoding");
+    lex_rules_.standard_conforming_strings = scs == nullptr || *scs != "off";
+    lex_rules_.ascii_safe_encoding = encoding == nullptr || !encoding_embeds_ascii(*encoding);
+}
+
+std::string ClientSettings::report_changes(const ParameterSetRef &reported) {
+    std::vector<const ParameterSet::SharedEntry *> changed;
+    for (const auto &entry : reported->entries()) {
+        if (!was_reported(entry.name, entry.value)) {
+            changed.push_back(&entry);
+        }
+    }
+    // Report in PostgreSQL's order, which ignores case. The order of a ParameterSet does not.
+    std::ranges::sort(changed,
+                      [](const auto *a, const auto *b) { return strcasecmp(a->name.c_str(), b->name.c_str()) < 0; });
+    std::string messages;
+    for (const auto *entry : changed) {
+        append_parameter_status(messages, entry->name, entry->value);
+    }
+    note_reported(reported);
+    return messages;
+}
+
+// -- Replaying the settings on a server connection.
+
+// Gives a newly leased server connection the session's settings.
+void replay_settings(Session &session) {
+    if (session.server()->inspection().login_probed) {
+        take_login_state(session);
+    }
+    const bool deallocate = (session.login.client_user() != nullptr || !session.server()->mapped_user().empty()) &&
+                            inherits_statements(session);
+    if (deallocate || session.server()->settings() == session.settings.now() || !send_settings_ahead(session)) {
+        apply_settings(session, deallocate);
+    }
+}
+
+// Applies the session's settings to the server connection. The session waits for the answer, because its statements
+// must not run with a wrong value if the server refuses a setting.
+void apply_settings(Session &session, bool deallocate) {
+    ServerConnection &server = *session.server();
+    // A login may need a query just to get the server's current parameters. In session mode, the query also restarts
+    // idle_session_timeout: the connection's time in the pool must not count against the client.
+    const bool asks = session.phase() == Phase::login && (session.worker.pools().predates_config_reload(server) ||
+                                                          (session.pins() != kNotPinned && server.may_time_out()));
+    if (server.settings() == session.settings.now() && !asks && !deallocate) {
+        report_settings(session);
+        return;
+    }
+    // Encoding and quoting rules decide how the server reads the other settings, so they go first, in their own Query.
+    const std::string reading = settings_difference(*server.settings(), *session.settings.now(), SettingsPart::reading);
+    std::string sql = settings_difference(*server.settings(), *session.settings.now(), SettingsPart::others);
+    if (deallocate) {
+        server.forget_statements();
+        sql.insert(0, "DEALLOCATE ALL;\n"); // first, so that it takes effect even if a setting is refused
+    }
+    if (asks && sql.empty()) {
+        sql = "SELECT";
+    }
+    if (!reading.empty()) {
+        server.send_internal_query(reading, sql.empty() ? Purpose::settings : Purpose::reading);
+    }
+    if (sql.empty() && reading.empty()) {
+        server.set_settings(session.settings.now());
+        report_settings(session);
+        return;
+    }
+    if (!sql.empty()) {
+        server.send_internal_query(sql, Purpose::settings);
+    }
+    await_own_query(session);
+}
+
+// -- Following the client's changes.
+
+// Records changes to the session's settings, and SQL commands that refer to prepared statements by name.
+void note_session_state(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    if ((effects & (kResets | kDeallocatesAll)) != 0) {
+        session.this_lease.barrier = true;
+    }
+    if ((effects & kNamesPrepared) != 0) {
+        prepare_by_client_names(session, what);
+    }
+    const bool sets = (effects & (kSetsSetting | kResets)) != 0;
+    if (sets || may_set_indirectly(what.kind)) {
+        note_custom_settings(session, what, text);
+    } else if (PendingSetting *setting = session.this_lease.setting()) {
+        setting->alone = false;
+    }
+    if (sets) {
+        note_setting(session, what, effects, text);
+    }
+}
+
+// Scans `text`, the next part of a large streamed Query, for custom settings. Most of such a Query is data that may
+// look like anything, so no names are learned. A name that the probe does not ask for pins the session instead.
+void note_settings_in_large(Session &session, std::string_view text, bool more) {
+    std::string &large = *session.this_lease.pending->large;
+    large.append(text);
+    const size_t end = large.size() - std::min(large.size(), more ? kLongestSet : 0);
+    const auto &asked = session.database().custom_settings;
+    for (const std::string &name : custom_settings_before(end, large)) {
+        if (std::ranges::find(asked, name) == asked.end()) {
+            session.this_lease.traces.add(kPinSession);
+        }
+    }
+    large.erase(0, end);
+}
+
+// Called at a ReadyForQuery that more pipelined requests follow.
+void on_ready_in_pipeline(Session &session) {
+    PendingSetting *setting = session.this_lease.setting();
+    if (setting != nullptr) {
+        setting->alone = false; // a later statement may fail on its own, so the probe must read the value
+    }
+    if (setting == nullptr || setting->resets.empty()) {
+        report_settings(session); // after a RESET, the report waits until the startup values are restored
+    }
+}
+
+// Called at a ReadyForQuery inside a transaction block. After a RESET, that ReadyForQuery is held back.
+void on_ready_in_block(Session &session, char status) {
+    if (PendingSetting *setting = session.this_lease.setting(); setting != nullptr && status == 'E') {
+        session.this_lease.pending->setting.reset(); // the transaction has failed, so the SET will be rolled back
+    } else if (setting != nullptr && !setting->resets.empty()) {
+        setting->alone = false;
+        restore_startup(session, std::exchange(setting->resets, {}), status);
+    }
+    if (session.this_lease.own_query.held_ready() == 0) {
+        report_settings(session); // otherwise the report follows when the startup values are restored
+    }
+}
+
+// Called for a server's ParameterStatus. Returns true if the message is to be forwarded to the client.
+bool note_parameter_status(Session &session, std::string_view name, std::string_view value) {
+    Lease &lease = session.this_lease;
+    if (session.phase() != Phase::ready) {
+        return false; // ClientLogin::complete() reports all parameters
+    }
+    if (session.settings.was_reported(name, value)) {
+        return false;
+    }
+    if (lease.traces.may(kOpaque | kRunsCode)) {
+        lease.statements.use_private_context(); // a function may have changed a setting that affects parsing
+    }
+    if ((lease.traces.may(kResets) && !server_has_startup_settings(session)) ||
+        lease.own_query.has_goal(OwnQuery::Goal::restore)) {
+        return false; // the startup value is about to be restored; report_settings() reports the final value
+    }
+    if (may_be_hidden_reset(session, name, value)) {
+        lease.hidden_reset = true;
+        return false; // report_settings() reports the final value here, too
+    }
+    session.settings.note_reported(name, value);
+    return true;
+}
+
+// Sends the client a ParameterStatus for each value that the server connection has and the client does not know yet.
+void report_settings(Session &session) {
+    if (session.phase() != Phase::ready || session.settings.reported() == session.server()->reported()) {
+        return;
+    }
+    const std::string out = session.settings.report_changes(session.server()->reported());
+    if (!out.empty()) {
+        session.reply(out);
+    }
+}
+
+// -- application_name.
+
+void clean_application_name(ParameterSet::Entries &settings, const SharedState &shared) {
+    for (ParameterSet::Entry &entry : settings) {
+        if (entry.name != kSetting || std::ranges::all_of(entry.value, is_ascii)) {
+            continue;
+        }
+        const std::string name = setting_in_statement(entry.value).value;
+        const int version = server_version(shared);
+        const std::string clean = in_ascii(name, version);
+        // Leave a long UTF-8 name to the server, which shortens the name before it replaces bytes.
+        if (!is_utf8(name) || (version != 0 && (clean.size() <= kMaxShownBytes || clean.size() == name.size()))) {
+            entry.value = setting_statement(kSetting, clean);
+        }
+    }
+}
+
+std::string name_with_host(std::string_view name, const PeerSocket &client) {
+    const PeerAddress &address = client.address;
+    const std::string host =
+        " - " + (address.is_local_socket() ? address.text() : host_and_port(address.text(), client.port));
+    std::string out(name.substr(0, kMaxShownBytes - host.size()));
+    std::ranges::replace_if(
+        out, [](char c) { return !is_plain(c); }, '?');
+    return out + host;
+}
+
+void add_host(ParameterSet::Entries &settings, const PeerSocket &client) {
+    std::string name(kUnnamed);
+    for (const ParameterSet::Entry &entry : settings) {
+        if (entry.name == kSetting) {
+            name = setting_in_statement(entry.value).value; // the last one counts
+        }
+    }
+    settings.push_back({std::string(kSetting), setting_statement(kSetting, name_with_host(name, client))});
+}
+
+ParameterSetRef without_application_name(const ParameterSetRef &settings) {
+    return settings->table().with(*settings, kSetting, {});
+}
+
+ParameterSetRef with_name_of(const ParameterSetRef &reported, const ParameterSetRef &settings) {
+    const std::string *statement = settings->find(kSetting);
+    if (!reported || statement == nullptr) {
+        return {};
+    }
+    const std::string name = setting_in_statement(*statement).value;
+    const bool is_reported_unchanged = name.size() <= kMaxShownBytes && std::ranges::all_of(name, is_plain);
+    return is_reported_unchanged ? reported->table().with(*reported, kSetting, name) : ParameterSetRef();
+}
+
+} // namespace pgbalancer

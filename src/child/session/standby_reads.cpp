@@ -1,0 +1,269 @@
+#include "child/session/standby_reads.h"
+
+#include "child/session/serving_worker.h"
+#include "common/clock.h"
+#include "sql/catalog_facts.h"
+#include "sql/statement_text.h"
+
+#include <chrono>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// How much memory a guard keeps allocated from one read to the next.
+constexpr size_t kKeptBytes = 4096;
+constexpr size_t kKeptStatements = 16;
+
+void empty(std::string &text) {
+    if (text.capacity() > kKeptBytes) {
+        text = std::string();
+    } else {
+        text.clear();
+    }
+}
+
+// The effects of a read that leave no state on its server connection.
+constexpr uint32_t kLeavesNoState =
+    kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
+
+// Records which standby the session read from, and when. The standby can only have shown data written before now.
+void note_standby_read(Session &session, const ServerConnection &server) {
+    session.node_choice.memory().read_from = static_cast<int16_t>(server.node());
+    if (session.worker.topology().size() > 2) {
+        using std::chrono::microseconds;
+        constexpr microseconds kLongestTick{10000};
+        session.node_choice.memory().read_us =
+            (std::chrono::duration_cast<microseconds>(coarse_monotonic_now()) + kLongestTick).count();
+    }
+}
+
+// Remembers that standbys refuse a statement. `batch` holds only the unanswered messages, so the refused statement is
+// the first that it runs. A Query counts as one statement.
+void learn_refusal(Session &session, std::string_view batch) {
+    const CatalogFacts &facts = session.database().facts;
+    ParsedAhead parsed;
+    BatchReader reader(batch);
+    while (reader.next() == BatchReader::Step::message) {
+        FieldReader fields(reader.body());
+        if (reader.type() == 'Q') {
+            const StatementRef statement = classify_for(session, fields.string());
+            session.worker.routing().mark_primary_only(*statement, facts);
+            return;
+        }
+        if (reader.type() == 'P') {
+            const std::string_view name = fields.string();
+            const std::string_view text = fields.string();
+            (void)parsed.define(name, intern_statement(session, text, fields.rest()));
+        } else if (reader.type() == 'B') {
+            (void)fields.string();
+            const std::string_view name = fields.string();
+            const PreparedStatementRef *statement = parsed.find(name);
+            if (statement == nullptr) {
+                const ClientStatement *named = session.statements.find(name);
+                statement = named != nullptr ? &named->statement : nullptr;
+            }
+            if (statement != nullptr && *statement) {
+                session.worker.routing().mark_primary_only(*(*statement)->statement(), facts);
+            }
+            return;
+        }
+    }
+    if (const PreparedStatementRef *statement = parsed.last()) {
+        session.worker.routing().mark_primary_only(*(*statement)->statement(), facts);
+    }
+}
+
+} // namespace
+
+Refusal refusal_of(std::string_view sqlstate) {
+    // 25006: read-only. 0A000: not supported in recovery or for unlogged relations. 55000: not possible in recovery.
+    if (sqlstate == "25006" || sqlstate == "0A000" || sqlstate == "55000") {
+        return Refusal::permanent;
+    }
+    // The read conflicts with WAL replay.
+    if (sqlstate == "40001" || sqlstate == "40P01") {
+        return Refusal::temporary;
+    }
+    // The server is shutting down or starting. Cancel requests and timeouts have 57014, and do not match.
+    if (sqlstate.starts_with("57P")) {
+        return Refusal::temporary;
+    }
+    const std::string_view sqlclass = sqlstate.substr(0, 2);
+    // Errors about names (42, 3D, 3F) may mean that the standby's catalog lags. Connection, resource, system and
+    // internal errors (08, 53, 58, XX) are problems of that server alone.
+    for (const std::string_view its_own : {"42", "3D", "3F", "08", "53", "58", "XX"}) {
+        if (sqlclass == its_own) {
+            return Refusal::temporary;
+        }
+    }
+    return Refusal::none;
+}
+
+bool may_be_held(char type) {
+    switch (type) {
+    case '1': // ParseComplete
+    case '2': // BindComplete
+    case '3': // CloseComplete
+    case 't': // ParameterDescription
+    case 'T': // RowDescription
+    case 'n': // NoData
+    case 'N': // NoticeResponse
+    case 'S': // ParameterStatus: does not end the holding
+    case 'E': // ErrorResponse: ends the read
+        return true;
+    default: return false;
+    }
+}
+
+void ReadGuard::begin(std::string_view batch) {
+    batch_ = batch;
+    state_ = State::holding;
+    why_ = Refusal::none;
+    completed_ = 0;
+}
+
+void ReadGuard::end() {
+    state_ = State::none;
+    empty(batch_);
+    empty(held_);
+    before_.clear();
+    if (before_.capacity() > kKeptStatements) {
+        before_ = {};
+    }
+}
+
+size_t ReadGuard::answered_bytes() const {
+    BatchReader reader(batch_);
+    for (size_t left = completed_; left > 0 && reader.next() == BatchReader::Step::message;) {
+        if (reader.type() == 'Q') {
+            return 0;
+        }
+        left -= static_cast<size_t>(reader.type() == 'E');
+    }
+    return reader.bytes();
+}
+
+std::string ReadGuard::rest(LexRules rules, bool utf8) const {
+    BatchReader reader(batch_);
+    if (completed_ == 0 || reader.next() != BatchReader::Step::message || reader.type() != 'Q') {
+        return batch_.substr(answered_bytes());
+    }
+    const std::string text = statement_rest(FieldReader(reader.body()).string(), completed_, rules, utf8);
+    std::string message;
+    MessageWriter w(message);
+    if (text.empty()) {
+        w.begin('S').end(); // no statement is left, but the client still needs ReadyForQuery
+    } else {
+        w.begin('Q').string(text).end();
+    }
+    return message;
+}
+
+bool ReadGuard::hold(std::string_view message) {
+    if (message.size() > kMaxHeldBytes - held_.size()) {
+        return false;
+    }
+    held_ += message;
+    return true;
+}
+
+// -- The session's side of a read.
+
+// Saves the client's statement `name` before the current message defines, describes or closes it. A retry restores it.
+void keep_for_rerun(Session &session, std::string_view name) {
+    ReadGuard *guard = session.node_choice.is_read() ? session.server()->read_guard() : nullptr;
+    if (guard == nullptr) {
+        return;
+    }
+    guard->before().push_back(
+        {.at = guard->batch().size() - session.node_choice.left(), .named = session.statements.copy(name)});
+}
+
+// Ends a read at the standby's ReadyForQuery. Returns whether that ReadyForQuery is passed on to the client.
+bool end_read(Session &session) {
+    Lease &lease = session.this_lease;
+    session.node_choice.end();
+    note_standby_read(session, *session.server());
+    session.buffer.statement_ended(); // the next message is handled when the lease has ended
+    if ((lease.traces.forget_effects() & ~kLeavesNoState) != 0 || may_have_run_new_code(session)) {
+        session.server()
+            ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
+    }
+    lease.ends = true;
+    const bool failed = lease.traces.failed();
+    if (lease.sync_is_ours) {
+        session.errors.skip_to_sync(failed);
+        if (failed) {
+            session.transaction.note_failure();
+        }
+        return false;
+    }
+    if (session.transaction.none()) {
+        bump(session.worker.counters().transactions);
+        end_transaction(session, !failed);
+        return true;
+    }
+    if (failed) {
+        session.transaction.note_failure();
+    }
+    send_answer(session, {}, session.transaction.status());
+    return false;
+}
+
+// Handles Flush after Parse or Describe on a standby, by sending Sync instead. Nothing has run, so the client cannot
+// notice that the batch ends here. The later Bind may then go to another node.
+void flush_read(Session &session) {
+    ServerConnection &server = *session.server();
+    server.send_sync();
+    server.stop_skipping();
+    server.expect(Reply::sync);
+    session.this_lease.sync_is_ours = true;
+}
+
+// Called when a standby has refused a read, and the client has received no part of the reply.
+void on_read_refused(Session &session) {
+    session.node_choice.refuse();
+    session.this_lease.ends = true;
+}
+
+// Whether a lost standby's read can be retried: nothing was sent to the standby, or none of its answer was passed on.
+bool read_can_go_elsewhere(const Session &session, ServerConnection &server) {
+    const ReadGuard *guard = server.read_guard();
+    return session.node_choice.is_read() ? guard != nullptr && guard->may_run_again() : session.node_choice.is_chosen();
+}
+
+// Moves the read to the primary, because the standby has refused the session's settings.
+void leave_standby(Session &session) {
+    ServerConnection *server = session.detach();
+    run_on_primary(session, *server);
+    server->mark_stale();
+    server->abandon();
+    session.handle_input();
+}
+
+void run_on_primary(Session &session, ServerConnection &server) {
+    session.buffer.forget_server();
+    session.buffer.forget_classified(); // the retried messages come before the Query that waited
+    const bool was_sent = session.node_choice.is_read();
+    const uint32_t left = session.node_choice.retry();
+    session.this_lease = {};
+    if (!was_sent) {
+        return; // the read's messages are still in the input
+    }
+    ReadGuard &guard = *server.read_guard();
+    const size_t answered = guard.answered_bytes();
+    for (size_t i = guard.before().size(); i-- > 0 && guard.before()[i].at >= answered;) {
+        session.statements.put_back(std::move(guard.before()[i].named));
+    }
+    if (guard.completed() > 0) {
+        note_standby_read(session, server);
+    }
+    if (guard.why() == Refusal::permanent) {
+        learn_refusal(session, std::string_view(guard.batch()).substr(answered));
+    }
+    session.buffer.put_back(guard.rest(session.settings.lex_rules(), session.settings.uses_utf8()), left);
+}
+
+} // namespace pgbalancer

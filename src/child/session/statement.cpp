@@ -1,0 +1,526 @@
+// statement.cpp: the way of a statement, from the client's bytes to the end of the lease, in ten steps.
+//
+// A message is either buffered whole and examined, or streamed. While the session must wait, it consumes nothing, and
+// it handles the same message again later. So each step must be safe to repeat.
+#include "child/session/statement.h"
+
+#include "child/console/pooler_commands.h"
+#include "child/session/serving_worker.h"
+#include "common/clock.h"
+#include "shm/shared_state.h"
+
+#include <fmt/core.h>
+
+#include <numeric>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// The most unprocessed input allowed before login: one login message plus one recv().
+constexpr size_t kMaxLoginBytes = 66000;
+
+// False for Sync, Flush and the messages of COPY, which only complete earlier work.
+bool starts_work(char type) { return type != 'S' && type != 'H' && type != 'd' && type != 'c' && type != 'f'; }
+
+// Whether the message must wait for the previous answer. While other sessions wait, a session runs one statement or
+// batch at a time. Otherwise a pipelining client could keep its server connection forever.
+bool must_yield(const Session &session, char type) {
+    return session.server() != nullptr && session.worker.pools().waiting() > 0 && session.pins() == kNotPinned &&
+           starts_work(type) && session.server()->ends_by_itself() &&
+           session.worker.pools().is_wanted(*session.server());
+}
+
+// Handles a Query that names prepared statements, is about other clients, or resets settings amid other statements.
+[[gnu::cold]] Step on_rare_query(Session &session, const StatementRef &statement, uint32_t effects,
+                                 std::string_view text) {
+    if ((effects & kNamesPrepared) != 0 && awaits_answers(session)) {
+        return Step::wait;
+    }
+    const Step step = (effects & kAboutClients) != 0 ? intercept_query(session, text) : Step::next;
+    return step == Step::next ? check_reset_in_query(session, statement, effects, text) : step;
+}
+
+} // namespace
+
+// -- 1. receive: the client's bytes reach its buffer.
+
+// Handles bytes that have just been read from the client. Bytes that cannot be handled yet stay in the buffer.
+void Session::receive(std::string_view fresh) {
+    bump(worker.counters().client_bytes_in, fresh.size());
+    activity_ms_ = worker.now_ms();
+    worker.catch_up();
+    const auto handler = [this](std::string_view bytes) {
+        const size_t taken = process(bytes);
+        worker.to_servers().flush();
+        return is_open() ? taken : ClientBuffer::kSessionEnded;
+    };
+    if (is_open() && buffer.take(fresh, handler)) {
+        process_buffered();
+    }
+}
+
+void Session::process_buffered() {
+    buffer.drain([this](std::string_view bytes) {
+        const size_t taken = process(bytes);
+        worker.to_servers().flush();
+        worker.to_clients().flush();
+        return is_open() ? taken : ClientBuffer::kSessionEnded;
+    });
+}
+
+// Handles as many messages of `data` as possible. Returns the number of bytes consumed.
+size_t Session::process(std::string_view data) {
+    if (is_replication() && phase_ == Phase::ready && server_ != nullptr) {
+        server_->send(data);
+        worker.to_servers().flush();
+        if (server_->blocked()) {
+            buffer.await(Wait::server);
+        }
+        return data.size();
+    }
+    if (phase_ != Phase::ready) {
+        const size_t taken = login.process(*this, data);
+        if (phase_ != Phase::ready && data.size() - taken > kMaxLoginBytes) {
+            end({"08P01", "client sent too much data before authentication"});
+        }
+        return taken; // the bytes after the login are processed later, from the buffer
+    }
+    size_t pos = 0;
+    while (pos < data.size() && buffer.can_proceed() && phase_ == Phase::ready) {
+        if (buffer.rest() > 0) {
+            pos += continue_streaming(*this, data.substr(pos));
+            continue;
+        }
+        if (data.size() - pos < kHeaderBytes) {
+            break;
+        }
+        const size_t taken = next_message(read_header(data.data() + pos), data.substr(pos));
+        if (taken == 0) {
+            break;
+        }
+        pos += taken;
+        buffer.forget_classified(); // the Query that waited was skipped or refused
+        node_choice.handled(taken);
+        if (blocked()) {
+            buffer.await(Wait::client); // stop reading, so that pgbalancer's own answers do not pile up
+        }
+    }
+    // Flush before the session pauses: the output may point into `data`, so it must be sent or buffered now.
+    worker.to_servers().flush();
+    if (server_ != nullptr) {
+        if (server_->copies_input()) {
+            server_->copy_input(data.substr(0, pos));
+        }
+        if (server_->blocked()) {
+            buffer.await(Wait::server);
+        }
+    }
+    return pos;
+}
+
+// -- 2. next_message: a header is read, and the message goes to its handler.
+
+// Handles the message at the start of `data`. Returns the number of bytes consumed, or 0 if the message must wait.
+size_t Session::next_message(MessageHeader header, std::string_view data) {
+    if (const FrontendCheck check = check_frontend_header(header); check != FrontendCheck::ok) {
+        const bool bad_length = check == FrontendCheck::bad_length;
+        const unsigned type = static_cast<unsigned char>(header.type);
+        end({"08P01", bad_length ? "invalid message length" : fmt::format("invalid frontend message type {}", type)});
+        return 0;
+    }
+    if (header.type == 'X') {
+        if (must_finish_first(*this)) {
+            buffer.await(Wait::ready); // answer the earlier requests before closing
+        } else {
+            on_client_gone();
+        }
+        return 0;
+    }
+    if (errors.any() || transaction.refuses()) {
+        if (const auto taken = errors.on_message(*this, header, data)) {
+            return *taken;
+        }
+    }
+    if (must_wait(header.type)) {
+        return 0;
+    }
+    switch (header.type) {
+    case 'B': return on_bind(*this, header, data);
+    case 'd': return on_copy_data(*this, header, data);
+    case 'F': return on_function_call(*this, header, data);
+    case 'Q':
+    case 'P':
+        if (header.total() > kMaxBufferedBytes) {
+            return on_large_message(*this, header, data);
+        }
+        break;
+    default: break;
+    }
+    if (header.type == 'P' && may_be_command_batch(*this, data)) {
+        if (const auto taken = on_command_batch(*this, data)) {
+            return *taken;
+        }
+    }
+    if (data.size() < header.total()) {
+        return 0;
+    }
+    const std::string_view message = data.substr(0, header.total());
+    bool handled = false;
+    switch (header.type) {
+    case 'Q': handled = on_query(message); break;
+    case 'P': handled = on_parse(*this, message, data); break;
+    case 'D': handled = on_describe(*this, message, data); break;
+    case 'E': handled = on_execute(*this, message); break;
+    case 'C': handled = on_close(*this, message); break;
+    case 'S': handled = on_sync(*this, message); break;
+    case 'H': handled = on_flush(*this, message); break;
+    default: handled = on_copy_end(*this, message); break; // CopyDone or CopyFail
+    }
+    if (handled && server_ != nullptr && server_->queue_full()) {
+        buffer.await(Wait::queue);
+    }
+    return handled ? header.total() : 0;
+}
+
+// Makes the next message wait for the previous answer, or for the end of a hold. Returns true if it must wait.
+bool Session::must_wait(char type) {
+    if (node_choice.is_fully_sent() || must_yield(*this, type)) {
+        buffer.await(Wait::ready);
+        return true;
+    }
+    // During a hold, a pinned session keeps its server connection, but starts nothing new on it.
+    if (server_ != nullptr && worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply() &&
+        starts_work(type)) {
+        waiting_since_ms_ = worker.now_ms();
+        buffer.await(Wait::hold);
+        return true;
+    }
+    return false;
+}
+
+// Takes a Query through steps 3 to 8. Parse and Bind have their own form of these steps in batch.cpp.
+bool Session::on_query(std::string_view message) {
+    const std::string_view text = until_nul(message.substr(kHeaderBytes));
+    if (may_be_pooler_command(text) && !transaction.failed() && may_answer_here(*this) &&
+        answer_console_command(*this, text)) {
+        return true; // SHOW POOL_… and EXPLAIN ROUTE are not SQL, so they are not classified
+    }
+    if (server_ != nullptr && server_->skipping()) {
+        server_->send(message); // the server ignores the Query until Sync, as on a direct connection
+        return true;
+    }
+    StatementRef statement = classify(text);
+    Step step = answer_here(statement, text);
+    if (step == Step::next) {
+        step = run_on_server(statement, text, message);
+    }
+    if (step == Step::wait) {
+        buffer.keep_classified(std::move(statement));
+    }
+    return step != Step::wait;
+}
+
+[[gnu::always_inline]] inline Step Session::run_on_server(const StatementRef &statement, std::string_view text,
+                                                          std::string_view message) {
+    const uint32_t effects = effects_of(*this, statement);
+    sequences.note_reading(effects);
+    if ((effects & (kNamesPrepared | kAboutClients | kResetsInside)) != 0) {
+        if (const Step step = on_rare_query(*this, statement, effects, text); step != Step::next) {
+            return step;
+        }
+    }
+    if (server_ == nullptr) {
+        choose_node(statement, text, message.size());
+    }
+    if (!lease(message) || !prepare_server(statement, effects, text)) {
+        return Step::wait;
+    }
+    send(statement, effects, text, message);
+    return Step::done;
+}
+
+// -- 3. classify: text and catalog give the statement's effects.
+
+// Finds what the text does. effects_of() then adds what the catalog knows about functions, views and triggers.
+inline StatementRef Session::classify(std::string_view text) {
+    StatementRef statement = buffer.take_classified();
+    if (!statement) {
+        statement = classify_for(*this, text);
+    }
+    return statement;
+}
+
+StatementRef classify_for(const Session &session, std::string_view text) {
+    return session.worker.statements().classify(text, session.settings.lex_rules());
+}
+
+// -- 4. answer_here: BEGIN, DEALLOCATE and the pgbalancer.* settings may need no server.
+
+// Answers a Query without a server if possible. Returns Step::next if a server must run the Query.
+inline Step Session::answer_here(const StatementRef &statement, std::string_view text) {
+    if (statement->what().pooler_setting && !transaction.refuses() && is_option_command(*statement, text)) {
+        if (const Step step = options.on_query(*this, text); step != Step::next) {
+            return step;
+        }
+    }
+    if ((server_ == nullptr && transaction.answer_query(*this, statement, text)) ||
+        (may_answer_here(*this) && answer_deallocate(*this, statement))) {
+        return Step::done;
+    }
+    if (transaction.failed()) {
+        transaction.fail_on_server(*this);
+        return Step::wait;
+    }
+    return Step::next;
+}
+
+// -- 5. choose_node: primary or standby.
+
+// Chooses the primary or a standby for a Query of `bytes` bytes (node_selection.cpp).
+inline void Session::choose_node(const StatementRef &statement, std::string_view text, size_t bytes) {
+    node_choice.reconsider();
+    if (worker.topology().any_standby()) {
+        route_query(*this, statement, text, bytes);
+    } else {
+        choose_only_node(*this);
+    }
+}
+
+// -- 6. lease: the pool lends a server connection, or the session queues.
+
+// Leases a connection to the chosen node, unless the session has one. Keeps a copy of a request that may have to run
+// again elsewhere. `data` begins with the request. Returns false if the request must wait.
+bool Session::lease(std::string_view data) {
+    if (server_ == nullptr && !request_server()) {
+        return false;
+    }
+    if (node_choice.is_chosen()) {
+        server_->begin_read(data.substr(0, node_choice.left()));
+        node_choice.begin_read();
+        return true;
+    }
+    const size_t kept = node_choice.take_retry_bytes();
+    if (kept > 0) {
+        server_->keep_read(data.substr(0, kept));
+    }
+    if (server_->may_time_out() && !node_choice.is_read()) {
+        server_->begin_input_copy(data.data(), transaction, kept > 0);
+    }
+    return true;
+}
+
+// Asks the pool for a connection to wanted_node(). Returns false if the session waits in the queue or for its settings.
+bool Session::request_server() {
+    if (!std::exchange(repeats_request_, false)) {
+        waiting_since_ms_ = worker.now_ms();
+    }
+    ServerConnection *server = worker.pools().lease(*this, wanted_node());
+    if (server == nullptr) {
+        buffer.await(Wait::lease);
+        return false;
+    }
+    attach(*server);
+    return buffer.can_proceed();
+}
+
+// -- 7. prepare_server: the settings are replayed once per lease; sequence values and BEGIN before the statement.
+
+// Begins a lease, at once or when the session has waited in the queue (on_lease()).
+void Session::attach(ServerConnection &server) {
+    server_ = &server;
+    server.lease_to(*this);
+    bump(worker.counters().active_connections);
+    worker.topology().lease_begins(server.node());
+    if (!is_replication()) {
+        replay_settings(*this);
+    }
+}
+
+// Gives the connection the session's sequence values and the deferred BEGIN. Returns false if the Query must wait.
+[[gnu::always_inline]] inline bool Session::prepare_server(const StatementRef &statement, uint32_t effects,
+                                                           std::string_view text) {
+    // If the statement may begin a transaction, another session's sequence values are discarded first. Inside the
+    // transaction, discarding them would take a snapshot, and a later SET TRANSACTION would fail.
+    const bool begins = transaction.deferred() || (effects & kTransactionControl) != 0;
+    const uint32_t moves = with_hidden_sequence_use(statement, effects) | (begins ? kOpaque : kNoEffect);
+    if (sequences.claim(*this, moves, statement, text) == SequenceClaim::wait) {
+        return false;
+    }
+    // Send nothing after this Query yet: if the deferred BEGIN fails, the server skips everything up to a Sync.
+    this_lease.barrier = this_lease.barrier || (transaction.deferred() && !node_choice.is_read());
+    open_deferred_transaction(*this);
+    return true;
+}
+
+// -- 8. send: the effects and the expected reply are recorded, and the bytes leave.
+
+// Records what the Query may leave behind and which reply it gets, and sends it.
+[[gnu::always_inline]] inline void Session::send(const StatementRef &statement, uint32_t effects, std::string_view text,
+                                                 std::string_view message) {
+    const bool first = server_->quiet() && server_->transaction_status() == 'I';
+    const std::string substituted =
+        sequences.can_substitute(effects) ? sequences.substitute(*this, statement, text) : std::string();
+    note_effects(*this, statement, effects, text);
+    if (first && (effects & kTransactionControl) != 0 && !server_->quiet()) {
+        // note_effects() has prepared statements under the client's names, which takes a snapshot. Send Sync, so that
+        // the snapshot does not belong to the transaction that the Query begins.
+        server_->send_sync();
+        server_->expect(Reply::sync, Purpose::reading);
+    }
+    keep_route(*this);
+    count_statement_sent(*this, statement, text);
+    const Classification &what = statement->what();
+    this_lease.traces.note_query(
+        what.kind == StatementKind::multiple ? std::reduce(what.verbs.begin(), what.verbs.end()) : uint16_t{1});
+    server_->expect(Reply::query, Purpose::client, replay_for(*this).drop_unnamed());
+    if (substituted.empty()) {
+        server_->send(message);
+    } else {
+        std::string other;
+        append_query(other, substituted);
+        server_->send_copy(other);
+    }
+    await_barrier(*this);
+}
+
+// Makes the next message wait for the answer to the current statement or batch, if the lease asks for that.
+void await_barrier(Session &session) {
+    if (session.this_lease.barrier) {
+        session.this_lease.barrier = false;
+        session.buffer.await(Wait::ready);
+    }
+}
+
+// -- 9. relay: rows pass without the session (ServerConnection). It sees only command tags, errors and ReadyForQuery.
+
+void Session::on_command_complete(std::string_view tag) {
+    if (tag == "PREPARE") {
+        statements.use_real_names();
+    } else if (this_lease.statements.deallocating && tag == "DEALLOCATE") {
+        statements.remove(*this_lease.statements.deallocating);
+        this_lease.statements.deallocating.reset();
+    }
+    if (tag == "DROP DATABASE" && this_lease.pending && !this_lease.pending->dropped_by_force.empty()) {
+        worker.terminate_clients(std::exchange(this_lease.pending->dropped_by_force, {}));
+    }
+    if (this_lease.traces.complete(tag)) {
+        this_lease.changes.note_hidden_ddl(*this);
+    }
+    if (tag == "PREPARE TRANSACTION" && this_lease.traces.ever_had(kDdl)) {
+        worker.shared().ddl_prepared().store(true, std::memory_order_relaxed);
+    }
+    if (tag == "COMMIT" && this_lease.changes.any() && worker.tracks_changes()) {
+        raise_table_marks(*this, *server_, monotonic_now_us()); // a client may act before ReadyForQuery
+    }
+    if (this_lease.traces.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
+        server_->forget_statements();
+        statements.remove_named();
+    }
+}
+
+void Session::on_error(const ServerReport &report) {
+    this_lease.traces.note_error();
+    if (this_lease.pending) {
+        this_lease.pending->dropped_by_force.clear();
+    }
+    bump(worker.counters().errors);
+    bump(worker.shared().node_counters(worker.index(), server_->node()).errors);
+    if (report.sqlstate == "26000" && report.message.find(kServerStatementPrefix) != std::string_view::npos &&
+        report.message.find(kNoStatement) == std::string_view::npos) {
+        server_->mark_stale(); // pgbalancer's prepared statements were removed unnoticed
+    }
+    if (report.routine == "GetUserNameFromId") {
+        // "invalid role OID": the role was dropped, and perhaps created again. Pooled connections have the old OID.
+        worker.shared().renew(Renewal::role, SharedState::name_key(pool_->user()));
+    }
+}
+
+// Called for a server's ReadyForQuery. Returns true if it is forwarded now; otherwise the session sends it later.
+bool Session::on_ready(char status) {
+    options.note_node(*this);
+    return relay(status) && (options.report() == nullptr || options.report_before_ready(*this, status));
+}
+
+// Acts on a server's ReadyForQuery. Returns whether the message may be passed on to the client at once.
+bool Session::relay(char status) {
+    activity_ms_ = worker.now_ms(); // the client's idle time starts now
+    if (node_choice.is_read()) {
+        return end_read(*this);
+    }
+    if (this_lease.settings_ahead && !this_lease.traces.may(kResets)) { // after a RESET, changes are reported later
+        this_lease.settings_ahead = false;
+        report_settings(*this);
+    }
+    this_lease.changes.on_ready(*this, status, server_->quiet());
+    if (!server_->quiet()) {
+        if (status == 'I') {
+            bump(worker.counters().transactions);
+        }
+        this_lease.traces.end_batch();
+        on_ready_in_pipeline(*this);
+        return true; // more pipelined requests are in progress
+    }
+    if (buffer.forwards()) {
+        // CopyData of a failed COPY is still streaming. The server must get all of it before any internal query.
+        buffer.postpone(ClientBuffer::AfterMessage::ready);
+        this_lease.own_query.hold(status);
+        return false;
+    }
+    this_lease.traces.note_ready(status == 'I');
+    const bool barred = buffer.statement_ended(); // the next message follows after the reply or the internal query
+    if (status == 'I') {
+        return settle();
+    }
+    this_lease.traces.end_batch();
+    on_ready_in_block(*this, status);
+    this_lease.resume_after_ready = barred && this_lease.own_query.held_ready() == 0;
+    return this_lease.own_query.held_ready() == 0;
+}
+
+// -- 10. settle: the transaction has left nothing, state to replay, or a pin. Then the connection goes back.
+
+// Called when no transaction is open any more. Most transactions leave nothing behind, so the lease simply ends.
+// Returns whether ReadyForQuery may be passed on at once.
+inline bool Session::settle() {
+    bump(worker.counters().transactions);
+    if (this_lease.traces.effects() != 0 || pins_ != kNotPinned) {
+        return settle_traces(*this);
+    }
+    this_lease.traces.end_batch();
+    this_lease.ends = true;
+    return true;
+}
+
+// Returns the server connection to the pool. The connection calls this when it finds Lease::ends set after a reply.
+void Session::finish_lease() {
+    ServerConnection *server = detach();
+    if (server == nullptr) {
+        return;
+    }
+    if (node_choice.is_refused()) {
+        run_on_primary(*this, *server);
+    } else {
+        node_choice.end();
+        this_lease.reset();
+    }
+    worker.pools().take_back(*server);
+    if (worker.draining() && phase_ == Phase::ready && at_boundary(*this)) {
+        end({"57P01", "terminating connection due to administrator command"});
+        return;
+    }
+    if (worker.wants_offers()) {
+        worker.offer(*this);
+    }
+    handle_input();
+}
+
+void end_transaction(Session &session, bool committed) {
+    note_transaction_end(session.node_choice.memory(), session.worker.routing().balancing());
+    if (session.options.in_use()) {
+        session.options.end_transaction(session, committed);
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,198 @@
+// time_limits.cpp: how long a client may be silent, and how long a session may wait.
+#include "child/session/serving_worker.h"
+
+#include <algorithm>
+#include <chrono>
+#include <fmt/core.h>
+#include <poll.h>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr std::chrono::milliseconds kFlushAfter{500};
+// An incomplete batch is handled after this time. Drivers send a batch in one piece, so this client may await a reply.
+constexpr std::chrono::milliseconds kPartialBatchTimeout{100};
+// When a statement has run this long without traffic, the session checks whether the client is still connected.
+constexpr std::chrono::milliseconds kCheckClientAfter{500};
+// A closing session gives up if the client reads none of the remaining output for this long.
+constexpr std::chrono::milliseconds kClosingTimeout{10000};
+
+// Whether `limit` has passed since `since_ms`. A limit of 0 means no limit.
+bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) {
+    return limit.count() > 0 && now_ms - since_ms >= limit.count();
+}
+
+// True if the client is silent within a message, within a COPY, or after all its requests were answered.
+bool awaits_client(const Session &session) {
+    if (!session.buffer.can_proceed()) {
+        return false;
+    }
+    return session.server() == nullptr || session.buffer.forwards() || session.server()->expected().empty() ||
+           session.server()->copying_in();
+}
+
+bool has_hung_up(const Session &session) {
+    pollfd state{.fd = session.descriptor(), .events = POLLRDHUP, .revents = 0};
+    return poll(&state, 1, 0) > 0;
+}
+
+// Enforces the limits on waiting for a server connection, or for a hold on the session's own connection to end.
+void limit_waiting(Session &session, int64_t now_ms) {
+    if (session.server() == nullptr && has_hung_up(session)) {
+        session.close(); // the client has disconnected, so free its place in the queue
+        return;
+    }
+    const Config &config = session.worker.config();
+    const Pools &pools = session.worker.pools();
+    const int64_t away =
+        pools.unavailable_since_ms(session.server() != nullptr ? session.server()->node() : session.wanted_node());
+    const int64_t since_ms = std::max(session.waiting_since_ms(), away != 0 ? away : pools.available_since_ms());
+    const auto too_long = [&](std::chrono::milliseconds limit) {
+        return is_over(now_ms, since_ms, limit) || now_ms - since_ms >= session.options.now().max_wait_ms;
+    };
+    const auto expired = [&](const char *limit) {
+        const bool own = now_ms - since_ms >= session.options.now().max_wait_ms;
+        return fmt::format("The session waited as long as {} allows.", own ? "pgbalancer.max_wait" : limit);
+    };
+    if (away != 0) {
+        if (too_long(config.failover_hold_timeout)) {
+            session.give_up_waiting(pools.unavailable_error(expired("failover_hold_timeout")));
+        }
+    } else if (too_long(config.query_wait_timeout)) {
+        session.give_up_waiting(
+            {"53300", "timed out waiting for a free server connection", expired("query_wait_timeout"),
+             "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
+             "raise max_pool."});
+    }
+}
+
+// Whether replies are outstanding that the server may keep back until a Sync comes.
+bool in_open_batch(const Session &session) {
+    return session.buffer.can_proceed() && session.server() != nullptr && !session.buffer.forwards() &&
+           !session.server()->expected().empty() && !session.server()->ends_by_itself() &&
+           !session.server()->copying_in();
+}
+
+// Sends Flush once. The replies show whether the server is still working on the batch, or waits for the client.
+void flush_open_batch(Session &session) {
+    if (!session.server()->asked_to_flush()) {
+        session.server()->note_flush();
+        (void)on_flush(session, {kFlush, sizeof kFlush});
+        session.worker.to_servers().flush();
+        session.worker.to_clients().flush();
+    }
+}
+
+// Whether complete messages are buffered because the first of them cannot be handled without the end of the batch.
+bool awaits_rest_of_batch(const Session &session) {
+    return session.buffer.can_proceed() && !session.buffer.is_cut() && session.buffer.rest() == 0 &&
+           session.buffer.size() >= kHeaderBytes &&
+           session.buffer.size() >= read_header(session.buffer.kept().data()).total();
+}
+
+// Acts on a session that has had no traffic with its client for some time.
+void limit_idle_time(Session &session, int64_t now_ms) {
+    const auto lasts = [&](std::chrono::milliseconds limit) { return is_over(now_ms, session.activity_ms(), limit); };
+    if (awaits_rest_of_batch(session) && lasts(kPartialBatchTimeout)) {
+        // Handle the incomplete batch without looking ahead. PostgreSQL sends an error, a notice or CopyInResponse
+        // without a Sync or Flush, and the client may be waiting for that.
+        session.buffer.cut();
+        session.process_buffered();
+        session.update_interest();
+    } else if (awaits_client(session)) {
+        const bool in_transaction = !session.transaction.none() ||
+                                    (session.server() != nullptr &&
+                                     (session.server()->transaction_status() != 'I' || !session.server()->quiet()));
+        if (in_transaction && lasts(session.worker.config().idle_transaction_timeout)) {
+            session.end({"25P03", "terminating connection due to idle-in-transaction timeout"});
+        } else if (!in_transaction && lasts(session.worker.config().client_idle_limit)) {
+            session.end({"57P05", "terminating connection due to idle-session timeout"});
+        }
+    } else if (session.server() != nullptr && lasts(kCheckClientAfter) && session.has_disconnected()) {
+        log_at(LogLevel::info, "session {}: client disconnected while a statement was running", session.index());
+        session.close();
+    } else if (in_open_batch(session) && lasts(kFlushAfter)) {
+        flush_open_batch(session);
+    }
+}
+
+} // namespace
+
+// Whether the session had traffic since time `ms`, waits for a server connection, or has one.
+bool is_active_since(const Session &session, int64_t ms) {
+    return session.activity_ms() >= ms || session.waiting() || session.server() != nullptr;
+}
+
+// Whether the session waits for a server connection, or for a hold on its own connection to end.
+bool is_kept_waiting(const Session &session) { return session.waiting() || session.buffer.is_waiting_for(Wait::hold); }
+
+// For shutdown: whether the session can end now without interrupting a transaction.
+bool at_boundary(const Session &session) {
+    return session.phase() != Phase::ready ||
+           (session.server() == nullptr && session.transaction.none() && session.buffer.empty() &&
+            session.buffer.can_proceed() && !session.blocked()) ||
+           (session.server() != nullptr && session.pins() != 0 && session.server()->quiet() &&
+            session.server()->transaction_status() == 'I' && session.buffer.empty() && session.buffer.can_proceed() &&
+            !session.is_replication());
+}
+
+// For shutdown: whether the session waits for a pause to end, or for a node that no running operation brings back.
+bool waits_for_unavailable_node(const Session &session) {
+    return is_kept_waiting(session) &&
+           session.worker.pools().stays_unavailable(session.server() != nullptr ? session.server()->node()
+                                                                                : session.wanted_node());
+}
+
+// Enforces the time limits. The worker calls this at every tick.
+void check_limits(Session &session, int64_t now_ms) {
+    const Config &config = session.worker.config();
+    switch (session.phase()) {
+    case Phase::proxied:
+    case Phase::startup:
+    case Phase::handshake:
+    case Phase::authenticating:
+        if (is_over(now_ms, session.login.connected_ms(), config.authentication_timeout)) {
+            log_at(LogLevel::info, "session {}: client {} did not authenticate in time", session.index(),
+                   session.client_address());
+            session.close(); // like PostgreSQL, without an error message
+        } else if (session.buffer.is_waiting_for(Wait::own_query) && has_hung_up(session)) {
+            session.close(); // the client has disconnected, so the awaited answer is not needed
+        }
+        break;
+    case Phase::refused:
+        if (now_ms >= session.login.refusal_due_ms()) {
+            session.login.send_refusal(session);
+        }
+        break;
+    case Phase::login:
+        if (is_kept_waiting(session)) {
+            limit_waiting(session, now_ms);
+        } else if (session.server() != nullptr &&
+                   is_over(now_ms, session.waiting_since_ms(), config.query_wait_timeout)) {
+            session.end({"08006", "server did not respond during login",
+                         "The server did not apply the session's settings within query_wait_timeout.",
+                         "Check the server's load, and connect again."});
+        }
+        break;
+    case Phase::ready:
+        if (session.this_lease.changes.any()) {
+            session.this_lease.changes.mark_running_commit(session);
+            announce_new_code(session);
+        }
+        if (is_kept_waiting(session)) {
+            limit_waiting(session, now_ms);
+        } else if (!session.is_replication()) {
+            limit_idle_time(session, now_ms);
+        }
+        break;
+    case Phase::closing:
+        if (is_over(now_ms, session.activity_ms(), kClosingTimeout)) {
+            session.close();
+        }
+        break;
+    case Phase::closed: break;
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,370 @@
+// traces.cpp: recording which state a statement may leave on the server connection, and dealing with that state when
+// the transaction has ended. decide_boundary() (../state/probe.h) decides whether the session is probed or pinned.
+#include "child/session/serving_worker.h"
+#include "child/state/statement_text.h"
+#include "shm/shared_state.h"
+#include "sql/catalog_facts.h"
+
+#include <algorithm>
+#include <functional>
+#include <iterator>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// Hashes a portal name; never returns 0. Two portals with the same key are treated as one.
+uint32_t portal_key(std::string_view name) { return static_cast<uint32_t>(std::hash<std::string_view>{}(name)) | 1U; }
+
+// Whether the statement may change how later statements are parsed, for example by setting search_path. A setting that
+// a function changes is noticed later, when the server reports it.
+bool changes_parse_context(const Classification &what, uint32_t effects, std::string_view text) {
+    if ((effects & (kPinTempObject | kDdl)) != 0) {
+        return true; // names may now refer to other tables, in this session or until a rollback
+    }
+    switch (what.kind) {
+    case StatementKind::set_local: return affects_parsing(what.name);
+    case StatementKind::set:
+    case StatementKind::reset: return what.name.empty() || what.name == "all" || affects_parsing(what.name);
+    case StatementKind::multiple: return !what.only_queries;
+    case StatementKind::unknown: return true;
+    default:
+        return (effects & (kResets | kResetsInside)) != 0 ||
+               ((effects & (kSetsSetting | kSetsLocally)) != 0 && calls_set_config_for_others(text));
+    }
+}
+
+std::set<uint64_t> defaults_keys(const Classification &what) {
+    if (what.kind != StatementKind::ddl || what.concerned.empty()) {
+        return {SharedState::kAllNames};
+    }
+    std::set<uint64_t> keys;
+    std::ranges::transform(what.concerned, std::inserter(keys, keys.end()), SharedState::name_key);
+    return keys;
+}
+
+// Whether the statement may end the effect of a SET LOCAL, or undo a SET or DDL.
+bool ends_changes(StatementKind kind) {
+    return kind == StatementKind::savepoint || kind == StatementKind::commit || kind == StatementKind::rollback;
+}
+
+void note_parse_context(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    if (changes_parse_context(what, effects, text) ||
+        (session.this_lease.statements.has_private_context() && ends_changes(what.kind))) {
+        session.this_lease.statements.use_private_context();
+    }
+}
+
+// Treats COMMIT PREPARED as DDL if any session has ever prepared a transaction with DDL, which may take effect now.
+inline void note_commit_prepared(Session &session, StatementKind kind) {
+    if (kind == StatementKind::commit_prepared &&
+        session.worker.shared().ddl_prepared().load(std::memory_order_relaxed)) {
+        session.this_lease.changes.note_hidden_ddl(session);
+        session.this_lease.make_pending().defines_function = true;
+        announce_new_code(session);
+    }
+}
+
+// Handles effects on other sessions: their pooled connections may block the statement, or get outdated defaults.
+void note_effects_on_others(Session &session, const Classification &what, uint32_t effects) {
+    if ((effects & kNeedsIdleDatabase) != 0) {
+        // Have the pooled connections closed. PostgreSQL waits five seconds for that (CountOtherDBBackends).
+        for (const uint64_t key : defaults_keys(what)) {
+            session.worker.shared().renew(Renewal::role, key);
+        }
+    }
+    // Afterwards another database may have the name, so the workers forget its catalog facts.
+    if ((effects & (kAltersDefaults | kNeedsIdleDatabase)) != 0) {
+        session.this_lease.make_pending().altered_defaults.merge(defaults_keys(what));
+    }
+}
+
+// Notes which functions a statement defines, and which it may run (FunctionWatch).
+void note_code(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    Database &known = session.database();
+    PendingWork &pending = session.this_lease.make_pending();
+    const bool calls_ddl = (effects & ~what.effects & kDdl) != 0;
+    const bool may_be_ddl = (effects & kDdl) != 0 || what.kind == StatementKind::unknown;
+    if (calls_ddl || (may_be_ddl && may_define_function(text))) {
+        pending.defines_function = true;
+        // No function check sees a temporary function, or one that is dropped in the same transaction.
+        known.add_settings_of_functions(custom_settings_in_ddl(text));
+        announce_new_code(session);
+    }
+    if ((effects & (kOpaque | kRunsCode)) == 0 ||
+        (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty())) {
+        return;
+    }
+    if ((effects & kRunsCode) != 0 && !pending.facts_generation) {
+        pending.facts_generation = known.facts_generation;
+    }
+    pending.opaque_names.add_statement(what, text);
+    if ((effects & kOpaque) != 0 &&
+        (known.too_many_settings || known.functions.details().keep_state.is_run_by(pending.opaque_names))) {
+        session.this_lease.traces.add(kPinSession);
+    }
+}
+
+// Records the called functions for which catalog facts are missing or outdated. The next probe asks about them.
+void note_unread_calls(Session &session, const Classification &what) {
+    if ((session.pins() & ~kProbedReasons) != 0) {
+        return; // the session has a pin that no probe can clear
+    }
+    const CatalogFacts &facts = session.database().facts;
+    const bool sure = facts.loaded() && !session.this_lease.traces.ever_had(kDdl);
+    for (const auto *names : {&what.functions, &what.builtins}) {
+        for (const std::string &name : *names) {
+            if (sure && (names == &what.builtins || facts.knows_function(name))) {
+                continue;
+            }
+            std::unique_ptr<UnreadCalls> &calls = session.this_lease.make_pending().unread_calls;
+            if (!calls) {
+                calls = std::make_unique<UnreadCalls>();
+            }
+            calls->add(name);
+        }
+    }
+}
+
+} // namespace
+
+void Traces::note(const Classification &what, uint32_t effects, bool catalog_known) {
+    const uint32_t seen = catalog_known ? effects : what.effects;
+    const bool unseen_calls = !catalog_known && !what.functions.empty();
+    sent_ |= (seen & kProbedEffects) != 0 || unseen_calls ? kSentTraces : 0;
+    sent_ |= (seen & (kOpaque | kRunsCode)) != 0 || unseen_calls ? kSentWrites : 0;
+    effects_ |= effects;
+    lasting_temporary_ |= (effects & kPinTempObject) != 0 && !makes_only_transient_tables(what);
+    unknown_ = unknown_ || what.kind == StatementKind::unknown;
+}
+
+void Traces::note_unread(SentKinds kinds) {
+    follow(kinds);
+    effects_ |= kOpaque | kMayUnpin;
+    unknown_ = true;
+}
+
+void Traces::note_end_bound(std::string_view portal, StatementKind kind) {
+    if ((sent_kind(kind) & kSentPlainEnds) != 0) {
+        end_portal_ = portal_key(portal);
+        end_bound_ = kind;
+    } else if (end_portal_ == portal_key(portal)) {
+        end_portal_ = 0;
+    }
+}
+
+void Traces::note_end_executed(std::string_view portal) {
+    if (end_portal_ == portal_key(portal)) {
+        sent_ |= sent_kind(end_bound_);
+        end_portal_ = 0;
+    }
+}
+
+bool Traces::complete(std::string_view tag) {
+    static constexpr std::string_view kDdlTags[] = {"CREATE", "ALTER",    "DROP",     "GRANT", "REVOKE", "COMMENT",
+                                                    "IMPORT", "REASSIGN", "SECURITY", "DO",    "CALL"};
+    const bool unread_ddl =
+        unknown_ && std::ranges::any_of(kDdlTags, [tag](std::string_view ddl) { return tag.starts_with(ddl); });
+    effects_ |= unread_ddl ? kDdl : kNoEffect;
+    loaded_ = loaded_ || ((effects_ & kPinLoad) != 0 && tag == "LOAD");
+    return unread_ddl;
+}
+
+Traces::Passed Traces::pass_boundary() {
+    const bool used_temporary = may(kPinTempObject);
+    // ON COMMIT DROP tables are gone now. But after DDL, something detached from such a table may still exist.
+    const uint32_t gone = std::exchange(lasting_temporary_, false) || may(kDdl) ? kNoEffect : kPinTempObject;
+    const uint32_t effects = std::exchange(effects_, 0) & ~gone;
+    earlier_effects_ |= effects;
+    unknown_ = false;
+    return {.effects = effects,
+            .failed = std::exchange(failed_, false),
+            .loaded = std::exchange(loaded_, false),
+            .used_temporary = used_temporary};
+}
+
+// -- Before a statement is sent.
+
+// Returns the catalog facts of the session's database, after dropping them if DDL has outdated them.
+const CatalogFacts &current_facts(Session &session) {
+    Database &known = session.database();
+    if (known.facts.loaded() && known.facts_generation != known.version.facts.load(std::memory_order_acquire)) {
+        known.facts.forget(); // outdated by DDL; the facts give cautious answers until they are read again
+        known.sequence_sources.forget();
+    }
+    return known.facts;
+}
+
+uint32_t effects_of(Session &session, const StatementRef &statement) {
+    return statement->effects(current_facts(session));
+}
+
+// Records all that a statement may leave behind. Call before the statement is sent.
+void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text) {
+    Lease &lease = session.this_lease;
+    const Classification &what = statement->what();
+    lease.traces.follow(sent_kind(what));
+    lease.changes.note_statement(session, statement, effects, text);
+    session.options.note_statement(what);
+    note_parse_context(session, what, effects, text);
+    note_commit_prepared(session, what.kind);
+    if (what.writes_relations || (effects & kRunsCode) != 0) {
+        session.server()->sequence_state().note_writer(session.identity());
+    }
+    if (effects == 0) {
+        return;
+    }
+    note_effects_on_others(session, what, effects);
+    Database &known = session.database();
+    if (!known.facts.loaded()) {
+        known.facts_wanted = true;
+        known.run_without_facts++;
+    }
+    note_unread_calls(session, what);
+    if ((effects & (kOpaque | kRunsCode | kDdl)) != 0) {
+        note_code(session, what, effects, text);
+    }
+    if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {
+        lease.pending->probe_cause = probe_cause(what, effects, known.facts);
+    }
+    session.sequences.note_statement(session, statement, effects, text);
+    lease.traces.note(what, effects, known.facts.loaded());
+    constexpr uint32_t kOfSession = kSetsSetting | kResets | kDeallocatesAll | kNamesPrepared;
+    if ((effects & kOfSession) != 0 || may_set_indirectly(what.kind)) {
+        note_session_state(session, what, effects, text);
+    }
+}
+
+// Like note_effects(), for a statement whose text is not known. It may do anything.
+void note_unknown_statement(Session &session, SentKinds kinds) {
+    Lease &lease = session.this_lease;
+    lease.changes.note_unread(session);
+    lease.statements.use_private_context();
+    session.options.note_statement(Classification{});
+    lease.traces.note_unread(kinds);
+    lease.make_pending().unread_code = true;
+    lease.pending->defines_function = true;
+    session.sequences.note_hidden_use(session);
+}
+
+// Warns other sessions that a function is being defined. They can run it after the commit, even before publish_ddl().
+void announce_new_code(Session &session) {
+    if (session.this_lease.changes.of_catalog() && session.this_lease.pending &&
+        session.this_lease.pending->defines_function) {
+        session.database().version.defining_ms.store(session.worker.now_ms(), std::memory_order_release);
+    }
+}
+
+// -- When the transaction has ended.
+
+// Whether a function that was judged by its text may have been replaced before it ran. Call once per transaction.
+bool may_have_run_new_code(Session &session) {
+    constexpr int64_t kAnnouncedMs = 1000; // ten ticks
+    const auto facts_generation =
+        session.this_lease.pending ? std::exchange(session.this_lease.pending->facts_generation, {}) : std::nullopt;
+    if (!facts_generation) {
+        return false;
+    }
+    const CatalogVersionShm &version = session.database().version;
+    return session.this_lease.changes.of_catalog() ||
+           session.worker.now_ms() - version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs ||
+           *facts_generation != version.facts.load(std::memory_order_acquire);
+}
+
+// Deals with the state that statements have left since the last transaction ended: nothing, replay, probe or pin.
+// Returns whether ReadyForQuery may be passed on at once.
+bool settle_traces(Session &session) {
+    Lease &lease = session.this_lease;
+    if (std::exchange(lease.statements.deallocating, nullptr)) {
+        lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
+    }
+    if (may_have_run_new_code(session)) {
+        lease.traces.add(kOpaque);
+    }
+    const Traces::Passed passed = lease.traces.pass_boundary();
+    // After the session's own DDL, a statement may have run a function or trigger that the catalog facts do not know.
+    const bool new_code = lease.pending && lease.pending->defines_function && (passed.effects & kDdl) != 0;
+    const uint32_t effects =
+        session.sequences.forget_transient(session, release_unproven_pin(session, passed.effects)) |
+        (new_code ? kOpaque : kNoEffect);
+    const std::unique_ptr<PendingSetting> pending = lease.pending ? std::move(lease.pending->setting) : nullptr;
+    const Boundary boundary =
+        decide_boundary({.pins = session.pins(),
+                         .effects = effects,
+                         .failed = passed.failed,
+                         .loaded = passed.loaded,
+                         .sequences_pin = (effects & kMovesSequences) != 0 && sequences_pin_session(session),
+                         .hidden_reset = lease.hidden_reset,
+                         .restores = server_has_startup_settings(session),
+                         .began_with_role = session.settings.at_start()->find("role") != nullptr,
+                         .setting = pending.get()});
+    session.set_pins(boundary.pins);
+    if ((effects & kDdl) != 0) {
+        lease.changes.publish_ddl(session);
+    }
+    publish_altered_defaults(session);
+    session.sequences.end_transaction(session);
+    if (passed.used_temporary) {
+        session.server()->note_temp_schema();
+    }
+    switch (boundary.next) {
+    case Boundary::Next::take_setting:
+        session.settings.set(pending->name, pending->statement);
+        session.server()->set_settings(session.settings.now());
+        [[fallthrough]];
+    case Boundary::Next::unchanged: lease.ends = true; return true;
+    case Boundary::Next::take_reset:
+        session.server()->set_settings(session.settings.reset(pending->name, server_has_startup_settings(session)));
+        lease.own_query.hold('I');
+        apply_settings(session);
+        if (!session.buffer.can_proceed()) {
+            return false;
+        }
+        (void)lease.own_query.release();
+        lease.ends = true;
+        return true;
+    default: break;
+    }
+    lease.hidden_reset = false;
+    session.settings.note_role(boundary.may_have_chosen_role);
+    switch (boundary.next) {
+    case Boundary::Next::compare:
+    case Boundary::Next::probe:
+        count_probe(session);
+        lease.own_query.hold('I');
+        begin_probe(session, boundary.next == Boundary::Next::compare && session.server()->digest() != nullptr
+                                 ? ProbedSettings::digest
+                                 : ProbedSettings::all);
+        return false;
+    case Boundary::Next::restore:
+        restore_startup(session, pending->resets, 'I');
+        if (lease.own_query.held_ready() != 0) {
+            return false;
+        }
+        break;
+    default: break;
+    }
+    if ((effects & kResets) != 0) {
+        report_settings(session); // report the values that note_parameter_status() held back
+    }
+    lease.ends = session.pins() == kNotPinned;
+    lease.resume_after_ready = !lease.ends;
+    return true;
+}
+
+// Makes all workers replace the connections of the roles and databases whose defaults the session has changed.
+void publish_altered_defaults(Session &session) {
+    if (session.this_lease.pending) {
+        for (const uint64_t key : std::exchange(session.this_lease.pending->altered_defaults, {})) {
+            session.worker.shared().renew(Renewal::role, key);
+            if (key == SharedState::kAllNames) { // pg_reload_conf() is among these statements
+                session.worker.shared().note_server_reload();
+                // At once, since the client's next read may have arrived already.
+                session.worker.topology().note_server_reload();
+            }
+        }
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,503 @@
+// check_command.cpp: `pgbalancer check`: first the checks of this machine, then those of the servers (--online).
+#include "cli/check_command.h"
+
+#include "cli/commands.h"
+#include "cli/setup/server_info.h"
+#include "common/files.h"
+#include "common/network.h"
+#include "common/passwords.h"
+#include "common/privileges.h"
+#include "common/text.h"
+#include "common/tls_credentials.h"
+#include "common/unique_fd.h"
+#include "failover/commands.h"
+#include "failover/conditions.h"
+#include "main/address/virtual_address.h"
+#include "main/process/child_policy.h"
+#include "main/process/daemon.h"
+#include "main/process/listeners.h"
+#include "main/process/subprocess.h"
+#include "main/service.h"
+#include "pgclient/connection.h"
+#include "pgclient/logins.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstdio>
+#include <fcntl.h>
+#include <filesystem>
+#include <fmt/core.h>
+#include <map>
+#include <pwd.h>
+#include <set>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kLoginTimeout = 5s;
+constexpr auto kServerCheckTimeout = 60s;
+constexpr size_t kMaxPoolPasswdBytes = 64 * 1024 * 1024;
+
+bool lists_any_user(const std::string &pool_passwd) {
+    const auto file = read_edited_file(pool_passwd, kMaxPoolPasswdBytes);
+    std::string_view rest = file ? file->text.view() : std::string_view();
+    while (!rest.empty()) {
+        const std::string_view line = take_until(rest, '\n');
+        if (!line.starts_with('#') && line.find(':') != std::string_view::npos && !is_pgpass_line(line)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool refuses_all_clients(const Config &config) {
+    return !config.enable_pool_hba && config.client_auth_method != ClientAuthMethod::trust &&
+           config.auth_user.empty() && !lists_any_user(config.pool_passwd);
+}
+
+// Returns the needed directories that are missing or not writable. Omits those that pgbalancer or a service manager
+// creates.
+std::vector<std::string> missing_directories(const Config &config) {
+    std::vector<std::string> needed = config.unix_socket_directories;
+    std::erase_if(needed, [&](const std::string &directory) { return may_skip_socket_directory(config, directory); });
+    if (config.pgbalancer_user.empty() && service_starter(config.source_path) == ServiceStarter::none) {
+        needed.push_back(std::filesystem::path(config.pid_file_name).parent_path());
+        const std::filesystem::path work_dir = config.work_dir;
+        needed.push_back(access(work_dir.c_str(), F_OK) == 0 ? work_dir : work_dir.parent_path());
+    }
+    if (!config.pgbalancer_user.empty()) { // a start as root creates these
+        std::erase(needed, std::filesystem::path(config.pid_file_name).parent_path().string());
+        std::erase(needed, config.work_dir);
+    }
+    if (!config.log_file.empty()) {
+        needed.push_back(std::filesystem::path(config.log_file).parent_path());
+    }
+    std::erase_if(needed, [](const std::string &path) {
+        return is_writable_directory(path) || (errno != ENOENT && errno != EACCES);
+    });
+    std::ranges::sort(needed);
+    needed.erase(std::unique(needed.begin(), needed.end()), needed.end());
+    return needed;
+}
+
+std::string directory_problem(const std::string &directory) {
+    return access(directory.c_str(), F_OK) == 0
+               ? fmt::format("the directory \"{}\" is not writable by {}", directory, login_name({}))
+               : fmt::format("the directory \"{}\" does not exist", directory);
+}
+
+// Returns the certificates that pgbalancer presents, except the one for SQL clients, which is checked when loaded.
+std::set<std::string> own_certificates(const Config &config) {
+    std::set<std::string> paths;
+    if (config.enable_rest_api) {
+        paths.insert(config.rest_api_ssl_cert);
+    }
+    if (config.use_watchdog && config.wd_ssl) {
+        paths.insert(config.wd_ssl_cert);
+    }
+    for (const BackendConfig &backend : config.backends) {
+        paths.insert(backend.ssl_cert);
+    }
+    paths.erase("");
+    return paths;
+}
+
+bool lacks_role_for_promotion(const Config &config) {
+    return config.cluster_admin_user.empty() && config.failover_command.empty() && !config.backends.empty() &&
+           needs_login(LoginPurpose::operations, config, config.backends.front());
+}
+
+// Tries every login that pgbalancer needs on every server, and prints each result. Returns false if any login fails.
+bool try_logins(const Config &config) {
+    bool all_work = true;
+    for (const BackendConfig &backend : config.backends) {
+        const std::string node = configured_node_label(backend);
+        for (const RequiredLogin &needed : required_logins(config, backend)) {
+            const LoginTestResult result = try_login(config, backend, needed, kLoginTimeout);
+            if (result.accepts_no_logins) {
+                fprintf(stderr, "%s cannot be reached: %s\n", node.c_str(), result.reason.c_str());
+                all_work = false;
+                break;
+            }
+            std::string purposes;
+            for (const LoginPurpose purpose : needed.purposes) {
+                purposes += (purposes.empty() ? "" : ", ") + std::string(name_of(purpose));
+            }
+            const bool works = result.verdict == LoginVerdict::accepted;
+            const auto hint =
+                works ? std::nullopt : hba_advice({.host = backend.hostname, .port = backend.port}, result.reason);
+            fprintf(works ? stdout : stderr, "%s: %s (%s): %s%s\n", node.c_str(), purposes.c_str(),
+                    needed.login.user.c_str(), works ? "works" : result.reason.c_str(),
+                    hint ? ("\n  " + *hint).c_str() : "");
+            all_work = all_work && works;
+        }
+    }
+    return all_work;
+}
+
+constexpr unsigned kHindersAnyFailoverStep =
+    kHindersFailoverTo | kHindersWritesAfterFailover | kHindersFollowing | kHindersEveryFailover;
+constexpr unsigned kHindersAnySwitchover = kHindersSwitchoverTo | kHindersSwitchoverFrom;
+
+unsigned configured_operations(const Config &config) {
+    return kHindersAnyFailoverStep | kHindersCommits |
+           (!config.demote_command.empty() || config.switchover_via_sql ? kHindersAnySwitchover : 0U) |
+           (config.recovery_command.empty() ? 0U : kHindersRecovery) |
+           (config.restart_command.empty() ? 0U : kHindersRestart);
+}
+
+std::string operation_names(unsigned hinders) {
+    constexpr std::pair<unsigned, const char *> kNames[] = {{kHindersCommits, "commits"},
+                                                            {kHindersAnyFailoverStep, "failover"},
+                                                            {kHindersAnySwitchover, "switchover"},
+                                                            {kHindersRecovery, "recovery"},
+                                                            {kHindersRestart, "restart"}};
+    std::string text;
+    for (const auto &[bits, name] : kNames) {
+        text += (hinders & bits) == 0 ? "" : (text.empty() ? "" : ", ") + std::string(name);
+    }
+    return text;
+}
+
+// Returns false if the service is known to run as another account than this process.
+bool is_service_account(const Config &config) {
+    if (!config.pgbalancer_user.empty()) {
+        const passwd *account = getpwnam(config.pgbalancer_user.c_str());
+        return account != nullptr && account->pw_uid == getuid();
+    }
+    struct stat status {};
+    return stat(config.work_dir.c_str(), &status) != 0 || status.st_uid == 0 || status.st_uid == getuid();
+}
+
+// Queries every server for the known conditions, and runs `pgbalancer-server check` for each server, with this
+// process's account. Skips a server that refuses the login, which try_logins() reports.
+class ClusterCheck {
+  public:
+    explicit ClusterCheck(const Config &config)
+        : config_(config), cluster_{.config = config}, environment_(clear_libpq_environment()) {
+        // Do not pass libpq's variables to the commands, because the service does not have the user's settings.
+        std::erase_if(environment_, [](const auto &variable) {
+            return !variable.first.starts_with("PGBALANCER_") && !variable.first.starts_with("PG_");
+        });
+    }
+
+    std::vector<ClusterFinding> run() {
+        for (const BackendConfig &backend : config_.backends) {
+            query_server(backend);
+        }
+        find_primary();
+        try_commands();
+        report(find_problems(cluster_));
+        return std::move(findings_);
+    }
+
+  private:
+    struct Server {
+        uint64_t system_identifier = 0; // 0 = not known
+        uint32_t timeline = 0;
+        std::string conninfo; // the server's primary_conninfo
+    };
+
+    int size() const { return static_cast<int>(servers_.size()); }
+    const BackendConfig &backend(int node) const { return config_.backends[static_cast<size_t>(node)]; }
+    const Server &server(int node) const { return servers_[static_cast<size_t>(node)]; }
+    ServerAnswers &node_state(int node) { return cluster_.nodes[static_cast<size_t>(node)]; }
+    bool is_standby(int node) { return node_state(node).present && node_state(node).role == NodeRole::standby; }
+
+    void query_server(const BackendConfig &node) {
+        ServerAnswers &state = cluster_.nodes.emplace_back();
+        Server &facts = servers_.emplace_back();
+        LoginAttempt attempt = log_in(node, admin_login(config_), kLoginTimeout);
+        if (!attempt.problem.empty()) {
+            return;
+        }
+        const BlockingConnection link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
+        (void)link.run_script("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
+        auto rows = link.query(conditions_query(node, {}));
+        if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
+            rows = link.query(conditions_query(node, {.superuser = false}));
+        }
+        if (!rows) {
+            findings_.push_back({.text = fmt::format("warning: {} was not checked: {}", configured_node_label(node),
+                                                     rows.error().message)});
+            return;
+        }
+        state.answers = read_answers(*rows);
+        state.role = reported_role(state.answers);
+        state.present = true;
+        if (const auto server_info = inspect_server(link)) {
+            facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(server_info->cluster));
+            facts.timeline = server_info->timeline;
+        }
+        if (const auto conninfo = link.query("SHOW primary_conninfo")) {
+            facts.conninfo = conninfo->front().front();
+        }
+    }
+
+    // Chooses the primary. Among several, prefers the one whose cluster has the most nodes, then the newest timeline.
+    void find_primary() {
+        const auto rank = [&](int node) {
+            return std::pair(std::ranges::count(servers_, server(node).system_identifier, &Server::system_identifier),
+                             server(node).timeline);
+        };
+        int &primary = cluster_.primary;
+        for (int node = 0; node < size(); node++) {
+            if (node_state(node).role == NodeRole::primary && (primary < 0 || rank(node) > rank(primary))) {
+                primary = node;
+            }
+        }
+        for (int node = 0; node < size() && primary >= 0; node++) {
+            if (node_state(node).present && server(node).system_identifier != server(primary).system_identifier) {
+                node_state(node).present = false;
+                findings_.push_back({.text = fmt::format("warning: {} belongs to a different cluster than {}",
+                                                         configured_node_label(backend(node)),
+                                                         configured_node_label(backend(primary)))});
+            }
+        }
+    }
+
+    void try_commands() {
+        std::map<std::string, unsigned> commands; // each check command, and the operations that it tests
+        commands[checking_command(config_.restart_command)] |= kHindersRestart;
+        if (config_.backend_discovery.empty()) {
+            commands[checking_command(config_.recovery_command)] |= kHindersRecovery;
+            commands[checking_command(config_.demote_command)] |= kHindersSwitchoverFrom;
+        }
+        commands.erase("");
+        if (!commands.empty() && !is_service_account(config_)) {
+            findings_.push_back({.text = "warning: pgbalancer-server was not tested, because the service runs as "
+                                         "another account\n    run this command as root"});
+            return;
+        }
+        for (const auto &[command, operations] : commands) {
+            for (int node = 0; node < size(); node++) {
+                if (node_state(node).present) {
+                    try_command(command, operations, node);
+                }
+            }
+        }
+    }
+
+    // Runs a check command for a node, once per possible source of a recovery: for a standby that is the primary, and
+    // for the primary it is each standby that could replace it.
+    void try_command(const std::string &command, unsigned operations, int node) {
+        std::vector<int> sources;
+        for (int other = 0; other < size() && operations != kHindersRestart; other++) {
+            if (node == cluster_.primary ? is_standby(other) : other == cluster_.primary) {
+                sources.push_back(other);
+            }
+        }
+        if (sources.empty()) {
+            sources.push_back(-1);
+        }
+        for (const int source : sources) {
+            const Answers answers = run_check_command(command, node, source);
+            for (const auto &[name, answer] : answers) {
+                node_state(node).answers.emplace(name, answer);
+                tried_for_[{node, name}] |= operations;
+            }
+            if (answers.contains("access")) {
+                return;
+            }
+        }
+    }
+
+    Answers run_check_command(const std::string &command, int node, int source) {
+        CommandSubject subject{.node = &backend(node),
+                               .primary = source < 0 ? nullptr : &backend(source),
+                               .system_identifier = server(node).system_identifier,
+                               .listen_port = number_or_zero<int>(node_state(node).answers["port"])};
+        for (int other = 0; other < size() && subject.standby_conninfo.empty(); other++) {
+            if (other != node && node_state(other).present && may_copy_conninfo(config_, server(other).conninfo)) {
+                subject.standby_conninfo = server(other).conninfo;
+            }
+        }
+        ShellCommand filled = expand_command(command, {.node = subject.node, .new_primary = subject.primary}, "check");
+        for (const EnvironmentVariables &more : {environment_, command_environment(config_, subject)}) {
+            filled.environment.insert(filled.environment.end(), more.begin(), more.end());
+        }
+        Answers answers;
+        std::string last_line;
+        // Each line of `pgbalancer-server check` is a condition's name, a tab and the answer.
+        const auto on_line = [&](std::string_view line) {
+            last_line = line;
+            const std::string name(take_until(line, '\t'));
+            if (!line.empty()) {
+                answers.emplace(name, line);
+            }
+        };
+        const Status ended = run_shell_command({.text = filled.text,
+                                                .environment = std::move(filled.environment),
+                                                .timeout = kServerCheckTimeout,
+                                                .on_line = on_line});
+        if (!ended) {
+            answers.emplace(
+                "access",
+                fmt::format("pgbalancer-server check {}: {}\tmake sure that {} can run the configured command",
+                            ended.error().message, last_line, login_name({})));
+        }
+        return answers;
+    }
+
+    // Turns problems into findings. A problem that several nodes share is reported once.
+    void report(std::vector<Problem> problems) {
+        for (Problem &problem : problems) {
+            const auto tried = tried_for_.find({problem.node, std::string(problem.condition)});
+            if (tried != tried_for_.end()) { // the primary may also need a recovery later
+                problem.hinders = tried->second & (problem.hinders | kHindersRecovery);
+            }
+        }
+        std::erase_if(problems, [](const Problem &problem) { return problem.hinders == 0; });
+        while (!problems.empty()) {
+            Problem first = problems.front();
+            std::string nodes;
+            std::erase_if(problems, [&](const Problem &problem) {
+                const bool same = problem.text() == first.text() && problem.condition == first.condition;
+                nodes += same ? (nodes.empty() ? "" : ", ") + configured_node_label(backend(problem.node)) : "";
+                first.hinders |= same ? problem.hinders : 0;
+                return same;
+            });
+            const unsigned prevented = first.warning ? 0 : first.hinders & configured_operations(config_);
+            const std::string kind = prevented != 0 ? "prevents " + operation_names(prevented) : "warning";
+            findings_.push_back({.text = fmt::format("{}: {}: {}{}{}", kind, nodes, visible(first.message),
+                                                     first.hint.empty() ? "" : "\n    ", visible(first.hint)),
+                                 .prevents = prevented != 0});
+        }
+    }
+
+    const Config &config_;
+    ClusterAnswers cluster_;
+    EnvironmentVariables environment_;
+    std::vector<Server> servers_; // in the same order as cluster_.nodes
+    // For each node and condition, the operations whose check command reported it.
+    std::map<std::pair<int, std::string>, unsigned> tried_for_;
+    std::vector<ClusterFinding> findings_;
+};
+
+// Runs the check in the child. Writes each finding as '!' (if it `prevents`) or ' ', then its text and a zero byte.
+[[noreturn]] void write_findings_as(const ServiceOwner &owner, const Config &config, int output) {
+    if (chdir("/") != 0 || (geteuid() != owner.user && !switch_user(owner.user, owner.group, false))) {
+        _exit(1);
+    }
+    drop_file_capabilities();
+    for (const ClusterFinding &finding : ClusterCheck(config).run()) {
+        dprintf(output, "%c%s%c", finding.prevents ? '!' : ' ', finding.text.c_str(), '\0');
+    }
+    _exit(0);
+}
+
+} // namespace
+
+std::string configured_node_label(const BackendConfig &backend) {
+    return fmt::format("node {} ({})", backend.id, host_and_port(backend.hostname, backend.port));
+}
+
+bool check_configured_files(Config config) {
+    if (!succeeded(read_ssl_passphrase(config))) {
+        return false;
+    }
+    const CredentialProblems problems = check_named_files(config);
+    for (const auto *texts : {&problems.warnings, &problems.errors}) {
+        for (const std::string &text : *texts) {
+            fprintf(stderr, "%s\n", text.c_str());
+        }
+    }
+    return problems.errors.empty();
+}
+
+std::vector<std::string> find_setup_problems(const Config &config) {
+    std::vector<std::string> found;
+    for (const std::string &directory : missing_directories(config)) {
+        found.push_back(fmt::format("pgbalancer cannot start: {}", directory_problem(directory)));
+    }
+    for (const std::string &directory : config.unix_socket_directories) {
+        if (may_skip_socket_directory(config, directory)) {
+            found.push_back(fmt::format("a Unix-domain socket will not be created: {}", directory_problem(directory)));
+        }
+    }
+    for (const std::string &path : own_certificates(config)) {
+        if (std::string problem = certificate_date_problem(path); !problem.empty()) {
+            found.push_back(std::move(problem));
+        }
+    }
+    if (refuses_all_clients(config)) {
+        found.emplace_back("no client can log in: auth_user is not set, and pool_passwd lists no user; set auth_user, "
+                           "or run \"pgbalancer passwd --plain USER\", then \"pgbalancer reload\"");
+    }
+    if (config.auto_recovery && config.recovery_command.empty()) {
+        found.emplace_back("auto_recovery is on, but recovery_command is not set; run \"pgbalancer init\" to set it");
+    }
+    if (lacks_role_for_promotion(config)) {
+        found.emplace_back(
+            config.health_check_user.empty()
+                ? "failover cannot promote a standby: cluster_admin_user is not set"
+                : "cluster_admin_user is not set: failover works only if health_check_user may promote a standby");
+    }
+    return found;
+}
+
+std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Config &config) {
+    std::array<int, 2> ends{-1, -1};
+    const pid_t child = pipe2(ends.data(), O_CLOEXEC) == 0 ? fork() : -1;
+    const UniqueFd input(ends[0]);
+    UniqueFd output(ends[1]);
+    if (child == 0) {
+        write_findings_as(owner, config, output.get());
+    }
+    output.reset();
+    std::string text;
+    std::array<char, 4096> buffer{};
+    for (ssize_t n = 0; (n = read(input.get(), buffer.data(), buffer.size())) > 0;) {
+        text.append(buffer.data(), static_cast<size_t>(n));
+    }
+    int status = 0;
+    if (child < 0 || waitpid(child, &status, 0) != child || status != 0) {
+        return {
+            {.text = fmt::format("the servers could not be checked as {}: run pgbalancer check --online", owner.name)}};
+    }
+    std::vector<ClusterFinding> findings;
+    for (std::string_view rest = text; !rest.empty();) {
+        const std::string_view finding = take_until(rest, '\0');
+        findings.push_back({.text = std::string(finding.substr(1)), .prevents = finding.starts_with('!')});
+    }
+    return findings;
+}
+
+int run_check(const CommandLine &line) {
+    const auto config = load_configuration(line).config;
+    if (!config || !succeeded(become_service_account(*config, AccountPurpose::check)) ||
+        !check_configured_files(*config) || !succeeded(check_virtual_address(*config))) {
+        return kExitDoNotRestart;
+    }
+    const std::vector<std::string> problems = find_setup_problems(*config);
+    for (const std::string &text : problems) {
+        fprintf(stderr, "%s: %s\n", config->source_path.c_str(), text.c_str());
+    }
+    if (line.online) {
+        bool works = try_logins(*config);
+        fflush(stdout);
+        for (const ClusterFinding &finding : ClusterCheck(*config).run()) {
+            fprintf(stderr, "%s\n", finding.text.c_str());
+            works = works && !finding.prevents;
+        }
+        if (!works) {
+            return kExitDoNotRestart;
+        }
+    }
+    printf("%s: %s\n", config->source_path.c_str(),
+           problems.empty() ? "no errors" : "the syntax is valid, but there are problems (see above)");
+    if (!line.online) {
+        printf("The servers were not checked. To check them, run: pgbalancer check --online\n");
+    }
+    return 0;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,48 @@
+// commands.h: the commands of `pgbalancer`. Each run_*() function parses its own arguments, loads the configuration if
+// it needs one, prints its messages and returns the exit code. Only run_serve() runs inside the service.
+#pragma once
+
+#include "cli/command_line.h"
+#include "common/result.h"
+#include "config/config.h"
+#include "ipc/control_channel.h"
+
+#include <chrono>
+#include <optional>
+#include <span>
+#include <string>
+
+namespace pgbalancer {
+
+class ProcessTitle;
+
+// service_commands.cpp
+int run_serve(const CommandLine &line, ProcessTitle &title);
+int run_stop(const CommandLine &line);   // 0 = stopped or not running; 1 = not signalled, or not stopped in time
+int run_reload(const CommandLine &line); // 0 = reloaded, or SIGHUP was sent
+int run_status(const CommandLine &line); // 0 = running; 3 = not running; 4 = unknown
+
+// auth_commands.cpp
+int run_passwd(const CommandLine &line);
+int run_hba_test(const CommandLine &line);
+
+// Each of these is in NAME_command.cpp.
+int run_init(const CommandLine &line);
+int run_import(const CommandLine &line);
+int run_check(const CommandLine &line);
+int run_ctl(const CommandLine &line);
+
+// A request of `pgbalancer ctl`, which `pgbalancer reload` also sends.
+struct CtlRequest {
+    RequestBody body{};
+    std::string text; // the parameter lines of a configure request
+    bool help = false;
+    std::optional<std::chrono::seconds> wait; // promote, recover, restart: how long to wait for the outcome
+};
+
+// Parses the words after `ctl`. Pure.
+Result<CtlRequest> parse_ctl_request(std::span<const std::string> words);
+// Sends the request to the running service, prints the answer, and returns the exit code.
+int send_ctl_request(const Config &config, const CtlRequest &request);
+
+} // namespace pgbalancer

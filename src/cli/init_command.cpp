@@ -1,0 +1,659 @@
+// init_command.cpp: `pgbalancer init`: sets up pgbalancer for an existing cluster, as doc/QUICK_START.md describes, and
+// reports what it has done. InitCommand::run() lists the steps; the parts that they use are in setup/.
+#include "cli/check_command.h"
+#include "cli/commands.h"
+#include "cli/setup/cluster_search.h"
+#include "cli/setup/config_files.h"
+#include "cli/setup/roles.h"
+#include "cli/setup/server_info.h"
+#include "common/files.h"
+#include "common/network.h"
+#include "common/options.h"
+#include "common/password_prompt.h"
+#include "common/passwords.h"
+#include "common/result.h"
+#include "config/config.h"
+#include "config/config_loader.h"
+#include "main/process/daemon.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <fcntl.h>
+#include <filesystem>
+#include <fmt/format.h>
+#include <map>
+#include <span>
+#include <string>
+#include <unistd.h>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr const char *kInitHelp =
+    R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
+
+Sets up pgbalancer for an existing cluster. The command finds the servers, creates pgbalancer's roles and writes the
+configuration. It then checks the requirements of failover, switchover, recovery and restart, starts pgbalancer, and
+lists what you still have to do. You can run the command again: it keeps what is already correct.
+
+CONNECTION is a superuser connection string in any form that psql accepts, such as postgresql://postgres@db1. It is not
+stored. You can list several servers: postgresql://postgres@db1,db2:5433. The password comes from PGPASSWORD, ~/.pgpass
+or a prompt.
+
+  --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
+  --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
+  --no-start        do not start pgbalancer
+  --directory=DIR   keep all files in DIR, to run a second pgbalancer or to run without root
+  --role=NAME       name the roles NAME and NAME_admin instead of pgbalancer and pgbalancer_admin
+)";
+
+constexpr size_t kMaxRoleLength = 50; // leaves room for the suffix "_admin"
+constexpr size_t kMaxInitFileBytes = 1 << 18;
+
+struct InitOptions {
+    std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
+    std::string directory;
+    std::string role = "pgbalancer";
+    std::string listen; // empty = leave listen_addresses as it is
+    bool print_sql = false;
+    bool start = true;
+    bool help = false;
+};
+
+bool is_valid_role_name(const std::string &name) {
+    return !name.empty() && name.size() <= kMaxRoleLength && std::ranges::all_of(name, [](char c) {
+        return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_';
+    });
+}
+
+// Treats a plain word as a server name, unlike psql, which takes it for a database name.
+std::string as_conninfo(const std::string &word) {
+    const bool is_conninfo = word.find('=') != std::string::npos || word.find("://") != std::string::npos;
+    return is_conninfo ? word : "postgresql://" + word;
+}
+
+Result<InitOptions> parse_init(std::span<const std::string> words) {
+    InitOptions options;
+    const OptionSpec specs[] = {
+        {"directory", 0, OptionValue::required, store_value(options.directory)},
+        {"role", 0, OptionValue::required, store_value(options.role)},
+        {"listen", 0, OptionValue::required, store_value(options.listen)},
+        {"print-sql", 0, OptionValue::none, store_constant(options.print_sql, true)},
+        {"no-start", 0, OptionValue::none, store_constant(options.start, false)},
+        {"help", 'h', OptionValue::none, store_constant(options.help, true), true},
+    };
+    const Status read = read_exact_options(words, specs, [&](const std::string &word) -> Status {
+        if (word.starts_with('-')) {
+            return make_error("unknown option {}", word.substr(0, word.find('=')));
+        }
+        if (!options.conninfo.empty()) {
+            return Error{
+                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2"};
+        }
+        options.conninfo = as_conninfo(word);
+        return Ok{};
+    });
+    if (read && !options.help && !is_valid_role_name(options.role)) {
+        return make_error("--role must consist of lower-case letters, digits and _; the maximum length is {}",
+                          kMaxRoleLength);
+    }
+    return read ? Result<InitOptions>(options) : read.error();
+}
+
+// Builds a connection string from cluster_admin_user, as set by an earlier run. It is used if the command line gives
+// none, so the user needs no superuser login of their own.
+std::string configured_login(const Config &config) {
+    std::string hosts;
+    std::string ports;
+    for (const BackendConfig &backend : config.backends) {
+        hosts += (hosts.empty() ? "" : ",") + backend.hostname;
+        ports += (ports.empty() ? "" : ",") + std::to_string(backend.port);
+    }
+    return hosts.empty() || config.cluster_admin_user.empty()
+               ? std::string()
+               : format_conninfo({{"host", hosts},
+                                  {"port", ports},
+                                  {"user", config.cluster_admin_user},
+                                  {"password", config.cluster_admin_password}});
+}
+
+std::string name_of(const ServerAddress &server) { return host_and_port(server.host, server.port); }
+
+// Returns advice on how to make an unreachable standby reachable.
+std::string unreachable_standby_hint(const UnreachableStandby &standby, const ServerAddress &primary) {
+    if (const auto admission = hba_advice(standby.address, standby.reason)) {
+        return fmt::format("{}\n    Then run \"pgbalancer init\" again", *admission);
+    }
+    if (find_sqlstate(standby.reason) == "28P01") {
+        return "the standby has not replayed the new roles yet. Run \"pgbalancer init\" again when it has caught up";
+    }
+    return fmt::format("{}. Give the standby's host and port: pgbalancer init postgresql://{},{}:PORT", standby.reason,
+                       name_of(primary), standby.address.host);
+}
+
+ServerAddress backend_address(const BackendConfig &backend) { return {.host = backend.hostname, .port = backend.port}; }
+
+std::string recovery_hint(const Config &config, const BackendConfig &backend) {
+    return fmt::format(
+        "run \"pgbalancer ctl recover {}\" to make it a standby{}", backend.id,
+        config.recovery_command.empty() ? ", after you set recovery_command (see \"Recovery\" in FAILOVER.md)" : "");
+}
+
+// Returns the configured node for this server, even under another host name, or null. Resolves host names.
+const BackendConfig *node_at(const Config &config, const ServerAddress &server) {
+    const auto found = std::ranges::find_if(config.backends, [&](const BackendConfig &backend) {
+        return is_same_server(server, backend_address(backend));
+    });
+    return found == config.backends.end() ? nullptr : &*found;
+}
+
+class InitCommand {
+  public:
+    InitCommand(InitOptions options, std::string config_file);
+
+    // Runs all steps. If the cluster cannot be examined or prepared, writes no configuration and starts nothing.
+    Status run();
+    void print_report() const;
+
+  private:
+    void add_done(const char *title, const std::string &text) { done_ += fmt::format("{:<10} {}\n", title, text); }
+    template <class... Args> void add_to_do(fmt::format_string<Args...> format, Args &&...args) {
+        to_do_ += "  - " + fmt::format(format, std::forward<Args>(args)...) + "\n";
+    }
+
+    Status read_existing_config();
+    Status examine_cluster();
+    Status use_named_servers();
+    Status create_roles();
+    void match_configured_nodes();
+    void find_standbys();
+    void detect_cluster_manager();
+    Status load_draft();
+    Status write_files();
+    Status write_password_files();
+    const UnreachableServer *find_unreachable(const ServerAddress &server) const;
+    void check_logins();
+    void check_operations();
+    void report_unreachable_servers();
+    void report_remaining_work();
+    void report_unreadable_files();
+    std::vector<ConfigSection> sections() const;
+    Result<BlockingConnection> connect_as_admin(const ServerAddress &server) const;
+    bool may_create_superuser() const;
+    bool wants_commands() const;
+
+    InitOptions options_;
+    std::string config_file_;
+    OwnRoles own_;
+    std::string api_secret_;
+    ServiceStarter starter_ = ServiceStarter::none;
+    ServiceOwner owner_;
+    ExistingConfig existing_;
+    InspectedCluster cluster_;
+    std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
+    std::vector<ConninfoOption> tls_;
+    std::string new_roles_; // describes the created roles, for the report
+    std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
+    std::string text_;      // the text of the new configuration file
+    Config config_;         // the new configuration, including the nodes that were found
+    std::string done_;      // the report's lines about what was found and done
+    std::string to_do_;     // the report's lines about what the operator still has to decide or fix
+    bool started_ = false;
+};
+
+InitCommand::InitCommand(InitOptions options, std::string config_file)
+    : options_(std::move(options)), config_file_(std::move(config_file)), own_{.user = options_.role,
+                                                                               .user_password = new_password(),
+                                                                               .admin_password = new_password()},
+      api_secret_(new_password()) {
+    if (!options_.directory.empty()) {
+        config_file_ = options_.directory + "/pgbalancer.conf";
+    }
+    std::error_code error;
+    config_file_ = std::filesystem::absolute(config_file_, error).lexically_normal();
+}
+
+Status InitCommand::run() {
+    if (Status read = read_existing_config(); !read) {
+        return read;
+    }
+    if (Status examined = options_.print_sql ? use_named_servers() : examine_cluster(); !examined) {
+        return examined;
+    }
+    if (Status drafted = load_draft(); !drafted) {
+        return drafted;
+    }
+    if (options_.print_sql) {
+        Status written = write_files();
+        if (written) {
+            printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
+                   role_script(required_roles(config_, own_)).c_str());
+            add_to_do("have a superuser run the SQL; then run \"pgbalancer init\" without arguments to find the "
+                      "standbys and start pgbalancer");
+        }
+        return written;
+    }
+    if (Status made = create_roles(); !made) {
+        return made;
+    }
+    find_standbys();
+    detect_cluster_manager();
+    if (Status drafted = load_draft(); !drafted) {
+        return drafted;
+    }
+    if (Status written = write_files(); !written) {
+        return written;
+    }
+    check_logins();
+    check_operations();
+    report_unreachable_servers();
+    report_remaining_work();
+    started_ = options_.start && start_or_reload(config_, starter_);
+    return started_ || !options_.start ? Status(Ok{}) : Error{"pgbalancer was set up, but could not be started"};
+}
+
+void InitCommand::print_report() const {
+    FILE *out = options_.print_sql ? stderr : stdout;
+    fputs(done_.c_str(), out);
+    if (started_) {
+        fprintf(out,
+                "\nConnect as you do to PostgreSQL, with the same users and passwords:\n\n"
+                "    psql -h localhost -p %u -U USER DATABASE\n",
+                static_cast<unsigned>(config_.port));
+    }
+    if (!to_do_.empty()) {
+        fprintf(out, "\nStill to do:\n%s", to_do_.c_str());
+    }
+}
+
+Status InitCommand::read_existing_config() {
+    std::string text;
+    if (access(config_file_.c_str(), F_OK) == 0) {
+        const auto file = read_edited_file(config_file_, kMaxInitFileBytes);
+        if (!file) {
+            return make_error("{}: {}", config_file_, file.error().message);
+        }
+        text = file->text.view();
+    }
+    auto present = parse_existing_config(config_file_, std::move(text));
+    if (!present) {
+        return present.error();
+    }
+    existing_ = std::move(*present);
+    // Keep the role names from an earlier run, which may have had another --role.
+    const std::string &former = existing_.config.health_check_user;
+    own_.user = !former.empty() && existing_.config.cluster_admin_user == former + "_admin" ? former : own_.user;
+    starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::none;
+    auto owner = find_service_owner(existing_.config.work_dir);
+    if (!owner) {
+        return owner.error();
+    }
+    owner_ = std::move(*owner);
+    return create_parent_directory(config_file_);
+}
+
+Status InitCommand::examine_cluster() {
+    InitLogin login(options_.conninfo.empty() ? configured_login(existing_.config) : options_.conninfo,
+                    prompt_password);
+    if (Status good = login.check(); !good) {
+        return good;
+    }
+    auto cluster = inspect_cluster(login, existing_.config);
+    if (!cluster) {
+        return cluster.error();
+    }
+    cluster_ = std::move(*cluster);
+    own_.database = cluster_.primary.database();
+    if (!existing_.sets("health_check_password")) {
+        own_.user = role_name_unused_by_standbys(cluster_.primary, own_.user);
+    }
+    tls_ = login.tls();
+    for (ServerInfo &member : cluster_.members) {
+        member.address = address_for_roles(member);
+    }
+    return Ok{};
+}
+
+Status InitCommand::use_named_servers() {
+    const InitLogin login(options_.conninfo, prompt_password);
+    if (Status good = login.check(); !good) {
+        return good;
+    }
+    tls_ = login.tls();
+    cluster_.passwords = ClientPasswords::from_servers;
+    for (const ServerAddress &server : login.servers()) {
+        if (server.host.empty()) {
+            return Error{"--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2"};
+        }
+        const auto same = [&](const ServerAddress &other) { return is_same_server(server, other); };
+        const BackendConfig *node = node_at(existing_.config, server);
+        if (std::ranges::none_of(cluster_.members, same, &ServerInfo::address)) {
+            cluster_.members.emplace_back().address = node != nullptr ? backend_address(*node) : server;
+            cluster_.members.back().login_is_superuser = true;
+        }
+    }
+    return Ok{};
+}
+
+bool InitCommand::may_create_superuser() const { return cluster_.members.front().login_is_superuser; }
+
+// Returns true if the server commands should be configured. That needs the data directories, read by a superuser.
+bool InitCommand::wants_commands() const {
+    return manages_servers(existing_, cluster_.manager) && may_create_superuser() &&
+           !cluster_.members.front().data_directory.empty();
+}
+
+std::vector<ConfigSection> InitCommand::sections() const {
+    const bool has_directories = is_default_config_file(config_file_) || existing_.sets("work_dir");
+    std::vector<ConfigSection> sections{
+        draft_nodes(existing_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
+        draft_logins(existing_, own_, cluster_.manager.empty() && may_create_superuser()),
+        draft_server_tls(tls_),
+        draft_clients(existing_, own_, cluster_.passwords),
+        draft_api(existing_, has_directories ? existing_.config.work_dir : "state", api_secret_),
+    };
+    if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
+        sections.push_back(draft_commands(existing_, server_program_path()));
+    }
+    if (!options_.listen.empty()) {
+        sections.push_back({.comment = "The addresses on which pgbalancer accepts clients.",
+                            .settings = {{"listen_addresses", options_.listen}}});
+    }
+    if (!has_directories) {
+        sections.push_back(draft_state_paths());
+    }
+    if (starter_ == ServiceStarter::none && geteuid() == 0) {
+        sections.push_back({.comment = "The account that pgbalancer switches to when root starts it.",
+                            .settings = {{"pgbalancer_user", owner_.name}}});
+    }
+    // A running pgbalancer occupies its own ports. The default pid file is another pgbalancer's if this one is new.
+    if (!has_directories || !is_running(existing_.config)) {
+        sections.push_back(draft_free_ports(existing_));
+        sections.push_back(draft_sockets(existing_, owner_));
+    }
+    return sections;
+}
+
+// Builds text_ and config_. config_ lists the nodes even with backend_discovery, because the later checks need them.
+Status InitCommand::load_draft() {
+    std::vector<ConfigSection> all = sections();
+    auto text = append_sections(existing_, all);
+    if (!text) {
+        return text.error();
+    }
+    config_ = std::move(*load_config_text(*text, config_file_).config);
+    if (existing_.sets("backend_discovery")) {
+        all.erase(all.begin());
+        text = append_sections(existing_, all);
+    } else if (!discovery_.empty()) {
+        all.front() = {.comment = "pgbalancer gets the list of servers from Patroni. Patroni chooses the primary.",
+                       .settings = {{"backend_discovery", discovery_}}};
+        text = append_sections(existing_, all);
+    }
+    if (!text) {
+        return text.error();
+    }
+    text_ = std::move(*text);
+    return Ok{};
+}
+
+Status InitCommand::create_roles() {
+    const ServerAddress &primary = cluster_.members.front().address;
+    if (accepts_all_logins(config_, primary)) {
+        return Ok{};
+    }
+    const RequiredRoles needs = required_roles(config_, own_);
+    const Passwords passwords =
+        existing_.sets("health_check_password") ? Passwords::from_configuration : Passwords::newly_generated;
+    if (const Status made = create_or_alter_roles(cluster_.primary, needs, passwords); !made) {
+        const char *hint =
+            "\nIf you have no superuser login, print the SQL for your administrator: pgbalancer init --print-sql";
+        return make_error("could not create the roles on {}: {}{}", name_of(primary), made.error().message,
+                          may_create_superuser() ? "" : hint);
+    }
+    new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
+                 (needs.admin.empty() ? "" : fmt::format("the superuser {}", needs.admin));
+    wait_for_standbys(cluster_.primary);
+    return Ok{};
+}
+
+Result<BlockingConnection> InitCommand::connect_as_admin(const ServerAddress &server) const {
+    BackendConfig backend = config_.backends.front();
+    backend.hostname = server.host;
+    backend.port = server.port;
+    LoginAttempt attempt = log_in(backend, admin_login(config_), kInitLoginTimeout);
+    return attempt.problem.empty()
+               ? Result<BlockingConnection>(BlockingConnection(std::move(attempt.connection), server))
+               : Error{classify_login_failure(attempt.problem, attempt.needs_password).reason};
+}
+
+// Matches the configured nodes with the servers that were found, which the configuration may know by other names.
+void InitCommand::match_configured_nodes() {
+    std::map<std::string, const BackendConfig *> known; // keyed by ServerInfo::instance
+    for (const BackendConfig &backend : existing_.config.backends) {
+        const ServerAddress address = backend_address(backend);
+        const auto link =
+            find_unreachable(address) == nullptr ? connect_as_admin(address) : Result<BlockingConnection>(Error{});
+        const auto server_info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
+        if (!server_info) {
+            continue;
+        }
+        const auto [first, is_first] = known.emplace(server_info->instance, &backend);
+        const auto member = std::ranges::find(cluster_.members, server_info->instance, &ServerInfo::instance);
+        if (!is_first) {
+            add_to_do("{} is the same server as {}: remove one of them from {}", configured_node_label(backend),
+                      configured_node_label(*first->second), config_file_);
+        } else if (member != cluster_.members.end()) {
+            member->address = address;
+        } else if (server_info->cluster == cluster_.members.front().cluster && server_info->in_recovery) {
+            cluster_.members.push_back(*server_info);
+        } else if (std::ranges::find(cluster_.former, server_info->instance, &ServerInfo::instance) ==
+                   cluster_.former.end()) {
+            add_to_do("{} is not a standby of {}: {}", configured_node_label(backend),
+                      name_of(cluster_.members.front().address), recovery_hint(config_, backend));
+            if (server_info->cluster == cluster_.members.front().cluster) {
+                former_nodes_.push_back(*server_info);
+            }
+        }
+    }
+    for (const ServerInfo &former : cluster_.former) {
+        const std::string primary = name_of(cluster_.members.front().address);
+        if (const BackendConfig *node = node_at(existing_.config, former.address)) {
+            former_nodes_.emplace_back(former).address = backend_address(*node);
+            add_to_do("{} is an old primary that has been replaced by {}: {}", configured_node_label(*node), primary,
+                      recovery_hint(config_, *node));
+        } else {
+            add_to_do("{} is an old primary that has been replaced by {}, so it was not added. Make the old primary a "
+                      "standby, then run \"pgbalancer init\" again",
+                      name_of(former.address), primary);
+        }
+    }
+}
+
+const UnreachableServer *InitCommand::find_unreachable(const ServerAddress &server) const {
+    const auto found = std::ranges::find(cluster_.unreachable, server, &UnreachableServer::address);
+    return found == cluster_.unreachable.end() ? nullptr : &*found;
+}
+
+void InitCommand::find_standbys() {
+    match_configured_nodes();
+    MemberSearchResult found = find_members(std::move(cluster_.members),
+                                            [this](const ServerAddress &server) { return connect_as_admin(server); });
+    cluster_.members = std::move(found.members);
+    for (const UnreachableStandby &standby : found.unreachable) {
+        add_to_do("the standby \"{}\" at {} could not be reached: {}", standby.name, standby.address.host,
+                  unreachable_standby_hint(standby, cluster_.members.front().address));
+    }
+    for (ServerInfo &member : cluster_.members) {
+        member.address =
+            node_at(existing_.config, member.address) == nullptr ? fastest_address(member) : member.address;
+        add_done(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
+    }
+    if (!new_roles_.empty()) {
+        add_done("Roles", new_roles_);
+    }
+}
+
+void InitCommand::detect_cluster_manager() {
+    if (cluster_.manager.empty()) {
+        return;
+    }
+    if (cluster_.manager == "Patroni" && !existing_.sets("backend_discovery") && !existing_.sets("backend_hostname0")) {
+        std::vector<std::string> hosts;
+        for (const ServerInfo &member : cluster_.members) {
+            hosts.push_back(member.address.host);
+        }
+        discovery_ = find_patroni(hosts);
+    }
+    add_done("Managed by",
+             fmt::format("{}: pgbalancer uses the primary that this tool chooses, and never promotes a standby",
+                         cluster_.manager));
+    if (cluster_.manager == "Patroni" && discovery_.empty() && !existing_.sets("backend_discovery")) {
+        add_to_do(
+            "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "
+            "{} and remove the servers there, so that pgbalancer follows Patroni without delay",
+            config_file_);
+    }
+}
+
+void InitCommand::check_logins() {
+    for (const BackendConfig &backend : config_.backends) {
+        const ServerAddress server = backend_address(backend);
+        const UnreachableServer *unreachable = find_unreachable(server);
+        for (const RequiredLogin &needed : required_logins(config_, backend)) {
+            const LoginTestResult result =
+                unreachable != nullptr ? LoginTestResult{.reason = unreachable->reason, .accepts_no_logins = true}
+                                       : try_login(config_, backend, needed, kInitLoginTimeout);
+            if (result.verdict == LoginVerdict::accepted) {
+                continue;
+            }
+            if (result.accepts_no_logins) {
+                add_to_do("{} cannot be reached: {}\n    pgbalancer runs without this node, and uses the node when it "
+                          "answers as a standby",
+                          configured_node_label(backend), result.reason);
+                break;
+            }
+            const auto admission = hba_advice(server, result.reason);
+            add_to_do("{} failed the login test for role {}: {}", name_of(server), needed.login.user,
+                      admission.value_or(result.reason));
+            if (admission) {
+                break; // the same advice would apply to the other roles
+            }
+        }
+    }
+}
+
+void InitCommand::check_operations() {
+    if (wants_commands() && !existing_.sets("recovery_command") && config_.recovery_command.empty()) {
+        add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
+                  "\n    Install the program, and run \"pgbalancer init\" again",
+                  server_program_path());
+    }
+    Config reachable = config_; // skip unreachable servers, to avoid waiting for them again
+    std::erase_if(reachable.backends,
+                  [&](const BackendConfig &node) { return find_unreachable(backend_address(node)) != nullptr; });
+    for (const ClusterFinding &finding : check_cluster_as(owner_, reachable)) {
+        add_to_do("{}", finding.text);
+    }
+}
+
+// Reports the servers that were named, but were not added to the configuration because they did not answer.
+void InitCommand::report_unreachable_servers() {
+    for (const UnreachableServer &unreachable : cluster_.unreachable) {
+        if (node_at(config_, unreachable.address) == nullptr) {
+            add_to_do(
+                "{} cannot be reached and was not added: {}\n    Run \"pgbalancer init\" again when the server answers",
+                name_of(unreachable.address), unreachable.reason);
+        }
+    }
+}
+
+void InitCommand::report_remaining_work() {
+    report_unreadable_files();
+    {
+        const ScopedAccount as_service(owner_.user, owner_.group);
+        for (const std::string &problem : find_setup_problems(config_)) {
+            add_to_do("{}", problem);
+        }
+    }
+    if (!cluster_.without_password.empty()) {
+        add_to_do("these roles have no password, so they cannot log in through pgbalancer: {}",
+                  fmt::join(cluster_.without_password, ", "));
+    }
+    if (std::ranges::all_of(config_.listen_addresses, is_local_host)) {
+        add_to_do("to accept clients from other machines, set listen_addresses = '*' in {} and restart pgbalancer",
+                  config_file_);
+    }
+}
+
+Status InitCommand::write_files() {
+    for (const std::string &directory :
+         {config_.work_dir, std::string(std::filesystem::path(config_.pid_file_name).parent_path())}) {
+        if (Status made = create_service_directory(directory, owner_); !made) {
+            return made;
+        }
+    }
+    if (Status written = write_password_files(); !written || text_ == existing_.text) {
+        return written;
+    }
+    add_done("Written", config_file_);
+    return write_for_service(config_file_, text_, owner_, FileAccess::read);
+}
+
+Status InitCommand::write_password_files() {
+    const auto is_missing = [](const std::string &path) { return !path.empty() && access(path.c_str(), F_OK) != 0; };
+    if (is_missing(config_.pool_passwd)) {
+        const char *text = "# One user:secret line for each user whose password is not fetched from the servers. To "
+                           "add one: pgbalancer passwd USER\n";
+        if (Status written = write_for_service(config_.pool_passwd, text, owner_, FileAccess::write); !written) {
+            return written;
+        }
+    }
+    if (!is_missing(config_.rest_api_users_file)) {
+        return Ok{};
+    }
+    const std::string password = new_password();
+    add_done("REST API", fmt::format("http://{}, user admin, password {} (shown only now)",
+                                     host_and_port(config_.rest_api_hostname, config_.rest_api_port), password));
+    return write_for_service(config_.rest_api_users_file,
+                             fmt::format("admin:admin:{}\n", format_verifier(new_verifier(password))), owner_,
+                             FileAccess::write);
+}
+
+// Reports the TLS files for server connections that the service's account cannot read.
+void InitCommand::report_unreadable_files() {
+    for (const std::string *path :
+         {&config_.backend_ssl_ca_cert, &config_.backend_ssl_crl_file, &config_.backend_ssl_cert}) {
+        const ScopedAccount borrowed(owner_.user, owner_.group);
+        if (borrowed && !path->empty() && *path != kSystemAuthorities &&
+            faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
+            add_to_do("the service runs as {}, and that account cannot read {}", owner_.name, *path);
+        }
+    }
+}
+
+} // namespace
+
+int run_init(const CommandLine &line) {
+    const auto options = parse_init(line.arguments);
+    if (!options) {
+        return report_usage_error(options.error(), "init --help");
+    }
+    if (options->help) {
+        fputs(kInitHelp, stdout);
+        return 0;
+    }
+    InitCommand init(*options, line.config_file); // the file need not exist
+    const Status done = init.run();
+    init.print_report(); // even after a failure, because the report may contain a new password
+    return done ? 0 : report_error(done.error());
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,41 @@
+// main.cpp: the entry point of `pgbalancer`: parses the command line, and runs the command that it names.
+
+#include "cli/command_line.h"
+#include "cli/commands.h"
+#include "config.h"
+#include "config/config_loader.h"
+#include "main/process/daemon.h"
+#include "main/process/subprocess.h"
+
+#include <cstdio>
+#include <span>
+
+int main(int argc, char **argv) {
+    using namespace pgbalancer;
+    const auto line = parse_command_line(std::span(argv, static_cast<size_t>(argc)));
+    if (!line) {
+        return report_usage_error(line.error(), "--help");
+    }
+    ProcessTitle title(argc, argv);
+    switch (line->command) {
+    case Command::serve: return run_serve(*line, title);
+    case Command::stop: return run_stop(*line);
+    case Command::reload: return run_reload(*line);
+    case Command::status: return run_status(*line);
+    case Command::check: return run_check(*line);
+    case Command::ctl: return run_ctl(*line);
+    case Command::passwd: return run_passwd(*line);
+    case Command::hba_test: return run_hba_test(*line);
+    case Command::import: return run_import(*line);
+    case Command::run_command: return run_command_service();
+    case Command::init:
+        title.set("init"); // hides the arguments from ps: a connection string may contain a password
+        return run_init(*line);
+    case Command::version: puts("pgbalancer " PGBALANCER_VERSION); break;
+    case Command::help: fputs(kHelpText, stdout); break;
+    case Command::print_sample: print_sample(stdout); break;
+    case Command::print_manual: print_manual(stdout); break;
+    case Command::print_man_page: print_man_page(stdout); break;
+    }
+    return 0;
+}

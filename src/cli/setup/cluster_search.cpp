@@ -1,0 +1,351 @@
+#include "cli/setup/cluster_search.h"
+
+#include "common/network.h"
+#include "common/text.h"
+#include "common/unique_fd.h"
+#include "pgclient/connection.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <curl/curl.h>
+#include <filesystem>
+#include <set>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr auto kConfiguredLoginTimeout = 5s;
+constexpr uint16_t kPostgresPort = 5432;
+constexpr unsigned kPatroniPort = 8008;
+constexpr long kPatroniTimeoutSeconds = 2;
+
+std::string name_of_server(const ServerAddress &server) {
+    return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
+}
+
+// Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
+void inspect_passwords(InspectedCluster &cluster) {
+    const auto kinds = cluster.primary.query(
+        "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
+    if (!kinds || !cluster.members.front().login_is_superuser) {
+        return;
+    }
+    cluster.passwords =
+        kinds->front().front() == "t" ? ClientPasswords::from_servers_with_md5 : ClientPasswords::from_servers;
+    const auto without = cluster.primary.query("SELECT rolname FROM pg_catalog.pg_authid "
+                                               "WHERE rolcanlogin AND rolpassword IS NULL ORDER BY 1 LIMIT 10");
+    for (const std::vector<std::string> &row : without ? *without : Rows()) {
+        cluster.without_password.push_back(row.front());
+    }
+}
+
+class ClusterSearch {
+  public:
+    ClusterSearch(InitLogin &login, const Config &config) : login_(login), config_(config) {}
+
+    Status inspect_named() {
+        std::vector<ServerAddress> addresses = login_.servers();
+        for (size_t i = 0; i < addresses.size(); i++) {
+            auto link = login_.open(addresses[i]);
+            auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
+            if (!info) {
+                problems_ += fmt::format("\n  {}: {}", name_of_server(addresses[i]), info.error().message);
+                note_if_unreachable(addresses[i], info.error());
+                continue;
+            }
+            if (!inspected_.empty() && inspected_.front().info.cluster != info->cluster) {
+                return make_error("{} belongs to a different cluster than {}", name_of_server(addresses[i]),
+                                  name_of_server(inspected_.front().info.address));
+            }
+            const ServerAddress source = info->source;
+            add(std::move(*link), std::move(*info));
+            if (i + 1 == addresses.size() && !source.host.empty() && primary() == inspected_.end()) {
+                addresses.push_back(source);
+            }
+        }
+        named_ = inspected_.size();
+        return Ok{};
+    }
+
+    // Examines the configured nodes. If no named server could be examined, does so only if every named server is
+    // unreachable and is a configured node, because the other nodes then belong to its cluster.
+    void inspect_configured() {
+        const auto is_silent = [&](const ServerAddress &named) {
+            return std::ranges::find(unreachable_, named, &UnreachableServer::address) != unreachable_.end();
+        };
+        if (inspected_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
+                return is_silent(named) && is_configured(named);
+            })) {
+            return;
+        }
+        for (const BackendConfig &backend : config_.backends) {
+            const ServerAddress address{.host = backend.hostname, .port = backend.port};
+            auto link = is_silent(address) ? Result<BlockingConnection>(Error{}) : open(backend);
+            auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
+            if (info && (inspected_.empty() || inspected_.front().info.cluster == info->cluster)) {
+                add(std::move(*link), std::move(*info));
+            }
+        }
+    }
+
+    Result<InspectedCluster> finish() {
+        const auto current = primary();
+        if (current == inspected_.end()) {
+            return make_error("could not reach a primary:{}", problems_);
+        }
+        if (const Status clear = check_choice(*current); !clear) {
+            return clear.error();
+        }
+        InspectedCluster cluster;
+        cluster.members.push_back(current->info);
+        cluster.primary = std::move(current->link);
+        for (InspectedServer &one : inspected_) {
+            const bool is_former = !one.info.in_recovery && one.info.timeline < current->info.timeline;
+            if (one.info.in_recovery || is_former) {
+                (is_former ? cluster.former : cluster.members).push_back(std::move(one.info));
+            }
+        }
+        cluster.unreachable = std::move(unreachable_);
+        cluster.manager = detect_cluster_manager(cluster.primary);
+        inspect_passwords(cluster);
+        return cluster;
+    }
+
+  private:
+    struct InspectedServer {
+        ServerInfo info;
+        BlockingConnection link;
+    };
+
+    void add(BlockingConnection link, ServerInfo info) {
+        if (std::ranges::none_of(inspected_,
+                                 [&](const InspectedServer &one) { return one.info.instance == info.instance; })) {
+            inspected_.push_back({.info = std::move(info), .link = std::move(link)});
+        }
+    }
+
+    void note_if_unreachable(const ServerAddress &server, const Error &error) {
+        if (classify_refusal(error.sqlstate) != ProbeOutcome::alive) {
+            unreachable_.push_back({.address = server, .reason = error.message});
+        }
+    }
+
+    bool is_configured(const ServerAddress &named) const {
+        return std::ranges::any_of(config_.backends, [&](const BackendConfig &backend) {
+            return is_same_server(named, {.host = backend.hostname, .port = backend.port});
+        });
+    }
+
+    // Tries the given login first, and then pgbalancer's configured logins.
+    Result<BlockingConnection> open(const BackendConfig &backend) {
+        const ServerAddress address{.host = backend.hostname, .port = backend.port};
+        auto link = login_.open_without_prompt(address);
+        for (const LoginPurpose purpose : {LoginPurpose::operations, LoginPurpose::health}) {
+            if (link || classify_refusal(link.error().sqlstate) != ProbeOutcome::alive) {
+                break;
+            }
+            LoginAttempt attempt = log_in(backend, login_for(purpose, config_, backend), kConfiguredLoginTimeout);
+            if (attempt.problem.empty()) {
+                link = BlockingConnection(std::move(attempt.connection), address);
+            }
+        }
+        if (!link) {
+            note_if_unreachable(address, link.error());
+        }
+        return link;
+    }
+
+    // Returns the primary with the highest timeline; the first one if several have that timeline.
+    std::vector<InspectedServer>::iterator primary() {
+        auto found = inspected_.end();
+        for (auto one = inspected_.begin(); one != inspected_.end(); ++one) {
+            if (!one->info.in_recovery && (found == inspected_.end() || one->info.timeline > found->info.timeline)) {
+                found = one;
+            }
+        }
+        return found;
+    }
+
+    Status check_choice(const InspectedServer &current) const {
+        for (size_t i = 0; i < inspected_.size(); i++) {
+            const ServerInfo &other = inspected_[i].info;
+            if (other.in_recovery || &inspected_[i] == &current) {
+                continue;
+            }
+            if (other.timeline == current.info.timeline && i < named_) {
+                return make_error("both {} and {} are primaries", name_of_server(current.info.address),
+                                  name_of_server(other.address));
+            }
+            if (other.login_is_superuser && !current.info.login_is_superuser) {
+                return make_error("{} has replaced {} as the primary, but does not accept this login as a superuser; "
+                                  "give the new primary in the connection string",
+                                  name_of_server(current.info.address), name_of_server(other.address));
+            }
+        }
+        return Ok{};
+    }
+
+    InitLogin &login_;
+    const Config &config_;
+    std::vector<InspectedServer> inspected_; // one entry per server
+    size_t named_ = 0;                       // the first named_ entries of seen_ come from inspect_named()
+    std::vector<UnreachableServer> unreachable_;
+    std::string problems_;
+};
+
+// Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
+std::set<uint16_t> other_local_ports(const ServerInfo &server) {
+    constexpr std::string_view kSocket = ".s.PGSQL.";
+    std::set<uint16_t> ports;
+    for (const std::string &directory : server.socket_directories) {
+        std::error_code error;
+        for (const auto &entry : std::filesystem::directory_iterator(directory, error)) {
+            const std::string name = entry.path().filename();
+            const auto port =
+                name.starts_with(kSocket) ? parse_number<uint16_t>(name.substr(kSocket.size())) : std::nullopt;
+            if (port && *port != server.address.port) {
+                ports.insert(*port);
+            }
+        }
+    }
+    return ports;
+}
+
+// Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
+bool is_known_by_name(const std::vector<ServerInfo> &members, const ReplicaRow &replica) {
+    return std::ranges::any_of(members, [&](const ServerInfo &member) {
+        return member.in_recovery && member.application_name == replica.name;
+    });
+}
+
+// Returns the server at `candidate`, or an error if it is unreachable or belongs to another cluster.
+Result<ServerInfo> inspect_candidate(const ServerAddress &candidate, const std::string &cluster,
+                                     const OpenServer &open) {
+    const auto link = open(candidate);
+    auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
+    if (info && info->cluster != cluster) {
+        return make_error("a server of another cluster answers on port {}", candidate.port);
+    }
+    return info;
+}
+
+size_t ignore_body(const char *, size_t size, size_t count, void *) noexcept { return size * count; }
+
+// Whether Patroni answers at `url`. Only Patroni has the path /patroni, and it returns 200 in any server state.
+bool patroni_answers(const std::string &url) {
+    const CHandle<CURL, curl_easy_cleanup> curl(curl_easy_init());
+    curl_easy_setopt(curl.get(), CURLOPT_URL, (url + "/patroni").c_str());
+    curl_easy_setopt(curl.get(), CURLOPT_PROXY, "");
+    curl_easy_setopt(curl.get(), CURLOPT_TIMEOUT, kPatroniTimeoutSeconds);
+    curl_easy_setopt(curl.get(), CURLOPT_WRITEFUNCTION, ignore_body);
+    long status = 0;
+    return curl_easy_perform(curl.get()) == CURLE_OK &&
+           curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &status) == CURLE_OK && status == 200;
+}
+
+} // namespace
+
+Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config) {
+    ClusterSearch search(login, config);
+    if (Status named = search.inspect_named(); !named) {
+        return named.error();
+    }
+    search.inspect_configured();
+    return search.finish();
+}
+
+ServerAddress address_for_roles(const ServerInfo &server) {
+    if (!server.address.host.starts_with('/')) {
+        return server.address;
+    }
+    std::string first;
+    for (std::string_view rest = server.listen_addresses; !rest.empty();) {
+        const std::string address(trimmed(take_until(rest, ',')));
+        if (address == "*" || address == "0.0.0.0" || address == "::" || address == "127.0.0.1" ||
+            address == "localhost") {
+            return {.host = "localhost", .port = server.address.port};
+        }
+        first = first.empty() ? address : first;
+    }
+    return {.host = first.empty() ? server.address.host : first, .port = server.address.port};
+}
+
+ServerAddress fastest_address(const ServerInfo &server) {
+    const std::string name = fmt::format("/.s.PGSQL.{}", server.address.port);
+    const auto there = std::ranges::find_if(server.socket_directories, [&](const std::string &directory) {
+        return directory.starts_with('/') && access((directory + name).c_str(), F_OK) == 0;
+    });
+    const bool is_quicker = server.socket_admits_all_users && there != server.socket_directories.end();
+    return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
+}
+
+std::vector<ServerAddress> candidate_addresses(const ServerInfo &reporter, const ReplicaRow &replica) {
+    const bool beside = replica.host.empty() || is_local_host(replica.host) || replica.host == reporter.address.host;
+    std::vector<ServerAddress> addresses;
+    if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
+        for (const uint16_t port : reporter.is_on_this_machine ? other_local_ports(reporter) : std::set<uint16_t>()) {
+            addresses.push_back({.host = reporter.address.host, .port = port});
+        }
+        return addresses;
+    }
+    addresses.push_back({.host = replica.host, .port = reporter.address.port});
+    if (reporter.address.port != kPostgresPort) {
+        addresses.push_back({.host = replica.host, .port = kPostgresPort});
+    }
+    return addresses;
+}
+
+MemberSearchResult find_members(std::vector<ServerInfo> known, const OpenServer &open) {
+    MemberSearchResult found{.members = std::move(known), .unreachable = {}};
+    // Standbys may have standbys of their own, so the list grows during the loop.
+    for (size_t i = 0; i < found.members.size(); i++) {
+        const ServerInfo reporter = found.members[i];
+        for (const ReplicaRow &replica : reporter.replicas) {
+            bool reached = false;
+            UnreachableStandby standby{.address = {.host = replica.host.empty() ? reporter.address.host : replica.host},
+                                       .name = replica.name,
+                                       .reason = "the standby's port is unknown"};
+            if (replica.host.empty() && replica.name.empty()) {
+                standby.reason = "this login is not allowed to see the standby's address";
+                found.unreachable.push_back(std::move(standby));
+                continue;
+            }
+            for (const ServerAddress &candidate : candidate_addresses(reporter, replica)) {
+                auto member = inspect_candidate(candidate, reporter.cluster, open);
+                if (!member) {
+                    // Keep an earlier refusal: a server that refuses is more likely the standby than a silent port is.
+                    const bool refuses = !find_sqlstate(standby.reason).empty();
+                    standby.address = refuses ? standby.address : candidate;
+                    standby.reason = refuses ? standby.reason : member.error().message;
+                } else if (std::ranges::count(found.members, member->instance, &ServerInfo::instance) == 0) {
+                    found.members.push_back(std::move(*member));
+                    reached = true;
+                } else {
+                    reached = reached || member->in_recovery;
+                }
+            }
+            if (!reached && !is_known_by_name(found.members, replica)) {
+                found.unreachable.push_back(std::move(standby));
+            }
+        }
+    }
+    return found;
+}
+
+std::string find_patroni(const std::vector<std::string> &hosts) {
+    std::string urls;
+    for (const std::string &host : std::set(hosts.begin(), hosts.end())) {
+        const std::string url = "http://" + host_and_port(host, kPatroniPort);
+        if (!host.starts_with('/') && patroni_answers(url)) {
+            urls += (urls.empty() ? "patroni:" : ",") + url;
+        }
+    }
+    return urls;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,297 @@
+#include "config/parameters.h"
+
+#include "common/passwords.h"
+#include "common/text.h"
+#include "config/config_loader.h"
+#include "config/foreign_parameters.h"
+
+#include <algorithm>
+#include <set>
+#include <vector>
+
+namespace pgbalancer {
+
+size_t edit_distance(std::string_view a, std::string_view b) {
+    const auto same = [&](size_t i, size_t j) { return lower(a[i]) == lower(b[j]); };
+    // Three rows of the distance matrix: the one before the last is needed for swaps.
+    std::vector<size_t> before(b.size() + 1), last(b.size() + 1), row(b.size() + 1);
+    for (size_t j = 0; j <= b.size(); j++) {
+        row[j] = j;
+    }
+    for (size_t i = 1; i <= a.size(); i++) {
+        std::swap(before, last);
+        std::swap(last, row);
+        row[0] = i;
+        for (size_t j = 1; j <= b.size(); j++) {
+            const size_t replaced = last[j - 1] + (same(i - 1, j - 1) ? 0 : 1);
+            row[j] = std::min({last[j] + 1, row[j - 1] + 1, replaced});
+            if (i > 1 && j > 1 && same(i - 1, j - 2) && same(i - 2, j - 1)) {
+                row[j] = std::min(row[j], before[j - 2] + 1);
+            }
+        }
+    }
+    return row[b.size()];
+}
+
+namespace {
+
+struct NumberedName {
+    std::string_view stem;
+    std::string_view digits; // may be empty
+};
+
+NumberedName split_number(std::string_view name) {
+    const size_t end = name.find_last_not_of("0123456789") + 1; // npos + 1 is 0
+    return {name.substr(0, end), name.substr(end)};
+}
+
+const Parameter *find_row(std::string_view name, bool numbered) {
+    for (const Parameter &row : parameter_table()) {
+        if ((row.numbered() != Numbered::no) == numbered && equals_ignoring_case(row.name, name)) {
+            return &row;
+        }
+    }
+    return nullptr;
+}
+
+// Combines a row with the number that was written, or with 0 as an example.
+ParameterRef with_number(const Parameter &row, std::string_view digits) {
+    const bool numbered = row.numbered() != Numbered::no;
+    return {&row, numbered ? parse_number_of(row.numbered(), digits).value_or(0) : kNoNumber};
+}
+
+// Returns pgbalancer's name for another program's parameter, or an empty string if no parameter takes its values.
+std::string translated_name(const ForeignParameter &foreign, std::string_view name) {
+    const bool has_row = foreign.local_name.empty() || find_row(foreign.local_name, false) != nullptr;
+    const Parameter *numbered = has_row ? nullptr : find_row(foreign.local_name, true);
+    return numbered == nullptr ? std::string(foreign.local_name)
+                               : with_number(*numbered, split_number(name).digits).name();
+}
+
+std::set<int> numbers_in(const Config &config, Numbered kind) {
+    std::set<int> numbers;
+    for (const BackendConfig &backend : config.backends) {
+        if (kind == Numbered::node && !backend.removed) {
+            numbers.insert(backend.id);
+        }
+    }
+    for (const PeerConfig &peer : config.peers) {
+        if (kind == Numbered::peer) {
+            numbers.insert(peer.id);
+        }
+    }
+    return numbers;
+}
+
+template <class FoundPart, class AnyConfig>
+std::optional<FoundPart> part_of(AnyConfig &config, const ParameterRef &ref) {
+    FoundPart part{.config = config};
+    const Numbered kind = ref.parameter->numbered();
+    for (auto &backend : config.backends) {
+        if (kind == Numbered::node && backend.id == ref.number && !backend.removed) {
+            part.backend = &backend;
+            return part;
+        }
+    }
+    for (auto &peer : config.peers) {
+        if (kind == Numbered::peer && peer.id == ref.number) {
+            part.peer = &peer;
+            return part;
+        }
+    }
+    return kind == Numbered::no ? std::optional(part) : std::nullopt;
+}
+
+Secrets secrets_for(Viewer viewer) {
+    return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
+}
+
+} // namespace
+
+// A name counts as near if a typo could explain the difference. Another program's parameter is never taken for a typo.
+std::string nearest_name(std::string_view unknown) {
+    if (const ForeignParameter *foreign = find_foreign_parameter(unknown)) {
+        return translated_name(*foreign, unknown);
+    }
+    const auto [stem, digits] = split_number(unknown);
+    size_t best_distance = std::max<size_t>(1, std::min<size_t>(4, unknown.size() / 4)) + 1;
+    std::string best;
+    for (const Parameter &row : parameter_table()) {
+        if (digits.empty() && global_parameter(row) != nullptr) { // without a number, the global parameter is meant
+            continue;
+        }
+        const std::string_view name = row.numbered() != Numbered::no ? stem : unknown;
+        const size_t longer = std::max(name.size(), row.name.size()), shorter = std::min(name.size(), row.name.size());
+        if (longer - shorter >= best_distance) { // cheaper than the distance, which is at least this
+            continue;
+        }
+        if (const size_t distance = edit_distance(name, row.name); distance < best_distance) {
+            best_distance = distance;
+            best = with_number(row, digits).name();
+        }
+    }
+    return best;
+}
+
+int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodes - 1 : kMaxPeers - 1; }
+
+std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
+    const auto number = parse_number<int>(digits);
+    const bool canonical = digits.size() == 1 || (!digits.empty() && digits[0] != '0');
+    return canonical && number && *number >= 0 && *number <= highest_number(kind) ? number : std::nullopt;
+}
+
+std::string ParameterRef::name() const {
+    return parameter->numbered() == Numbered::no ? std::string(parameter->name)
+                                                 : fmt::format("{}{}", parameter->name, number);
+}
+
+std::optional<ParameterRef> find_parameter(std::string_view name) {
+    if (const Parameter *row = find_row(name, false)) {
+        return ParameterRef{row};
+    }
+    const auto [stem, digits] = split_number(name);
+    const Parameter *row = find_row(stem, true);
+    const std::optional<int> number = row == nullptr ? std::nullopt : parse_number_of(row->numbered(), digits);
+    return number ? std::optional(ParameterRef{row, *number}) : std::nullopt;
+}
+
+const Parameter *global_parameter(const Parameter &numbered) {
+    return numbered.numbered() == Numbered::no
+               ? nullptr
+               : find_row(numbered.inherits.empty() ? numbered.name : numbered.inherits, false);
+}
+
+std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs) {
+    std::vector<ParameterRef> refs;
+    Numbered listed = Numbered::no; // the rows of one kind are adjacent
+    for (const Parameter &row : parameter_table()) {
+        const Numbered kind = row.numbered();
+        if (kind == Numbered::no) {
+            refs.push_back({&row});
+        } else if (kind != listed) {
+            std::set<int> numbers;
+            for (const Config *config : configs) {
+                numbers.merge(numbers_in(*config, kind));
+            }
+            for (const int number : numbers) {
+                for (const Parameter &of_kind : parameter_table()) {
+                    if (of_kind.numbered() == kind) {
+                        refs.push_back({&of_kind, number});
+                    }
+                }
+            }
+        }
+        listed = kind;
+    }
+    return refs;
+}
+
+std::string unknown_parameter_message(std::string_view name) {
+    const std::string unknown = fmt::format("unknown parameter \"{}\"", printable(name));
+    const auto [stem, digits] = split_number(name);
+    if (const Parameter *row = find_row(stem, true)) {
+        const bool of_node = row->numbered() == Numbered::node;
+        return digits.empty()
+                   ? fmt::format("{}: the name must end in {}, as in {}0", unknown,
+                                 of_node ? "a node number" : "the number of a pgbalancer", row->name)
+                   : fmt::format("{}: {} numbers range from 0 to {}, as in {}0", unknown,
+                                 of_node ? "node" : "pgbalancer", highest_number(row->numbered()), row->name);
+    }
+    if (const std::string nearest = nearest_name(name); !nearest.empty()) {
+        return fmt::format("{}, did you mean \"{}\"?", unknown, nearest);
+    }
+    const ForeignParameter *foreign = find_foreign_parameter(name);
+    return foreign == nullptr ? unknown
+                              : fmt::format("{} of {}: {}", unknown, name_of(foreign->program), foreign->reason);
+}
+
+std::optional<ConstConfigPart> find_part(const Config &config, const ParameterRef &ref) {
+    return part_of<ConstConfigPart>(config, ref);
+}
+
+std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref) {
+    return part_of<ConfigPart>(config, ref);
+}
+
+Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPart &part) {
+    // SQL and shell commands keep their line ends, because a line end may end a comment or a command there.
+    std::string checked(raw.text);
+    if (parameter.name == "auth_query" || parameter.name.ends_with("_command") || parameter.name.ends_with("_cmd")) {
+        std::erase_if(checked, [](char c) { return c == '\n' || c == '\t'; });
+    }
+    if (has_control_character(checked)) {
+        return Error{"contains a control character"};
+    }
+    // In a text value, a Unicode space may be intended. In other values it was pasted by accident, so replace it.
+    const std::string plain =
+        std::holds_alternative<TextType>(parameter.type) ? std::string(raw.text) : with_plain_spaces(raw.text, '"');
+    const auto assign = [&](const auto &type) -> Status {
+        auto value = type.parse({plain, raw.base_directory});
+        if (!value) {
+            return value.error();
+        }
+        type.field.set(part, std::move(*value));
+        return Ok{};
+    };
+    return std::visit(assign, parameter.type);
+}
+
+std::string parameter_text(const Parameter &parameter, const ConstConfigPart &part, Secrets secrets) {
+    const std::string text =
+        std::visit([&](const auto &type) { return type.print(type.field.get(part)); }, parameter.type);
+    const bool mask = (parameter.is_text(TextKind::secret) && secrets != Secrets::plain) ||
+                      (parameter.is_text(TextKind::command) && secrets == Secrets::masked);
+    return mask && !text.empty() ? std::string(kMask) : text;
+}
+
+std::string default_text(const Parameter &parameter) {
+    static const Config config;
+    static const BackendConfig backend;
+    static const PeerConfig peer;
+    const ConstConfigPart defaults{config, &backend, &peer};
+    if (!parameter.written_default.empty()) {
+        return std::string(parameter.written_default);
+    }
+    const auto *size = std::get_if<BytesType>(&parameter.type); // only defaults show a size with its unit
+    return size != nullptr ? size_with_unit(size->field.get(defaults))
+                           : parameter_text(parameter, defaults, Secrets::plain);
+}
+
+bool parameter_equal(const Parameter &parameter, const ConstConfigPart &a, const ConstConfigPart &b) {
+    return std::visit([&](const auto &type) { return type.field.get(a) == type.field.get(b); }, parameter.type);
+}
+
+void copy_parameter(const Parameter &parameter, const ConstConfigPart &from, const ConfigPart &to) {
+    std::visit([&](const auto &type) { type.field.set(to, type.field.get(from)); }, parameter.type);
+}
+
+std::optional<std::string> parameter_value(const Config &config, std::string_view name, Viewer viewer) {
+    const auto ref = find_parameter(name);
+    if (!ref) {
+        return std::nullopt;
+    }
+    const auto part = find_part(config, *ref);
+    return part ? std::optional(parameter_text(*ref->parameter, *part, secrets_for(viewer))) : std::nullopt;
+}
+
+bool is_guarded(std::string_view name) {
+    const auto ref = find_parameter(name);
+    return ref && ref->parameter->change.guarded;
+}
+
+std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer viewer) {
+    std::vector<ParameterStatus> statuses;
+    for (const ParameterRef &ref : parameters_of({&config})) {
+        statuses.push_back({.name = ref.name(),
+                            .value = parameter_text(*ref.parameter, *find_part(config, ref), secrets_for(viewer)),
+                            .default_value = default_text(*ref.parameter),
+                            .help = ref.parameter->help,
+                            .reloadable = ref.parameter->change.reloadable,
+                            .guarded = ref.parameter->change.guarded,
+                            .keeps_backslashes = ref.parameter->info().keeps_backslashes});
+    }
+    return statuses;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,723 @@
+// conditions.cpp: the table of conditions, kConditions, with the functions that its rows call, and the code that
+// evaluates it.
+#include "failover/conditions.h"
+
+#include "common/text.h"
+#include "failover/commands.h"
+#include "pgclient/server_text.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+namespace {
+
+// The node whose conditions are checked, with access to its answers and to the other nodes.
+class CheckedNode {
+  public:
+    CheckedNode(const ClusterAnswers &asked, int index) : cluster(asked), node(index) {}
+
+    const ClusterAnswers &cluster;
+    const int node;
+
+    const BackendConfig &backend() const { return cluster.config.backends[static_cast<size_t>(node)]; }
+    bool has_answer(std::string_view condition) const { return asked().answers.contains(condition); }
+    // Returns the server's answer for the condition, or an empty text if there is no answer.
+    std::string_view answer(std::string_view condition) const {
+        const auto found = asked().answers.find(condition);
+        return found == asked().answers.end() ? std::string_view() : found->second;
+    }
+    // These return true if the node is present, has this role, and did not report the other role in its answers.
+    bool is_standby() const {
+        return asked().present && asked().role == NodeRole::standby &&
+               reported_role(asked().answers) != NodeRole::primary;
+    }
+    bool is_primary() const {
+        return asked().present && node == cluster.primary && asked().role == NodeRole::primary &&
+               reported_role(asked().answers) != NodeRole::standby;
+    }
+    // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
+    // answers.
+    CheckedNode primary() const { return {cluster, cluster.primary}; }
+    // The other nodes that are present as standbys.
+    std::vector<CheckedNode> other_standbys() const {
+        std::vector<CheckedNode> others;
+        for (int other = 0; other < static_cast<int>(cluster.nodes.size()); other++) {
+            if (other != node && CheckedNode(cluster, other).is_standby()) {
+                others.emplace_back(cluster, other);
+            }
+        }
+        return others;
+    }
+
+  private:
+    const ServerAnswers &asked() const {
+        static const ServerAnswers unknown;
+        return node < 0 ? unknown : cluster.nodes[static_cast<size_t>(node)];
+    }
+};
+
+struct Condition {
+    std::string_view name = {};
+    // An SQL expression, valid on every supported version; empty if the row judges other answers. The search path is
+    // pg_catalog, and `configured.directory` is backend_data_directoryN. An error here loses all answers of the server.
+    std::string_view query = {};
+    bool needs_superuser = false;
+    bool costly = false; // if true, the health process asks only every five minutes, and a failover never asks
+    unsigned hinders = 0;
+    bool warning = false;
+    // Returns the problem's message, or an empty text if there is no problem or the answers do not show one. Null if
+    // only other rows use this row's answer.
+    std::string (*problem)(const CheckedNode &) = nullptr;
+    std::string_view hint = {}; // if empty, the message may end with a tab and its own hint
+};
+
+std::vector<std::string> lines_of_answer(std::string_view answer) {
+    std::vector<std::string> lines;
+    while (!answer.empty()) {
+        lines.emplace_back(take_until(answer, '\n'));
+    }
+    return lines;
+}
+
+std::string numbered(const CheckedNode &subject) { return fmt::format("node {}", subject.backend().id); }
+
+// ---- Commands that stop a server ----
+
+// The data directory must be the server's own, and the server must be able to start again. pgbalancer-server checks
+// both itself, and more closely. These rows protect the users of other commands, too.
+
+// SQL for what the server finds at backend_data_directoryN: "own", "other" (another data directory) or "none", then a
+// line break and that path. Comparing postmaster.pid also works through symbolic links. The query fails if the server
+// may not read the path. So its row is marked costly: the health process's frequent queries omit it and still succeed.
+inline constexpr std::string_view kConfiguredDirectoryQuery =
+    "CASE WHEN configured.directory = '' THEN 'none' "
+    "WHEN pg_stat_file(configured.directory || '/PG_VERSION', true)::text IS NULL THEN 'none' "
+    "WHEN pg_read_binary_file(configured.directory || '/postmaster.pid', 0, 4096, true) = "
+    "pg_read_binary_file('postmaster.pid') THEN 'own' ELSE 'other' END || chr(10) || configured.directory";
+
+// SQL that returns the first configuration error that would keep the server from starting.
+//
+// pg_file_settings reports "could not be applied" both for an invalid value and for a value that needs a restart.
+// Reading that view sets pending_restart for the second kind in this session, so pg_settings is read afterwards. String
+// settings that a session may set are skipped: a session checks them against the catalog, but a start does not.
+inline constexpr std::string_view kStartErrorQuery =
+    "WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings), "
+    "coming AS MATERIALIZED (SELECT name, CASE WHEN source = 'command line' THEN setting ELSE coalesce("
+    "(SELECT f.setting FROM files f WHERE lower(f.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val) END AS value "
+    "FROM pg_settings s WHERE name IN ('ssl', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file', 'ssl_crl_file', "
+    "'shared_preload_libraries', 'dynamic_library_path')) "
+    "SELECT coalesce("
+    "(SELECT min(concat(sourcefile, ':', sourceline, ': ', replace(error, 'setting could not be applied', "
+    "'invalid value for'), ' ', name)) FROM files f WHERE sourcefile IS NOT NULL AND error IS NOT NULL AND "
+    "(error <> 'setting could not be applied' OR (SELECT (NOT pending_restart OR vartype = 'integer' AND "
+    "f.setting !~ '[0-9]') AND (vartype <> 'string' OR context IN ('postmaster', 'sighup')) AND "
+    "s.name !~ '^transaction_' FROM pg_settings s WHERE lower(s.name) = lower(f.name)))), "
+    "CASE WHEN pg_stat_file(current_setting('hba_file'), true)::text IS NULL THEN 'hba_file does not exist' ELSE "
+    "(SELECT min(concat('pg_hba.conf, line ', line_number, ': ', error)) FROM pg_hba_file_rules "
+    "WHERE error NOT LIKE '%cannot match%') END, "
+    "(SELECT min(concat(name, ' \"', value, '\" does not exist')) FROM coming WHERE CASE WHEN name LIKE 'ssl%file' AND "
+    "value <> '' AND (SELECT value ~* '^(on|t|y|1)' FROM coming WHERE name = 'ssl') "
+    "THEN pg_stat_file(value, true)::text IS NULL END), "
+    "(SELECT min(concat('the library \"', library, '\" of shared_preload_libraries is not installed')) FROM coming, "
+    "regexp_split_to_table(value, ',') item, btrim(item, ' \"') library, pg_config() folder "
+    "WHERE CASE WHEN coming.name = 'shared_preload_libraries' AND folder.name = 'PKGLIBDIR' AND "
+    "library ~ '^[[:alnum:]_-]+$' AND (SELECT value FROM coming WHERE name = 'dynamic_library_path') = '$libdir' "
+    "THEN pg_stat_file(folder.setting || '/' || library || '.so', true)::text IS NULL END))";
+
+bool needs_directory(const std::string &command) {
+    return command.find("%D") != std::string::npos || command.find("PGBALANCER_NODE_DIRECTORY") != std::string::npos ||
+           runs_server_command(command);
+}
+
+std::string_view without_last_slashes(std::string_view path) { return path.substr(0, path.find_last_not_of('/') + 1); }
+
+// Returns true if `answer` reports `finding` for the path that is configured now, not for an earlier path.
+bool has_found(std::string_view answer, const std::string &finding, const BackendConfig &server) {
+    return answer == finding + "\n" + server.data_directory;
+}
+
+// Returns a message if `command` needs the node's data directory and that is unset or wrong; else an empty text.
+std::string wrong_directory_for(const CheckedNode &subject, const std::string &parameter, const std::string &command) {
+    if (!needs_directory(command)) {
+        return {};
+    }
+    const BackendConfig &server = subject.backend();
+    const std::string name = fmt::format("backend_data_directory{}", server.id);
+    const std::string own(subject.answer("data_directory"));
+    const std::string correction = own.empty() ? "" : fmt::format(": the server's data directory is \"{}\"", own);
+    if (server.data_directory.empty()) {
+        return fmt::format("{} needs {}, which is not set{}", parameter, name, correction);
+    }
+    const std::string_view answer = subject.answer("configured_directory");
+    if (own.empty() || own == without_last_slashes(server.data_directory) || has_found(answer, "own", server)) {
+        return {};
+    }
+    // A path where the server finds no data may still be right for a user's command, for example outside a container. A
+    // path that the server could not be asked about is accepted only for pgbalancer-server, which checks it itself.
+    const bool finds_none = has_found(answer, "none", server);
+    const bool wrong = has_found(answer, "other", server) || finds_none == runs_server_command(command);
+    return wrong ? fmt::format("{} would use the wrong directory \"{}\" (set in {}){}", parameter,
+                               server.data_directory, name, correction)
+                 : "";
+}
+
+std::string wrong_directory_for_recovery(const CheckedNode &subject) {
+    return wrong_directory_for(subject, "recovery_command", subject.cluster.config.recovery_command);
+}
+
+std::string wrong_directory_for_demotion(const CheckedNode &subject) {
+    return wrong_directory_for(subject, "demote_command", subject.cluster.config.demote_command);
+}
+
+std::string wrong_directory_for_restart(const CheckedNode &subject) {
+    return wrong_directory_for(subject, "restart_command", subject.cluster.config.restart_command);
+}
+
+// The files of a server that is down may have been corrected since its last answer.
+std::string would_not_start(const CheckedNode &subject) {
+    const std::string mistake(subject.answer("start_mistake"));
+    const bool present = subject.cluster.nodes[static_cast<size_t>(subject.node)].present;
+    return mistake.empty() || !present ? "" : fmt::format("the server would not start again: {}", mistake);
+}
+
+// ---- pgbalancer itself ----
+
+// A single pgbalancer needs no disk for a failover. With several, a majority must first write it to their logs.
+std::string too_few_can_store(const CheckedNode &subject) {
+    const SharedState *shared = subject.cluster.shared;
+    if (shared == nullptr || !subject.cluster.config.use_watchdog) {
+        return {};
+    }
+    const WatchdogReport watchdog = read_watchdog(*shared, true);
+    int voters = 0;
+    int able = 0;
+    std::string unable;
+    for (const PeerReport &peer : watchdog.peers) {
+        const bool own_error = peer.number == watchdog.self && !shared->storage_error().empty();
+        const bool no_disk = own_error || (peer.alive() && peer.view.no_disk);
+        voters += peer.view.voter ? 1 : 0;
+        able += peer.view.voter && peer.alive() && !no_disk ? 1 : 0;
+        unable += no_disk ? fmt::format("pgbalancer {} cannot write to its work_dir, ", peer.number) : "";
+    }
+    return unable.empty() || 2 * able > voters
+               ? ""
+               : fmt::format("{}and a failover needs a majority of pgbalancers that can save their state", unable);
+}
+
+std::string health_stays_silent(const CheckedNode &subject) {
+    const SharedState *shared = subject.cluster.shared;
+    return shared != nullptr && subject.cluster.config.child_response_timeout.count() == 0 &&
+                   shared->supervision().health_unavailable.load(std::memory_order_relaxed)
+               ? "a failure of the primary would not be detected: the health process does not respond and is not "
+                 "restarted"
+               : "";
+}
+
+// ---- Following another primary ----
+
+std::string alter_system_is_off(const CheckedNode &subject) {
+    return subject.answer("allow_alter_system") == "off"
+               ? "allow_alter_system is off, so pgbalancer cannot point the server to a new primary"
+               : "";
+}
+
+std::string cannot_be_redirected(const CheckedNode &subject) {
+    return subject.cluster.config.follow_primary_command.empty() ? alter_system_is_off(subject) : "";
+}
+
+std::string stays_on_timeline(const CheckedNode &subject) {
+    const std::string timeline(subject.answer("recovery_target_timeline"));
+    return timeline.empty() || timeline == "latest"
+               ? ""
+               : fmt::format("recovery_target_timeline is {}, so the standby would not follow a new primary", timeline);
+}
+
+// ---- Synchronous replication ----
+
+// A promotion reloads a standby's configuration, so the value in its files counts.
+std::string_view synchronous_names_of(const CheckedNode &subject) {
+    const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
+    return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
+}
+
+std::string quoted_names(const CheckedNode &subject) {
+    return fmt::format("synchronous_standby_names = '{}'", synchronous_names_of(subject));
+}
+
+bool commits_can_complete(const CheckedNode &subject, std::span<const std::string> standbys) {
+    return parse_synchronous_names(synchronous_names_of(subject)).is_met_by(standbys);
+}
+
+std::string commits_wait(const CheckedNode &subject) {
+    return !subject.has_answer("receivers") ||
+                   commits_can_complete(subject, lines_of_answer(subject.answer("receivers")))
+               ? ""
+               : fmt::format("commits wait for a standby that is not connected: {}", quoted_names(subject));
+}
+
+// The names of the standbys that would receive from the subject after its promotion.
+std::vector<std::string> names_of_followers(const CheckedNode &subject) {
+    std::vector<std::string> names;
+    for (const CheckedNode &other : subject.other_standbys()) {
+        const std::string name(other.has_answer("standby_name") ? other.answer("standby_name")
+                                                                : other.backend().application_name);
+        if (!name.empty() && cannot_be_redirected(other).empty() && stays_on_timeline(other).empty()) {
+            names.push_back(name);
+        }
+    }
+    return names;
+}
+
+std::string commits_would_wait(const CheckedNode &subject, const std::string &operation,
+                               const std::vector<std::string> &standbys) {
+    if (commits_can_complete(subject, standbys)) {
+        return {};
+    }
+    std::string names;
+    for (const std::string &name : standbys) {
+        names += (names.empty() ? "" : ", ") + name;
+    }
+    return fmt::format("after a {} to this node, commits would wait forever: the node has {}, and {} would follow it",
+                       operation, quoted_names(subject), names.empty() ? "no standby" : "only " + names);
+}
+
+std::string commits_wait_after_failover(const CheckedNode &subject) {
+    return commits_would_wait(subject, "failover", names_of_followers(subject));
+}
+
+std::string commits_wait_after_switchover(const CheckedNode &subject) {
+    std::vector<std::string> standbys = names_of_followers(subject);
+    if (subject.cluster.primary >= 0) {
+        standbys.push_back(subject.primary().backend().application_name);
+    }
+    return commits_would_wait(subject, "switchover", standbys);
+}
+
+std::string becomes_asynchronous(const CheckedNode &subject) {
+    return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
+                   !subject.primary().answer("synchronous_standby_names").empty()
+               ? fmt::format(
+                     "after a promotion of this node, replication would be asynchronous: only the primary has {}",
+                     quoted_names(subject.primary()))
+               : "";
+}
+
+// ---- Settings that a standby needs at least as high as its primary ----
+
+// Describes the first setting that is lower on `standby`: "max_connections is 100 on node 1 and 200 on node 0".
+std::string lower_limit(const CheckedNode &standby, const CheckedNode &primary, std::string_view limits = "limits") {
+    const std::vector<std::string> own = lines_of_answer(standby.answer("limits"));
+    const std::vector<std::string> needed = lines_of_answer(primary.answer(limits));
+    for (size_t i = 0; i + 1 < std::min(own.size(), needed.size()); i += 2) { // a name, then its value
+        if (number_or_zero<int64_t>(own[i + 1]) < number_or_zero<int64_t>(needed[i + 1])) {
+            return fmt::format("{} is {} on {} and {} on {}", own[i], own[i + 1], numbered(standby), needed[i + 1],
+                               numbered(primary));
+        }
+    }
+    return {};
+}
+
+std::string promotion_would_stop_standby(const CheckedNode &subject) {
+    std::string cause = lower_limit(subject, subject.primary());
+    if (cause.empty() && subject.answer("paused_by_limits") == "true") {
+        cause = "the primary has run with a higher max_connections or a similar setting";
+    }
+    return cause.empty()
+               ? ""
+               : fmt::format("the standby cannot replay the primary's WAL, and a promotion would shut it down: {}",
+                             cause);
+}
+
+std::string others_would_stop_replaying(const CheckedNode &subject) {
+    std::vector<CheckedNode> others = subject.other_standbys();
+    others.push_back(subject.primary());
+    for (const CheckedNode &other : others) {
+        const std::string cause = lower_limit(other, subject);
+        if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
+            return fmt::format("after a promotion of this node, {} could not replay the new WAL: {}", numbered(other),
+                               cause);
+        }
+    }
+    return {};
+}
+
+std::string restart_would_stop_standbys(const CheckedNode &subject) {
+    for (const CheckedNode &standby : subject.other_standbys()) {
+        const std::string cause = subject.is_primary() ? lower_limit(standby, subject, "limits_in_files") : "";
+        if (!cause.empty() && lower_limit(standby, subject).empty()) {
+            return fmt::format("after the primary's restart, {} cannot replay its WAL: with the new settings, {}",
+                               numbered(standby), cause);
+        }
+    }
+    return {};
+}
+
+// ---- Consequences of a promotion ----
+
+std::string has_recovery_target(const CheckedNode &subject) {
+    const std::string target(subject.answer("recovery_target"));
+    return target.empty()
+               ? ""
+               : fmt::format("{} is set: the standby stops replaying there, and a promotion would shut it down",
+                             target);
+}
+
+std::string would_be_read_only(const CheckedNode &subject) {
+    return subject.answer("read_only") == "true" && subject.primary().answer("read_only") != "true"
+               ? "after a promotion of this node, clients could not write: the node has default_transaction_read_only "
+                 "= on"
+               : "";
+}
+
+std::string lacks_logical_slots(const CheckedNode &subject) {
+    const std::vector<std::string> own = lines_of_answer(subject.answer("logical_slots"));
+    std::string lacking;
+    for (const std::string &slot : lines_of_answer(subject.primary().answer("logical_slots"))) {
+        if (std::ranges::find(own, slot) == own.end()) {
+            lacking += (lacking.empty() ? "" : ", ") + slot;
+        }
+    }
+    return lacking.empty() || !subject.has_answer("logical_slots")
+               ? ""
+               : fmt::format("after a promotion of this node, these logical replication slots would be missing: {}",
+                             lacking);
+}
+
+std::string has_unlogged_tables(const CheckedNode &subject) {
+    const std::string databases(subject.answer("unlogged_tables"));
+    return databases.empty()
+               ? ""
+               : fmt::format("a switchover or failover empties the unlogged tables in these databases: {}", databases);
+}
+
+std::string archiver_fails(const CheckedNode &subject) {
+    const std::string segment(subject.answer("failing_archiver"));
+    return segment.empty()
+               ? ""
+               : fmt::format("archiving of {} fails; a switchover is refused until archiving works", segment);
+}
+
+// ---- The table ----
+
+constexpr unsigned kHindersNewStandby = kHindersRecovery | kHindersSwitchoverFrom;
+constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
+constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
+constexpr std::string_view kSynchronousHint =
+    "set synchronous_standby_names on every server to list all servers, as in ANY 1 (server0, server1, server2)";
+
+constexpr Condition kConditions[] = {
+    {.name = "watchdog_disks",
+     .hinders = kHindersEveryFailover,
+     .problem = too_few_can_store,
+     .hint = "free disk space in work_dir, or make the directory writable"},
+    {.name = "health_process",
+     .hinders = kHindersEveryFailover,
+     .problem = health_stays_silent,
+     .hint = "set child_response_timeout"},
+
+    {.name = "synchronous_standby_names", .query = "current_setting('synchronous_standby_names')"},
+    {.name = "synchronous_names_in_files",
+     .query = "SELECT CASE WHEN source = 'command line' THEN setting ELSE (SELECT f.setting FROM pg_file_settings f "
+              "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
+              "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
+     .needs_superuser = true},
+    // A user without pg_monitor sees the standbys' names, but their state is NULL.
+    {.name = "receivers",
+     .query = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
+              "WHERE coalesce(state, 'streaming') IN ('streaming', 'stopping')",
+     .hinders = kHindersCommits,
+     .problem = commits_wait,
+     .hint = "start or recover the standby, or change the setting and reload the server"},
+    // The name under which a standby logs in to its primary; empty if the standby only reads an archive. The connection
+    // string is parsed on the server, because it may hold a password.
+    {.name = "standby_name",
+     .query = "SELECT coalesce(array_to_string(regexp_match(conninfo, "
+              "'application_name *= *(?:''([^'']*)''|([^ &]+))'), ''), "
+              "nullif(current_setting('cluster_name'), ''), 'walreceiver') "
+              "FROM current_setting('primary_conninfo') conninfo WHERE conninfo <> ''",
+     .needs_superuser = true},
+    {.name = "commits_after_failover",
+     .hinders = kHindersWritesAfterFailover,
+     .problem = commits_wait_after_failover,
+     .hint = "list all servers in that setting, and run one more standby than commits wait for"},
+    {.name = "commits_after_switchover",
+     .hinders = kHindersSwitchoverTo,
+     .problem = commits_wait_after_switchover,
+     .hint = kSynchronousHint},
+    {.name = "stays_synchronous",
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = becomes_asynchronous,
+     .hint = kSynchronousHint},
+
+    // A standby that finds a higher limit in the WAL pauses inside that record, after it has moved its minimum recovery
+    // point past the record. A pause requested by a user lies between two records.
+    {.name = "paused_by_limits",
+     .query = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() AND "
+              "min_recovery_end_lsn > pg_last_wal_replay_lsn() END FROM pg_control_recovery()"},
+    {.name = "limits",
+     .query = "SELECT string_agg(name || chr(10) || current_setting(name), chr(10) ORDER BY name) FROM unnest(ARRAY["
+              "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
+              "'max_worker_processes']) name",
+     .hinders = kHindersPromotion,
+     .problem = promotion_would_stop_standby,
+     .hint = "raise the setting on the standby and restart it"},
+    {.name = "limits_in_files",
+     .query = "SELECT string_agg(n || chr(10) || coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = n "
+              "ORDER BY seqno DESC LIMIT 1), current_setting(n)), chr(10) ORDER BY n) FROM unnest(ARRAY["
+              "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
+              "'max_worker_processes']) n",
+     .needs_superuser = true,
+     .hinders = kHindersRestart,
+     .warning = true,
+     .problem = restart_would_stop_standbys,
+     .hint = "raise the setting on the standbys and restart them first"},
+    {.name = "limits_of_others",
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = others_would_stop_replaying,
+     .hint = "give that setting the same value on all servers"},
+
+    {.name = "port", .query = "current_setting('port')"},
+    {.name = "data_directory", .query = "current_setting('data_directory')", .needs_superuser = true},
+    {.name = "configured_directory", .query = kConfiguredDirectoryQuery, .needs_superuser = true, .costly = true},
+    {.name = "recovery_directory", .hinders = kHindersRecovery, .problem = wrong_directory_for_recovery},
+    {.name = "demotion_directory", .hinders = kHindersSwitchoverFrom, .problem = wrong_directory_for_demotion},
+    {.name = "restart_directory", .hinders = kHindersRestart, .problem = wrong_directory_for_restart},
+    {.name = "start_mistake",
+     .query = kStartErrorQuery,
+     .needs_superuser = true,
+     .costly = true,
+     .hinders = kHindersRestart | kHindersSwitchoverFrom | kHindersRecovery,
+     .problem = would_not_start,
+     .hint = "correct the server's configuration"},
+
+    {.name = "allow_alter_system",
+     .query = "current_setting('allow_alter_system', true)",
+     .hinders = kHindersSwitchoverFrom,
+     .problem = alter_system_is_off,
+     .hint = "set allow_alter_system = on"},
+    {.name = "can_be_redirected",
+     .hinders = kHindersFollowing,
+     .problem = cannot_be_redirected,
+     .hint = "set allow_alter_system = on, or set follow_primary_command"},
+
+    {.name = "recovery_target",
+     .query = "SELECT min(name) FROM unnest(ARRAY['recovery_target', 'recovery_target_lsn', 'recovery_target_name', "
+              "'recovery_target_time', 'recovery_target_xid']) name WHERE current_setting(name) <> ''",
+     .hinders = kHindersPromotion,
+     .problem = has_recovery_target,
+     .hint = "remove the setting and restart the standby"},
+    {.name = "recovery_target_timeline",
+     .query = "current_setting('recovery_target_timeline')",
+     .hinders = kHindersFollowing,
+     .problem = stays_on_timeline,
+     .hint = "remove the setting and restart the standby"},
+
+    // Read from the configuration files, because pgbalancer's own connections override the setting.
+    {.name = "read_only",
+     .query = "SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings "
+              "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
+     .needs_superuser = true,
+     .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
+     .problem = would_be_read_only,
+     .hint = "remove the setting: a standby is read-only even without it"},
+
+    {.name = "logical_slots",
+     .query = "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots "
+              "WHERE slot_type = 'logical' AND NOT temporary",
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = lacks_logical_slots,
+     .hint = "from PostgreSQL 17 on, standbys with sync_replication_slots keep the slots that have failover = true"},
+    // Only a warning, because the statistics may be old. A switchover runs its own test of the archiver.
+    {.name = "failing_archiver",
+     .query = "SELECT last_failed_wal FROM pg_stat_archiver WHERE current_setting('archive_mode') = 'on' "
+              "AND last_failed_time > coalesce(last_archived_time, '-infinity')",
+     .hinders = kHindersSwitchoverFrom,
+     .warning = true,
+     .problem = archiver_fails,
+     .hint = "see the server's log"},
+    // Each unlogged relation has a file NUMBER_init. The files show them for all databases through one connection.
+    {.name = "unlogged_tables",
+     .query = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database d "
+              "WHERE NOT pg_is_in_recovery() AND EXISTS (SELECT FROM (SELECT 'base' UNION ALL "
+              "SELECT 'pg_tblspc/' || space || '/' || version FROM pg_ls_dir('pg_tblspc') space, "
+              "pg_ls_dir('pg_tblspc/' || space, true, false) version WHERE version LIKE 'PG%') spaces (path), "
+              "pg_ls_dir(path || '/' || d.oid, true, false) file WHERE right(file, 5) = '_init')",
+     .needs_superuser = true,
+     .costly = true,
+     .hinders = kHindersSwitchoverFrom,
+     .warning = true,
+     .problem = has_unlogged_tables,
+     .hint = "ALTER TABLE ... SET LOGGED keeps a table's rows"},
+
+    // `init` and `check --online` get these answers from `pgbalancer-server check`: the message, a tab and the hint.
+    {.name = "access",
+     .hinders = kHindersServerCommand,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("access")); }},
+    {.name = "directory",
+     .hinders = kHindersServerCommand,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("directory")); }},
+    {.name = "start",
+     .hinders = kHindersServerCommand,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("start")); }},
+    {.name = "replication_login",
+     .hinders = kHindersNewStandby,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("replication_login")); }},
+    {.name = "admin_password",
+     .hinders = kHindersNewStandby,
+     .warning = true,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("admin_password")); }},
+    {.name = "rewind",
+     .hinders = kHindersNewStandby,
+     .warning = true,
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("rewind")); }},
+};
+
+// ---- Evaluating the table ----
+
+constexpr std::string_view kInRecoveryAnswer = "in_recovery";
+
+// Returns the Hindrance bits that can apply to the node, given its current role and its configuration.
+unsigned possible_hindrances(const CheckedNode &subject) {
+    const Config &config = subject.cluster.config;
+    const BackendConfig &backend = subject.backend();
+    unsigned possible = kHindersRestart | (subject.is_primary() ? kHindersCommits : 0U);
+    if (!config.backend_discovery.empty()) {
+        return possible;
+    }
+    possible |= subject.is_primary() ? kHindersSwitchoverFrom : kHindersRecovery;
+    possible |= subject.is_standby() ? kHindersSwitchoverTo : 0U;
+    if (!backend.allow_to_failover) {
+        return possible;
+    }
+    possible |= subject.node == subject.cluster.primary ? kHindersEveryFailover : 0U;
+    if (subject.is_standby()) {
+        possible |= kHindersFollowing;
+        possible |= backend.tags.nofailover() ? 0U : kHindersFailoverTo | kHindersWritesAfterFailover;
+    }
+    return possible;
+}
+
+} // namespace
+
+std::string conditions_query(const BackendConfig &server, QueryScope scope) {
+    std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
+    for (const Condition &condition : kConditions) {
+        if (!condition.query.empty() && (scope.superuser || !condition.needs_superuser) &&
+            (scope.costly || !condition.costly)) {
+            rows += fmt::format(", ({}, ({})::text)", sql_literal(condition.name), condition.query);
+        }
+    }
+    return fmt::format("SELECT answers.* FROM (SELECT {}::text) configured (directory), LATERAL (VALUES {}) answers",
+                       sql_literal(server.data_directory), rows);
+}
+
+Answers read_answers(std::span<const std::vector<std::string>> rows) {
+    Answers answers;
+    for (const std::vector<std::string> &row : rows) {
+        if (row.size() == 2) {
+            answers[row[0]] = row[1];
+        }
+    }
+    return answers;
+}
+
+NodeRole reported_role(const Answers &answers) {
+    const auto found = answers.find(kInRecoveryAnswer);
+    if (found == answers.end()) {
+        return NodeRole::unknown;
+    }
+    return found->second == "true" ? NodeRole::standby : NodeRole::primary;
+}
+
+bool has_no_source(const Answers &answers) {
+    const auto found = answers.find("standby_name");
+    return reported_role(answers) == NodeRole::standby && found != answers.end() && found->second.empty();
+}
+
+bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers) {
+    const auto answer = answers.find("configured_directory");
+    return needs_directory(command) && answer != answers.end() && has_found(answer->second, "other", server);
+}
+
+void store_answers(SharedState &shared, int node, const Answers &answers) {
+    NodeAnswers stored;
+    for (const auto &[name, answer] : answers) {
+        const std::string entry = name + '\0' + answer + '\0';
+        if (entry.size() <= stored.bytes.size() - stored.size) {
+            stored.size += static_cast<uint32_t>(entry.copy(&stored.bytes[stored.size], entry.size()));
+        }
+    }
+    shared.publish_answers(node, stored);
+}
+
+Answers last_answers(const SharedState &shared, int node) {
+    Answers answers;
+    NodeAnswers stored;
+    if (shared.read_answers(node, stored)) {
+        std::string_view rest(stored.bytes.data(), std::min<size_t>(stored.size, stored.bytes.size()));
+        while (!rest.empty()) {
+            const std::string name(take_until(rest, '\0'));
+            answers[name] = take_until(rest, '\0');
+        }
+    }
+    return answers;
+}
+
+ClusterAnswers last_answers(const SharedState &shared, const Config &config) {
+    ClusterAnswers cluster{.config = config, .shared = &shared};
+    // A node that a reload has just added may not be in this process's configuration yet.
+    const int count = std::min(shared.node_count(), static_cast<int>(config.backends.size()));
+    const int primary = shared.primary_node() >= 0 ? shared.primary_node() : shared.former_primary();
+    cluster.primary = primary < count ? primary : -1;
+    for (int node = 0; node < count; node++) {
+        NodeSnapshot snapshot;
+        NodeObservation seen;
+        const bool answers = shared.read_node(node, snapshot) && shared.read_observation(node, seen) &&
+                             (seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::alive);
+        cluster.nodes.push_back(
+            {.present = answers && (snapshot.status == NodeStatus::up || is_taken_out(snapshot.status)),
+             .role = snapshot.role,
+             .answers = last_answers(shared, node)});
+    }
+    return cluster;
+}
+
+std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
+    std::vector<Problem> problems;
+    for (int node = 0; node < static_cast<int>(cluster.nodes.size()); node++) {
+        const CheckedNode subject(cluster, node);
+        const unsigned possible = subject.backend().removed ? 0 : possible_hindrances(subject);
+        for (const Condition &condition : kConditions) {
+            const unsigned hinders = condition.hinders & possible;
+            if (const std::string message = hinders == 0 ? std::string() : condition.problem(subject);
+                !message.empty()) {
+                std::string_view rest = message;
+                const std::string_view text = condition.hint.empty() ? take_until(rest, '\t') : rest;
+                problems.push_back({.node = node,
+                                    .condition = condition.name,
+                                    .hinders = hinders,
+                                    .warning = condition.warning,
+                                    .message = std::string(text),
+                                    .hint = std::string(condition.hint.empty() ? rest : condition.hint)});
+            }
+        }
+    }
+    return problems;
+}
+
+std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances) {
+    std::string text;
+    for (const Problem &problem : problems) {
+        if (problem.node == node && problem.prevents(hindrances)) {
+            text += (text.empty() ? "" : "; ") + problem.text();
+        }
+    }
+    return text;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,247 @@
+// failover.cpp: replaces a lost primary: promotes a standby, and makes the other standbys follow it. See
+// run_failover().
+#include "common/log.h"
+#include "common/text.h"
+#include "failover/steps.h"
+
+#include <algorithm>
+#include <atomic>
+#include <thread>
+
+namespace pgbalancer {
+
+namespace {
+
+// ---- Fencing: stopping a primary that pgbalancer cannot reach, but that still sends WAL to a standby ----
+
+constexpr std::chrono::milliseconds kReceiptTime{1000};
+// Margin for a primary that dies just after the health check's query, while its last message is still in transit.
+constexpr int64_t kLastMessageUs = 200'000;
+
+// A new WAL receiver sets last_msg_send_time equal to last_msg_receipt_time, so equal times mean no message yet.
+constexpr const char *kReceiptQuery =
+    "SELECT w.sender_host, w.sender_port, (1000000 * pg_catalog.date_part('epoch', "
+    "pg_catalog.clock_timestamp() - w.last_msg_receipt_time))::pg_catalog.int8, "
+    "EXISTS (SELECT FROM pg_catalog.pg_stat_replication) FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w "
+    "ON w.last_msg_send_time <> w.last_msg_receipt_time";
+enum ReceiptColumn : size_t { kSenderHost, kSenderPort, kReceiptAge, kHasSenders, kReceiptColumns };
+
+bool is_sender(const RunningOperation &op, int node, const std::vector<std::string> &receipt) {
+    const ServerAddress sender{.host = receipt[kSenderHost], .port = number_or_zero<uint16_t>(receipt[kSenderPort])};
+    const NodeSnapshot known = op.snapshot(node);
+    return sender == op.address(node) ||
+           (sender.port == known.port && (sender.host == known.hostname.view() || sender.host == known.where()));
+}
+
+// Returns a standby that has received a message from the lost primary since that stopped answering, or -1 if none has.
+// Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
+int find_receiving_standby(RunningOperation &op, const Succession &succession) {
+    const int primary = op.operation.old_primary;
+    NodeObservation seen;
+    if (primary < 0 || !op.shared.read_observation(primary, seen) || seen.silent_since_monotonic_us == 0) {
+        return -1;
+    }
+    std::vector<int> standbys;
+    for (const Assessment &standby : succession.nodes) {
+        if (standby.answers_as_standby) {
+            standbys.push_back(standby.node);
+        }
+    }
+    // Each age is measured by one standby's clock, so the clocks need not agree.
+    const int64_t silence_us = monotonic_now_us() - seen.silent_since_monotonic_us;
+    const auto queries = op.query_nodes(
+        standbys, [](int) { return kReceiptQuery; }, kReceiptTime);
+    int from_unknown = -1;
+    bool cascades = false;
+    for (size_t i = 0; i < queries.size(); i++) {
+        if (queries[i].row(kReceiptColumns) == nullptr) {
+            continue;
+        }
+        const std::vector<std::string> &receipt = *queries[i].row(kReceiptColumns);
+        cascades = cascades || receipt[kHasSenders] == "t";
+        if (receipt[kReceiptAge].empty() ||
+            number_or_zero<int64_t>(receipt[kReceiptAge]) + kLastMessageUs >= silence_us) {
+            continue;
+        }
+        if (is_sender(op, primary, receipt)) {
+            return standbys[i];
+        }
+        bool known = false;
+        for (int node = 0; node < op.node_count(); node++) {
+            known = known || is_sender(op, node, receipt);
+        }
+        from_unknown = known ? from_unknown : standbys[i];
+    }
+    // A standby may know the primary by another name. If no standby sends WAL, an unknown sender is the primary.
+    return cascades ? -1 : from_unknown;
+}
+
+// Stops the lost primary with demote_command. `receiving` is the result of find_receiving_standby(). Returns true if
+// the command ran, so the standbys may have more WAL now. An error means the primary must not be replaced
+// (failover_require_stop).
+Result<bool> stop_unreachable_primary(RunningOperation &op, int receiving, int successor) {
+    const std::string primary = op.name(op.operation.old_primary);
+    const std::string alive =
+        fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary, op.name(receiving));
+    const bool has_command = !op.config.demote_command.empty();
+    std::string problem = "demote_command is not set";
+    if (has_command) {
+        if (!op.leads()) {
+            return make_error("{} was not stopped: this pgbalancer is no longer the leader", primary);
+        }
+        log_at(LogLevel::warning, "{}; stopping the old primary before a standby is promoted", alive);
+        op.reporter.progress(20, "stopping " + primary);
+        const auto stopped = op.run_demote_command(successor, "stop");
+        if (stopped) {
+            return true;
+        }
+        problem = stopped.error().message;
+    }
+    if (op.config.failover_require_stop && !op.force) {
+        return make_error("{}; failover_require_stop is on, and {}", alive, problem);
+    }
+    log_at(LogLevel::warning,
+           "{}; the old primary is replaced without being stopped, and may still accept writes from direct "
+           "connections: {}",
+           alive, problem);
+    return has_command;
+}
+
+// Starts the stopped primary again. Used when no standby can be promoted after all.
+void resume_unreachable_primary(RunningOperation &op, int successor) {
+    if (!op.leads()) {
+        return;
+    }
+    if (const auto resumed = op.run_demote_command(successor, "resume"); !resumed) {
+        log_at(LogLevel::error, "{}: {}", op.name(op.operation.old_primary), resumed.error().message);
+    }
+}
+
+// ---- The failover ----
+
+using namespace std::chrono_literals;
+
+constexpr auto kWorkersHeldTime = 1000ms;
+constexpr auto kRecheckTime = 300ms; // short, because clients are waiting
+constexpr auto kCheckTime = 1000ms;
+
+bool is_synchronous(RunningOperation &op, int primary) {
+    const auto row = op.query_row(primary, "SELECT pg_catalog.current_setting('synchronous_standby_names')");
+    return row && !row->front().empty();
+}
+
+// PrimaryRecheck checks whether the lost primary is back. The network may just have recovered while the health check
+// still waits for a lost packet. So a thread queries the primary during the survey of the standbys, with a new
+// connection each time. If the primary answers, the failover waits for the health check, which alone decides whether it
+// is back.
+class PrimaryRecheck {
+  public:
+    explicit PrimaryRecheck(RunningOperation &op) : op_(op), primary_(op.operation.old_primary) {
+        if (primary_ >= 0 && op.snapshot(primary_).status == NodeStatus::down) {
+            ended_ = false;
+            asking_ = std::jthread([this](const std::stop_token &stop) { run_queries(stop); });
+        }
+    }
+
+    bool primary_is_back() {
+        const auto in_use = [this] { return op_.shared.primary_node() >= 0; };
+        (void)await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kRecheckTime; }, kRecheckTime, 1ms);
+        return in_use() || (answers_ && await(in_use, op_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
+    }
+
+  private:
+    void run_queries(const std::stop_token &stop) {
+        for (bool silent = true; silent && !stop.stop_requested();) {
+            const auto asked_at = monotonic_now();
+            const auto recovers = op_.query_row(primary_, "SELECT pg_catalog.pg_is_in_recovery()", 1, kRecheckTime);
+            answers_ = recovers && recovers->front() == "f";
+            silent = !recovers && monotonic_now() - asked_at >= kRecheckTime;
+        }
+        ended_ = true;
+    }
+
+    RunningOperation &op_;
+    const int primary_;
+    const std::chrono::nanoseconds began_ = monotonic_now();
+    std::atomic<bool> answers_ = false;
+    std::atomic<bool> ended_ = true;
+    std::jthread asking_; // declared last, because the thread uses the other members
+};
+
+// Returns the standbys that must follow the successor. This includes a standby that was considered down but answered
+// the survey, because it may be the only standby that can confirm commits.
+std::vector<int> all_followers(const RunningOperation &op, const Succession &succession) {
+    std::vector<int> nodes = followers(op, succession.successor);
+    for (const Assessment &seen : succession.nodes) {
+        if (seen.answers_as_standby && seen.node != succession.successor &&
+            std::ranges::find(nodes, seen.node) == nodes.end()) {
+            nodes.push_back(seen.node);
+        }
+    }
+    return nodes;
+}
+
+// Stops the lost primary if it still sends WAL to a standby, and then chooses the successor again.
+Succession fence(RunningOperation &op, Succession succession) {
+    const int receiving = find_receiving_standby(op, succession);
+    if (receiving < 0) {
+        return succession;
+    }
+    const Result<bool> stopped = stop_unreachable_primary(op, receiving, succession.successor);
+    if (!stopped) {
+        return {.obstacle = stopped.error().message};
+    }
+    if (!*stopped) {
+        return succession;
+    }
+    Succession again = survey_standbys(op);
+    if (again.successor < 0) {
+        resume_unreachable_primary(op, succession.successor);
+    }
+    return again;
+}
+
+} // namespace
+
+int run_failover(RunningOperation &op) {
+    // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
+    // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
+    const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
+    if (!await(workers_held, kWorkersHeldTime, 1ms)) {
+        log_at(LogLevel::warning, "some workers did not stop using the lost primary in time; the failover continues");
+    }
+    PrimaryRecheck recheck(op);
+    op.reporter.progress(10, "asking the standbys for their WAL positions");
+    Succession succession = survey_standbys(op);
+    if (succession.successor >= 0 && !succession.find(succession.successor)->already_promoted && !op.resumes) {
+        if (recheck.primary_is_back()) {
+            return op.reporter.fail("the primary is back");
+        }
+        succession = fence(op, std::move(succession));
+    }
+    const int node = succession.successor;
+    if (node < 0) {
+        return op.reporter.fail(succession.obstacle);
+    }
+    if (!succession.find(node)->already_promoted) {
+        op.reporter.progress(30, "promoting " + op.name(node));
+        if (Status promoted = promote(op, node); !promoted) {
+            return op.reporter.fail(promoted.error().message);
+        }
+    }
+    // With synchronous replication no commit completes until standbys follow, so clients are held until then.
+    const std::vector<int> others = all_followers(op, succession);
+    const bool synchronous = is_synchronous(op, node);
+    if (!synchronous) {
+        op.reporter.promoted(node);
+    }
+    op.reporter.progress(70, fmt::format("pointing the other standbys to {}", op.name(node)));
+    const std::string problems = follow(op, others, node, Cascading::kept);
+    if (synchronous) {
+        op.reporter.promoted(node);
+    }
+    return op.reporter.succeed(fmt::format("{} is the primary{}{}", op.name(node),
+                                           problems.empty() ? "" : "; " + problems, succession.warnings));
+}
+
+} // namespace pgbalancer

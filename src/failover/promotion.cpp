@@ -1,0 +1,362 @@
+// promotion.cpp: queries the servers, chooses the standby to promote with successor.h, and promotes it.
+#include "common/log.h"
+#include "failover/steps.h"
+#include "pgclient/server_queries.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+// ---- Choosing the standby ----
+
+std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int> nodes) {
+    const bool failover = op.operation.kind == OperationKind::failover;
+    constexpr auto kConditionsTimeInFailover = 2000ms;
+    const auto timeout = failover ? kConditionsTimeInFailover : kStatementTime;
+    const auto statement = [&](int node, bool superuser) {
+        return conditions_query(op.backend(node), {.superuser = superuser, .costly = !failover});
+    };
+    auto queries = op.query_nodes(
+        nodes, [&](int node) { return statement(node, true); }, timeout);
+    ClusterAnswers cluster = last_answers(op.shared, op.config);
+    cluster.primary = op.operation.old_primary;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        Result<Rows> &rows = queries[i].answer;
+        if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
+            rows = op.server(nodes[i]).query(statement(nodes[i], false), timeout);
+        }
+        if (rows) {
+            ServerAnswers &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
+            asked.answers = read_answers(*rows);
+            asked.role = reported_role(asked.answers);
+            asked.present = asked.present || asked.role == NodeRole::standby;
+        }
+    }
+    return find_problems(cluster);
+}
+
+namespace {
+
+constexpr auto kSurveyTime = 2000ms; // a standby that answers more slowly is not promoted
+constexpr auto kPause = 10ms;
+constexpr auto kPauseForReplay = 60ms; // 3 s in total over kMaxRounds
+constexpr int kMaxRounds = 50;
+
+// Stores a standby's answer in `facts`. Returns true if its position may still advance, so it must be asked again.
+bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
+    const auto reported = answer && answer->size() == 1 ? parse_server_status(answer->front()) : std::nullopt;
+    const uint64_t before = facts.reported.received_lsn;
+    facts.answered = reported.has_value();
+    if (!reported) {
+        facts.query_error =
+            answer ? "the server sent an invalid answer about its WAL position" : answer.error().message;
+        return false;
+    }
+    facts.reported = *reported;
+    return reported->may_have_more || (reported->receives && reported->received_lsn != before);
+}
+
+// Queries the standbys until their positions are stable. A standby that fails to answer is not queried again.
+void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::vector<int> asked) {
+    bool settled = false;
+    for (int round = 0; round < kMaxRounds && !settled && !asked.empty(); round++) {
+        const auto queries = op.query_nodes(
+            asked, [](int) { return kServerStatusQuery; }, kSurveyTime);
+        settled = round > 0;
+        auto pause = kPause;
+        for (size_t i = 0; i < asked.size(); i++) {
+            NodeFacts &facts = nodes[static_cast<size_t>(asked[i])];
+            settled = !take_answer(queries[i].answer, facts) && settled;
+            pause = facts.answered && facts.reported.may_have_more ? kPauseForReplay : pause;
+        }
+        std::erase_if(asked, [&](int node) { return !nodes[static_cast<size_t>(node)].answered; });
+        if (!settled) {
+            std::this_thread::sleep_for(pause);
+        }
+    }
+}
+
+// Logs the problems that affect this operation, which continues despite them. Returns their messages, each preceded by
+// "; ", for the operation's outcome.
+std::string warn_of(RunningOperation &op, std::span<const Problem> problems, int successor, bool is_switchover) {
+    const unsigned of_successor =
+        is_switchover ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
+    std::string messages;
+    for (const Problem &problem : problems) {
+        if ((problem.hinders & (problem.node == successor ? of_successor : kHindersSwitchoverFrom)) != 0) {
+            log_at(LogLevel::warning, "{}: {}", op.name(problem.node), problem.text());
+            messages += "; " + problem.message;
+        }
+    }
+    return messages;
+}
+
+} // namespace
+
+Succession survey_standbys(RunningOperation &op, bool is_switchover) {
+    std::vector<NodeFacts> nodes;
+    std::vector<int> asked;
+    for (int node = 0; node < op.node_count(); node++) {
+        const NodeFacts &facts = nodes.emplace_back(facts_of(op.shared, op.config, node));
+        if (node != op.operation.old_primary && (is_candidate(facts) || facts.synchronous)) {
+            asked.push_back(node);
+        }
+    }
+    poll_positions(op, nodes, asked);
+    std::vector<int> answering;
+    for (const NodeFacts &node : nodes) {
+        if (node.answered || (is_switchover && node.node == op.operation.old_primary)) {
+            answering.push_back(node.node);
+        }
+    }
+    const std::vector<Problem> problems = survey_conditions(op, answering);
+    for (NodeFacts &node : nodes) {
+        note_problems(node, problems, is_switchover);
+    }
+    SuccessionRules rules = rules_of(op.shared, op.config, op.operation.old_primary);
+    rules.system_identifier = op.system_identifier;
+    rules.timeline = op.timeline;
+    rules.is_switchover = is_switchover;
+    rules.wanted = op.operation.node;
+    rules.force = op.force;
+    Succession succession = decide_succession(nodes, rules);
+    for (const Assessment &assessment : succession.nodes) {
+        log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "{}: {}{}", op.name(assessment.node),
+               assessment.reason,
+               assessment.uncertain
+                   ? "; the standby may have more WAL than it reports, because it has not started streaming yet"
+                   : "");
+    }
+    if (is_switchover && !op.force) {
+        const int primary = op.operation.old_primary;
+        if (const std::string obstacle = obstacle_of(problems, primary, kHindersSwitchoverFrom); !obstacle.empty()) {
+            return {.obstacle = fmt::format("{} cannot become a standby: {}", op.name(primary), obstacle)};
+        }
+    }
+    if (succession.successor >= 0) {
+        succession.warnings = warn_of(op, problems, succession.successor, is_switchover);
+    }
+    return succession;
+}
+
+// ---- Promoting it ----
+
+namespace {
+
+constexpr auto kPromotionPoll = 2ms; // short polling interval, because clients are waiting
+constexpr int kPollsPerWake = 10;
+constexpr auto kBriefRestore = 500ms; // a working restore_command may take this long
+constexpr auto kRejoinTime = 10000ms;
+constexpr auto kClockMargin = 10ms; // subtracted from the lease, in case a clock is adjusted meanwhile
+
+// Whether to reload the standby while waiting. Right after the primary's crash the standby may sleep for
+// wal_retrieve_retry_interval, and would see the promotion request only afterwards. A reload wakes it.
+enum class Wake { no, yes };
+
+Error leadership_lost(RunningOperation &op, int node) {
+    return make_error("{} was not promoted: this pgbalancer is no longer the leader", op.name(node));
+}
+
+// Requests the promotion only within the leader's lease, while no other pgbalancer can lead. The server checks the
+// deadline against its own clock, because the request may be delayed in transit for any length of time.
+Status promote_within_lease(RunningOperation &op, int node) {
+    while (op.leads()) {
+        const auto clock = op.query_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())");
+        if (!clock) {
+            return clock.error();
+        }
+        const auto left = std::chrono::duration<double>(op.lease_left() - kClockMargin);
+        const auto asked =
+            op.query_row(node, "SELECT CASE WHEN extract(epoch FROM pg_catalog.clock_timestamp()) < " + clock->front() +
+                                   " + " + std::to_string(left.count()) + " THEN pg_catalog.pg_promote(false) END");
+        if (!asked) {
+            return asked.error();
+        }
+        if (!asked->front().empty()) {
+            return Ok{};
+        }
+    }
+    return leadership_lost(op, node);
+}
+
+Status request_promotion(RunningOperation &op, int node) {
+    const Status asked =
+        op.needs_permission ? promote_within_lease(op, node) : op.execute(node, "SELECT pg_catalog.pg_promote(false)");
+    return asked ? asked
+                 : Error{fmt::format("{} (see cluster_admin_user)", asked.error().message), asked.error().sqlstate};
+}
+
+// Waits until a standby that was asked to promote has left recovery.
+class PromotionWait {
+  public:
+    PromotionWait(RunningOperation &op, int node, std::chrono::milliseconds timeout, Wake wake)
+        : op_(op), node_(node), timeout_(timeout), wake_(wake), restore_(op, node) {}
+
+    Status run() {
+        Status promoted = await_end();
+        if (hang_handled_) {
+            reenable_restore_command(op_, node_);
+        }
+        return promoted;
+    }
+
+  private:
+    enum class Event { timeout, promoted, lost, hangs, primary_is_back };
+
+    Status await_end() {
+        Event event = await_event();
+        if (event == Event::hangs) {
+            hang_handled_ = true;
+            log_at(LogLevel::warning, "{}, and cannot leave recovery", restore_.cause());
+            op_.reporter.progress(restore_.cause());
+            if (Status asked = bypass_command(); !asked) {
+                return asked;
+            }
+            event = await_event();
+        }
+        if (event == Event::promoted) {
+            return Ok{};
+        }
+        if (event == Event::primary_is_back || (event == Event::timeout && waits_for_command())) {
+            return withdraw();
+        }
+        // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
+        return make_error("{} was asked to become the primary, but {}", op_.name(node_),
+                          event == Event::lost ? "stopped responding"
+                                               : fmt::format("did not finish within {} ms", timeout_.count()));
+    }
+
+    Event await_event() {
+        Event event = Event::timeout;
+        const auto happened = [&] {
+            if (has_left_recovery()) {
+                event = Event::promoted;
+                return true;
+            }
+            restore_.poll();
+            event = op_.is_lost(node_)                         ? Event::lost
+                    : waits_for_command() && primary_is_back() ? Event::primary_is_back
+                    : restore_.hangs() && !hang_handled_       ? Event::hangs
+                                                               : Event::timeout;
+            return event != Event::timeout;
+        };
+        (void)await(happened, timeout_, kPromotionPoll);
+        return event;
+    }
+
+    bool has_left_recovery() {
+        const bool wakes = wake_ == Wake::yes && polls_++ % kPollsPerWake == 0;
+        const auto row =
+            op_.query_row(node_, wakes ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
+                                       : "SELECT pg_catalog.pg_is_in_recovery()");
+        return row && row->front() == "f";
+    }
+
+    bool waits_for_command() const { return restore_.running_for() >= kBriefRestore; }
+
+    bool primary_is_back() const {
+        const int old_primary = op_.operation.old_primary;
+        if (op_.operation.kind != OperationKind::failover || old_primary < 0 || old_primary == node_) {
+            return false;
+        }
+        const NodeSnapshot seen = op_.snapshot(old_primary);
+        return seen.status == NodeStatus::up && seen.role == NodeRole::primary;
+    }
+
+    // Restarts the standby without its restore_command. If that is impossible, the wait continues: the command may end.
+    Status bypass_command() {
+        if (!restore_.can_bypass()) {
+            log_at(LogLevel::warning, "cannot restart {} to bypass its restore_command: restart_command is not set",
+                   op_.name(node_));
+            return Ok{};
+        }
+        const Status restarted = restore_.bypass();
+        if (has_left_recovery()) {
+            return Ok{};
+        }
+        if (restarted && primary_is_back()) {
+            op_.reporter.release();
+            return withdrawn(true);
+        }
+        if (const Status asked = request_promotion(op_, node_); !asked) {
+            return make_error("{}; {}", restore_.cause(), (restarted ? asked : restarted).error().message);
+        }
+        return Ok{};
+    }
+
+    // Withdraws the promotion request by restarting the standby. Otherwise the standby would become a primary whenever
+    // its restore_command ends, perhaps while the old primary runs.
+    Status withdraw() {
+        hang_handled_ = true;
+        const bool back = primary_is_back();
+        if (back) {
+            op_.reporter.release();
+            (void)restore_.set_aside(); // lets the restarted standby connect to the primary
+        }
+        if (const Status restarted = restore_.restart(); !restarted) {
+            return make_error("{}, and may become a primary when that command ends: {}", restore_.cause(),
+                              restarted.error().message);
+        }
+        // If the promotion completed at the last moment while the old primary is in use, the node gets quarantined.
+        return !back && has_left_recovery() ? Status(Ok{}) : withdrawn(back);
+    }
+
+    Error withdrawn(bool primary_is_back) {
+        if (primary_is_back) {
+            const auto receives = [this] { return receives_from(op_, node_, op_.operation.old_primary); };
+            (void)await(receives, kRejoinTime, kPromotionPoll);
+        }
+        return {.message = fmt::format("{}, and was not promoted{}", restore_.cause(),
+                                       primary_is_back ? "; the primary is back" : ""),
+                .sqlstate = std::string(kPromotionWithdrawn)};
+    }
+
+    RunningOperation &op_;
+    int node_;
+    std::chrono::milliseconds timeout_;
+    Wake wake_;
+    RestoreWatch restore_;
+    int polls_ = 0;
+    bool hang_handled_ = false;
+};
+
+Status promote_by_command(RunningOperation &op, int node) {
+    if (op.needs_permission && (!op.reporter.await_permission(node) || !op.leads())) {
+        return leadership_lost(op, node);
+    }
+    const int old_primary = op.operation.old_primary;
+    const BackendConfig *old = old_primary < 0 ? nullptr : &op.backend(old_primary);
+    const auto timeout = op.config.failover_command_timeout;
+    RestoreWatch restore(op, node);
+    const auto ended = op.run({.parameter = "failover_command",
+                               .text = op.config.failover_command,
+                               .nodes = {.node = old, .new_primary = &op.backend(node), .old_primary = old},
+                               .timeout = timeout,
+                               .on_tick = [&] { restore.poll(); }});
+    // A command such as pg_ctl promote waits for the promotion, and fails when it gives up.
+    if (!ended && !restore.hangs()) {
+        return ended.error();
+    }
+    return PromotionWait(op, node, timeout, Wake::no).run();
+}
+
+} // namespace
+
+Status promote_over_sql(RunningOperation &op, int node, std::chrono::milliseconds timeout) {
+    if (op.needs_permission && !op.reporter.await_permission(node)) {
+        return leadership_lost(op, node);
+    }
+    if (Status asked = request_promotion(op, node); !asked) {
+        return asked;
+    }
+    return PromotionWait(op, node, timeout, Wake::yes).run();
+}
+
+Status promote(RunningOperation &op, int node) {
+    return op.config.failover_command.empty() ? promote_over_sql(op, node, op.config.failover_command_timeout)
+                                              : promote_by_command(op, node);
+}
+
+} // namespace pgbalancer

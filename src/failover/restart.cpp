@@ -1,0 +1,230 @@
+// restart.cpp: restarts one server with restart_command, while new transactions are kept away from that server.
+#include "common/text.h"
+#include "failover/operation.h"
+#include "failover/steps.h"
+#include "pgclient/server_text.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <optional>
+#include <thread>
+
+namespace pgbalancer {
+
+std::string unmet_condition(const RestartConditions &conditions, const RestartFacts &server) {
+    if (conditions.role != NodeRole::unknown && conditions.role != server.role) {
+        return fmt::format("the node is not a {}", name_of(conditions.role));
+    }
+    if (conditions.older_than != 0 && server.version >= conditions.older_than) {
+        return fmt::format("the node's PostgreSQL {} is not older than {}", version_name(server.version),
+                           version_name(conditions.older_than));
+    }
+    return conditions.pending != 0 && !server.pending ? "no parameter change is waiting for a restart" : "";
+}
+
+std::string conditions_text(const RestartConditions &conditions) {
+    std::string text = conditions.pending != 0 ? ", a restart is pending" : "";
+    text += conditions.role != NodeRole::unknown ? fmt::format(", the node is a {}", name_of(conditions.role)) : "";
+    text += conditions.older_than != 0
+                ? fmt::format(", PostgreSQL is older than {}", version_name(conditions.older_than))
+                : "";
+    return text.empty() ? "-" : text.substr(2);
+}
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kRestartPoll = 5ms; // short polling interval, because clients are waiting
+constexpr std::chrono::milliseconds kFirstAnswerTime = 100ms;
+// How long to wait for the restart to begin after restart_command ends. The command may only have requested it.
+constexpr auto kBeginTime = 5s;
+// A worker may still start a transaction on the standby until the current turn of its event loop ends.
+constexpr auto kTurnTime = 25ms;
+// The time that the pgbalancers get to take a standby out of use, even if switchover_drain_timeout is shorter.
+constexpr std::chrono::milliseconds kTakeOutTime = 2s;
+constexpr int kHoldPercent = 30; // the progress that is reported with the hold
+
+constexpr const char *kFactsQuery =
+    "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('server_version_num'), "
+    "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE pending_restart), "
+    "extract(epoch FROM pg_catalog.pg_postmaster_start_time())";
+
+struct ServerState {
+    RestartFacts facts;
+    std::string start_time;
+};
+
+class Restart {
+  public:
+    explicit Restart(RunningOperation &op)
+        : op_(op), node_(op.operation.node), is_primary_(node_ == op.operation.old_primary) {}
+
+    int run() {
+        op_.reporter.progress(5, "checking " + op_.name(node_));
+        const Result<ServerState> before = query_state(kStatementTime);
+        if (const std::string why = why_not(before); !why.empty()) {
+            return op_.reporter.fail(fmt::format("not restarted: {}", why));
+        }
+        if (before) {
+            start_time_ = before->start_time;
+            op_.reporter.progress(10, "preparing " + op_.name(node_));
+            if (const Status ready = prepare(); !ready) {
+                return op_.reporter.fail(fmt::format("not restarted: {}", ready.error().message));
+            }
+        }
+        const int exit_code = hold_and_restart();
+        if (before && is_primary_ && exit_code != 0) {
+            (void)reload_server(op_, node_); // re-enables the archive_command that prepare() may have disabled
+        }
+        return exit_code;
+    }
+
+  private:
+    // Does the slow parts of the shutdown in advance, while clients still work. Fails only if a slow archiver cannot be
+    // paused and the restart is not forced. Other failures just make the stop take longer.
+    Status prepare() {
+        if (is_primary_) {
+            if (Status paused = pause_slow_archiver(op_, node_); !paused && !op_.force) {
+                return paused;
+            }
+        }
+        (void)op_.execute(node_, "CHECKPOINT", op_.config.failover_command_timeout);
+        if (is_primary_) {
+            limit_senders_at_shutdown(op_, node_);
+        }
+        return Ok{};
+    }
+
+    int hold_and_restart() {
+        op_.reporter.hold(kHoldPercent, "waiting for transactions to end");
+        if (const bool idle = is_primary_ ? await_idle_primary() : await_idle_standby(); !idle && !op_.force) {
+            return op_.reporter.fail(fmt::format(
+                "not restarted: transactions on {} did not end within switchover_drain_timeout", op_.name(node_)));
+        }
+        if (!op_.reporter.supervisor_alive()) {
+            return op_.reporter.fail("not restarted: the supervisor has exited");
+        }
+        op_.reporter.progress(50, "restarting " + op_.name(node_));
+        return restart();
+    }
+
+    Result<ServerState> query_state(std::chrono::milliseconds timeout) {
+        const auto row = op_.query_row(node_, kFactsQuery, 4, timeout);
+        if (!row) {
+            return row.error();
+        }
+        return ServerState{.facts = {.pending = (*row)[2] == "t",
+                                     .role = (*row)[0] == "t" ? NodeRole::standby : NodeRole::primary,
+                                     .version = number_or_zero<int32_t>((*row)[1])},
+                           .start_time = (*row)[3]};
+    }
+
+    // Returns why the restart is refused, or "". A server that is down is restarted only if no conditions are given.
+    std::string why_not(const Result<ServerState> &state) {
+        const RestartConditions &conditions = op_.restart.conditions;
+        if (!state && conditions != RestartConditions{}) {
+            return state.error().message;
+        }
+        if (std::string unmet = state ? unmet_condition(conditions, state->facts) : ""; !unmet.empty()) {
+            return unmet;
+        }
+        std::vector<Problem> problems = survey_conditions(op_, std::span(&node_, state ? 1 : 0));
+        for (const Problem &problem : problems) {
+            if (problem.node == node_ && problem.warning && (problem.hinders & kHindersRestart) != 0) {
+                warnings_ += "; " + problem.text();
+            }
+        }
+        // Force may stop a server that cannot start again, but never a server in the wrong data directory.
+        std::erase_if(problems, [&](const Problem &problem) {
+            return (op_.force || !state) && problem.condition != "restart_directory";
+        });
+        return obstacle_of(problems, node_, kHindersRestart);
+    }
+
+    bool await_idle_primary() {
+        const auto is_held = [&] { return (op_.shared.hold() & kHoldRestart) != 0 && op_.shared.all_held(); };
+        return await(is_held, op_.config.switchover_drain_timeout, kRestartPoll);
+    }
+
+    // Returns true if the standby gets no new reads here, and the other pgbalancers have finished their reads on it.
+    bool is_taken_out_everywhere() const {
+        // The supervisor publishes the progress after it has begun the hold. Until then, peers_comply() means nothing.
+        Operation published;
+        NodeSnapshot node;
+        return op_.shared.read_operation(op_.operation.id, published) && published.percent >= kHoldPercent &&
+               op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.peers_comply();
+    }
+
+    bool await_idle_standby() {
+        const std::chrono::milliseconds timeout = op_.config.switchover_drain_timeout;
+        const auto deadline = monotonic_now() + timeout;
+        if (!await([&] { return is_taken_out_everywhere(); }, std::max(timeout, kTakeOutTime), kRestartPoll)) {
+            return false;
+        }
+        std::this_thread::sleep_for(kTurnTime);
+        const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(deadline - monotonic_now());
+        // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
+        return await([&] { return op_.shared.leases(node_).none(); }, left, kRestartPoll) ||
+               op_.shared.leases(node_).active == 0;
+    }
+
+    int restart() {
+        const auto began = monotonic_now();
+        const int primary = op_.operation.old_primary;
+        const std::optional<BackendConfig> source = primary < 0 ? std::nullopt : std::optional(op_.as_source(primary));
+        const auto ended = op_.run({.parameter = "restart_command",
+                                    .text = op_.config.restart_command,
+                                    .nodes = {.node = &op_.backend(node_), .new_primary = source ? &*source : nullptr},
+                                    .timeout = op_.restart.timeout});
+        if (!ended) {
+            return op_.reporter.fail(ended.error().message);
+        }
+        op_.reporter.progress(80, fmt::format("waiting for {} to accept connections", op_.name(node_)));
+        const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
+        return finish(await_return(std::max(op_.restart.timeout - passed, 0ms)));
+    }
+
+    // Waits until the server has restarted. Returns the result of the last query, which may be an error.
+    Result<ServerState> await_return(std::chrono::milliseconds timeout) {
+        const auto began = monotonic_now();
+        Result<ServerState> now = Error{};
+        const auto is_back = [&] {
+            // A login during a server restart may never be answered, so the first attempts use a short timeout.
+            const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
+            now = query_state(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
+            return (now && (now->start_time != start_time_ || waited >= kBeginTime)) ||
+                   !op_.reporter.supervisor_alive();
+        };
+        (void)await(is_back, timeout, kRestartPoll);
+        return now;
+    }
+
+    int finish(const Result<ServerState> &now) {
+        const std::string name = op_.name(node_);
+        if (!now || now->start_time == start_time_) {
+            return op_.reporter.fail(
+                now ? fmt::format("{} was not restarted, although restart_command succeeded", name)
+                    : fmt::format("{} does not accept connections after the restart: {}", name, now.error().message));
+        }
+        if (is_primary_) {
+            if (now->facts.role != NodeRole::primary) {
+                return op_.reporter.fail(fmt::format("{} was the primary, and has come back as a standby", name));
+            }
+            op_.reporter.promoted(node_);
+        }
+        return op_.reporter.succeed(fmt::format("{} was restarted{}", name, warnings_));
+    }
+
+    RunningOperation &op_;
+    int node_;
+    bool is_primary_;
+    std::string warnings_;   // each warning is preceded by "; "
+    std::string start_time_; // the postmaster's start time before the restart; empty if the server did not answer
+};
+
+} // namespace
+
+int run_restart(RunningOperation &op) { return Restart(op).run(); }
+
+} // namespace pgbalancer

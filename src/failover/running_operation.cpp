@@ -1,0 +1,490 @@
+#include "failover/running_operation.h"
+
+#include "common/log.h"
+#include "common/network.h"
+#include "common/text.h"
+#include "failover/steps.h"
+
+#include <cerrno>
+#include <sys/socket.h>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+// ---- ServerSession ----
+
+namespace {
+
+// Returns only the first line of a libpq message. Further lines hold hints and the source location.
+std::string first_line(std::string_view message) { return std::string(message.substr(0, message.find('\n'))); }
+
+} // namespace
+
+ServerSession::ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login,
+                             int server_version)
+    : target_(node_target(server, login)), options_(server_version) {
+    target_.addresses = std::move(address);
+}
+
+Result<Rows> ServerSession::query(const std::string &statement, std::chrono::milliseconds timeout) {
+    Query query{.server = this, .statement = statement};
+    query_in_parallel(std::span(&query, 1), timeout);
+    return std::move(query.answer);
+}
+
+void ServerSession::query_in_parallel(std::span<Query> queries, std::chrono::milliseconds timeout) {
+    const auto deadline = monotonic_now() + timeout;
+    for (Query &query : queries) {
+        query.server->begin(query);
+    }
+    std::vector<pollfd> watched;
+    for (;;) {
+        watched.clear();
+        for (const Query &query : queries) {
+            const ServerSession &server = *query.server;
+            if (server.query_ != nullptr) {
+                watched.push_back(server.awaited());
+            }
+        }
+        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+        if (watched.empty() || left <= 0ms) {
+            break;
+        }
+        // Do not block if a descriptor is -1. libpq has then closed its socket without reporting it yet, or the
+        // password request has failed.
+        const bool closed = std::ranges::any_of(watched, [](const pollfd &one) { return one.fd < 0; });
+        heartbeat();
+        poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(std::min(left, kHeartbeatPeriod).count()));
+        size_t at = 0;
+        for (Query &query : queries) {
+            if (query.server->query_ == nullptr) {
+                continue;
+            }
+            const pollfd &one = watched[at++];
+            if (one.fd < 0 || one.revents != 0) {
+                query.server->advance();
+            }
+        }
+    }
+    for (Query &query : queries) {
+        if (query.server->query_ != nullptr) {
+            query.server->close();
+            query.answer = Error{"the server did not answer in time"};
+            query.server->finish();
+        }
+    }
+}
+
+pollfd ServerSession::awaited() const {
+    if (stage_ == Stage::awaiting_password) {
+        return {.fd = password_.fd(), .events = POLLIN, .revents = 0};
+    }
+    const short events = connection_.state() == PgConnection::State::wants_write ? POLLOUT : POLLIN;
+    return {.fd = connection_.socket(), .events = events, .revents = 0};
+}
+
+void ServerSession::begin(Query &query) {
+    query.answer = Error{"no answer"};
+    query_ = &query;
+    if (connection_.state() == PgConnection::State::open) {
+        send();
+        return;
+    }
+    if (target_.password_socket.empty()) {
+        log_in(target_.password);
+        return;
+    }
+    // PasswordRequest::refused stays 0. If the server refused the cached password, LoginChecker has already had
+    // password_command run again.
+    password_.ask(target_.password_socket, target_.password_request());
+    stage_ = Stage::awaiting_password;
+}
+
+void ServerSession::read_password() {
+    const auto answer = password_.read();
+    if (!answer) {
+        return;
+    }
+    if (!*answer) {
+        query_->answer = answer->error();
+        finish();
+        return;
+    }
+    log_in((*answer)->password.view());
+}
+
+void ServerSession::log_in(std::string_view password) {
+    const BlockingCall lookup; // without an address, libpq looks the name up
+    connection_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {},
+                      PQERRORS_DEFAULT);
+    stage_ = Stage::connecting;
+    if (!connection_.is_connecting()) {
+        fail();
+    }
+}
+
+void ServerSession::advance() {
+    if (stage_ == Stage::awaiting_password) {
+        read_password();
+    } else if (stage_ == Stage::connecting) {
+        continue_login();
+    } else {
+        read_answer();
+    }
+}
+
+void ServerSession::continue_login() {
+    connection_.continue_login();
+    if (connection_.is_connecting()) {
+        return;
+    }
+    const bool is_open = connection_.state() == PgConnection::State::open;
+    if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
+                : options_.note_refusal(connection_.error())) {
+        close(); // reconnect with the session options that suit this server
+        begin(*query_);
+    } else if (is_open) {
+        send();
+    } else {
+        fail();
+    }
+}
+
+// Sending does not block, because the statements are short enough for the socket's buffer.
+void ServerSession::send() {
+    stage_ = Stage::asking;
+    if (PQsendQuery(connection_.get(), query_->statement.c_str()) == 0) {
+        fail();
+    }
+}
+
+void ServerSession::read_answer() {
+    PGconn *connection = connection_.get();
+    if (PQconsumeInput(connection) == 0) {
+        fail();
+        return;
+    }
+    // The end of the response may arrive later than its result, so the result is stored until then.
+    Result<Rows> &result = query_->answer;
+    while (PQisBusy(connection) == 0) {
+        const LibpqResult answer(PQgetResult(connection));
+        if (!answer) {
+            finish();
+            return;
+        }
+        switch (PQresultStatus(answer.get())) {
+        case PGRES_TUPLES_OK: result = result_rows(*answer); break;
+        case PGRES_COMMAND_OK: result = Rows{}; break;
+        default:
+            result = Error{.message = first_line(PQresultErrorMessage(answer.get())),
+                           .sqlstate = std::string(result_sqlstate(*answer))};
+            break;
+        }
+        // Finish now after a FATAL: no more data follows, and libpq may already have closed the socket that is polled.
+        const char *severity = PQresultErrorField(answer.get(), PG_DIAG_SEVERITY_NONLOCALIZED);
+        if (PQstatus(connection) == CONNECTION_BAD || (severity != nullptr && std::string_view(severity) == "FATAL")) {
+            close();
+            finish();
+            return;
+        }
+    }
+    if (PQstatus(connection) == CONNECTION_BAD) {
+        fail();
+    }
+}
+
+void ServerSession::finish() {
+    stage_ = Stage::idle;
+    query_ = nullptr;
+}
+
+void ServerSession::fail() {
+    query_->answer = Error{first_line(connection_.error())};
+    close();
+    finish();
+}
+
+// ---- Reporter ----
+
+void Reporter::progress(int percent, std::string_view phase) {
+    log_at(LogLevel::info, "{}", phase);
+    report(OperationStep::progress, percent, -1, phase);
+}
+
+void Reporter::hold(int percent, std::string_view phase) {
+    log_at(LogLevel::info, "{}", phase);
+    report(OperationStep::hold, percent, -1, phase);
+}
+
+int Reporter::succeed(std::string_view outcome) {
+    report(OperationStep::succeeded, 100, -1, outcome);
+    return 0;
+}
+
+int Reporter::fail(std::string_view why) {
+    report(OperationStep::failed, percent_, -1, why);
+    return 1;
+}
+
+bool Reporter::await_permission(int node) {
+    report(OperationStep::promoting, percent_, node, {});
+    while (supervisor_alive()) {
+        pollfd readable{.fd = control_.fd(), .events = POLLIN, .revents = 0};
+        heartbeat();
+        poll(&readable, 1, static_cast<int>(kHeartbeatPeriod.count()));
+        const auto received = control_.receive();
+        if (received && *received && (*received)->type == ControlType::proceed) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void Reporter::report(OperationStep step, int percent, int node, std::string_view text) {
+    percent_ = percent;
+    OperationReportBody body{
+        .id = operation_, .step = step, .percent = static_cast<uint8_t>(percent), .node = node, .text = {}};
+    shortened(text, sizeof body.text - 1).copy(body.text, sizeof body.text - 1);
+    // The supervisor never blocks. So if the control channel stays full this long, the supervisor no longer reads it.
+    constexpr int kSendTimeoutMs = 5000;
+    while (!control_.send_body(ControlType::operation_report, body)) {
+        const BlockingCall waiting;
+        pollfd writable{.fd = control_.fd(), .events = POLLOUT, .revents = 0};
+        if (!supervisor_alive() || poll(&writable, 1, kSendTimeoutMs) <= 0) {
+            supervisor_gone_ = true;
+            return;
+        }
+    }
+}
+
+bool Reporter::supervisor_alive() {
+    char byte = 0;
+    const ssize_t n = recv(control_.fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);
+    if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
+        if (!supervisor_gone_) {
+            log_at(
+                LogLevel::warning,
+                "the supervisor has canceled the operation or has exited; the operation stops at the next safe point");
+        }
+        supervisor_gone_ = true;
+    }
+    return !supervisor_gone_;
+}
+
+// ---- RunningOperation ----
+
+namespace {
+
+constexpr size_t kKeptLines = 100;
+constexpr size_t kShortLine = 120; // a longer last line is also logged, because the operation's outcome may truncate it
+constexpr int64_t kLostUs = 1000000;
+
+// A command selects the log level with a line's first word. Other lines are progress, which the log usually omits.
+void report_output(Reporter &reporter, std::string_view parameter, std::string_view line) {
+    constexpr std::string_view kNotice = "notice: ";
+    constexpr std::string_view kWarning = "warning: ";
+    if (line.starts_with(kNotice)) {
+        log_at(LogLevel::notice, "{}: {}", parameter, line.substr(kNotice.size()));
+    } else if (line.starts_with(kWarning)) {
+        log_at(LogLevel::warning, "{}: {}", parameter, line.substr(kWarning.size()));
+    } else if (const int percent = parse_percent(line); percent >= 0) {
+        reporter.progress(percent);
+    } else {
+        reporter.progress(fmt::format("{}: {}", parameter, line));
+    }
+}
+
+// The last answers of `server`, which may be null.
+Answers answers_of(const RunningOperation &op, const BackendConfig *server) {
+    for (int node = 0; node < op.node_count() && server != nullptr; node++) {
+        if (&op.backend(node) == server) {
+            return last_answers(op.shared, node);
+        }
+    }
+    return {};
+}
+
+} // namespace
+
+RunningOperation::RunningOperation(OperationContext &context)
+    : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
+      operation(context.operation), force(context.force), system_identifier(context.system_identifier),
+      timeline(context.timeline), restart(context.restart), needs_permission(context.needs_permission),
+      resumes(context.resumes), environment_(clear_libpq_environment()), commands_(context.commands) {
+    for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
+        NodeObservation seen;
+        const int version = shared.read_observation(node, seen) ? seen.server_version : 0;
+        servers_.emplace_back(backend(node), std::string(snapshot(node).address.view()), admin_login(config), version);
+    }
+}
+
+std::chrono::microseconds RunningOperation::lease_left() const {
+    return std::chrono::microseconds(needs_permission ? shared.watchdog().promotes_until_us() - monotonic_now_us()
+                                                      : kForEver);
+}
+
+Result<ServerAddress> RunningOperation::address_for(int node, int source) const {
+    const std::string &host = backend(node).hostname;
+    const bool here = is_local_host(host) || is_own_address(std::string(snapshot(node).where()));
+    const BackendConfig &server = backend(source);
+    if (!here && server.replication_hostname.empty() && is_local_host(server.hostname)) {
+        return make_error("{} cannot reach node {} at \"{}\", because that address is local to each machine: set "
+                          "backend_replication_hostname{}",
+                          name(node), server.id, server.hostname, server.id);
+    }
+    return address(source);
+}
+
+BackendConfig RunningOperation::as_source(int node) const {
+    BackendConfig server = backend(node);
+    const auto [host, port] = address(node);
+    server.hostname = host;
+    server.port = port;
+    return server;
+}
+
+bool RunningOperation::is_lost(int node) {
+    const NodeSnapshot seen = snapshot(node);
+    return seen.status == NodeStatus::down && wall_now_us() - seen.last_status_change_us >= kLostUs &&
+           !query_row(node, "SELECT 1");
+}
+
+Result<Rows> RunningOperation::query(int node, const std::string &statement, std::chrono::milliseconds timeout) {
+    auto answer = server(node).query(statement, timeout);
+    if (!answer) {
+        return Error{fmt::format("{}: {}", name(node), answer.error().message), answer.error().sqlstate};
+    }
+    return answer;
+}
+
+Result<std::vector<std::string>> RunningOperation::query_row(int node, const std::string &statement, size_t columns,
+                                                             std::chrono::milliseconds timeout) {
+    auto answer = query(node, statement, timeout);
+    if (!answer) {
+        return answer.error();
+    }
+    if (answer->size() != 1 || answer->front().size() != columns) {
+        return make_error("{}: the server sent an unexpected query result", name(node));
+    }
+    return std::move(answer->front());
+}
+
+Status RunningOperation::execute(int node, const std::string &statement, std::chrono::milliseconds timeout) {
+    const auto answer = query(node, statement, timeout);
+    return answer ? Status(Ok{}) : answer.error();
+}
+
+std::vector<ServerSession::Query> RunningOperation::query_nodes(std::span<const int> nodes,
+                                                                const std::function<std::string(int)> &statement,
+                                                                std::chrono::milliseconds timeout) {
+    std::vector<ServerSession::Query> queries;
+    queries.reserve(nodes.size());
+    for (const int node : nodes) {
+        queries.push_back({.server = &server(node), .statement = statement(node)});
+    }
+    ServerSession::query_in_parallel(queries, timeout);
+    return queries;
+}
+
+Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
+    const ShellCommand filled = expand_command(command.text, command.nodes, command.action);
+    const std::string name(command.parameter);
+    Answers answers = answers_of(*this, command.nodes.node);
+    // The directory is checked here too, because a forced switchover and a failover continue despite a node's problems.
+    if (!command.action.empty() && command.nodes.node != nullptr &&
+        would_touch_other_directory(command.text, *command.nodes.node, answers)) {
+        return make_error("{} was not run: \"{}\" is another server's data directory", name,
+                          command.nodes.node->data_directory);
+    }
+    // The command's text is not logged, because it may hold a password.
+    log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
+    EnvironmentVariables environment = environment_;
+    // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
+    const bool stops_anyway =
+        operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
+    const bool diverged =
+        operation.kind == OperationKind::recovery && snapshot(operation.node).fault == NodeFault::diverged;
+    const EnvironmentVariables variables =
+        command_environment(config, {.node = command.nodes.node,
+                                     .primary = command.nodes.new_primary,
+                                     .system_identifier = system_identifier,
+                                     .standby_conninfo = command.standby_conninfo,
+                                     .listen_port = number_or_zero<int>(answers["port"]),
+                                     .diverged = diverged,
+                                     .force = stops_anyway});
+    environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
+    environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
+    std::vector<std::string> lines;
+    const auto on_line = [&](std::string_view line) {
+        if (lines.size() == kKeptLines) {
+            lines.erase(lines.begin());
+        }
+        lines.emplace_back(line);
+        report_output(reporter, name, line);
+    };
+    const auto keep_running = [&] {
+        if (command.on_tick) {
+            command.on_tick();
+        }
+        return command.outlives_supervisor || reporter.supervisor_alive();
+    };
+    const Status ended = commands_({.text = filled.text,
+                                    .environment = std::move(environment),
+                                    .timeout = command.timeout,
+                                    .on_line = on_line,
+                                    .keep_running = keep_running});
+    if (!ended) {
+        if (!lines.empty() && lines.back().size() > kShortLine) {
+            log_at(LogLevel::warning, "{}: {}", name, lines.back());
+        }
+        return make_error("{} {}{}", name, ended.error().message, lines.empty() ? "" : ": " + lines.back());
+    }
+    return lines;
+}
+
+Result<std::vector<std::string>> RunningOperation::run_demote_command(int successor, std::string_view action,
+                                                                      std::function<void()> on_tick) {
+    const BackendConfig &primary = backend(operation.old_primary);
+    return run({.parameter = "demote_command",
+                .text = config.demote_command,
+                .nodes = {.node = &primary, .new_primary = &backend(successor), .old_primary = &primary},
+                .action = action,
+                .timeout = config.failover_command_timeout,
+                .on_tick = std::move(on_tick)});
+}
+
+Result<AlteredValue> altered_value(RunningOperation &op, int node, const std::string &name) {
+    const auto row = op.query_row(node,
+                                  "SELECT count(*), (array_agg(setting ORDER BY seqno DESC))[1] FROM pg_file_settings "
+                                  "WHERE sourcefile LIKE '%/postgresql.auto.conf' AND lower(name) = " +
+                                      sql_literal(name),
+                                  2);
+    if (!row) {
+        return row.error();
+    }
+    return row->front() == "0" ? AlteredValue() : AlteredValue(row->back());
+}
+
+Status alter_setting(RunningOperation &op, int node, const std::string &name, const AlteredValue &value) {
+    return op.execute(node, value ? fmt::format("ALTER SYSTEM SET {} = {}", name, sql_literal(*value))
+                                  : "ALTER SYSTEM RESET " + name);
+}
+
+Status reload_server(RunningOperation &op, int node) { return op.execute(node, "SELECT pg_reload_conf()"); }
+
+int run_operation(OperationContext context) {
+    RunningOperation op(context);
+    if (!context.obstacle.empty()) {
+        return op.reporter.fail(context.obstacle);
+    }
+    switch (context.operation.kind) {
+    case OperationKind::failover: return run_failover(op);
+    case OperationKind::switchover: return run_switchover(op);
+    case OperationKind::recovery: return run_recovery(op);
+    case OperationKind::restart: return run_restart(op);
+    }
+    return op.reporter.fail("unknown kind of operation");
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,225 @@
+// switchover.cpp: promotes a standby in place of a healthy primary, which then becomes a standby.
+//
+// After any failure before the promotion, the old primary is put back into use, unless another pgbalancer has become
+// the leader.
+#include "failover/steps.h"
+
+#include "common/log.h"
+
+#include <optional>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kSwitchoverPoll = 1ms; // short polling interval, because clients are waiting
+constexpr auto kCatchUpTime = 10000ms;
+constexpr auto kSlotCopyTime = 15000ms;    // a slot sync worker that has failed is started again after 10 s
+constexpr auto kLastSlotCopyTime = 1000ms; // short, because clients are waiting
+
+// The steps of one switchover. A step returns an error if the switchover must not continue.
+class Switchover {
+  public:
+    Switchover(RunningOperation &op, const Succession &succession)
+        : op_(op), primary_(op.operation.old_primary), successor_(succession.successor), warnings_(succession.warnings),
+          demotion_(op, primary_, successor_) {}
+
+    int run() {
+        op_.reporter.progress(10, "preparing " + op_.name(successor_));
+        if (Status ready = prepare(); !ready) {
+            return cancel(ready.error().message);
+        }
+        op_.reporter.hold(30, "waiting for transactions to end");
+        if (Status idle = await_idle(); !idle) {
+            op_.reporter.release();
+            return cancel(idle.error().message);
+        }
+        copy_last_confirmations();
+        op_.reporter.progress(50, "stopping " + op_.name(primary_));
+        if (Status changed = swap_roles(); !changed) {
+            return roll_back(changed.error().message);
+        }
+        return finish();
+    }
+
+  private:
+    // Does as much as possible before clients are held, to shorten their wait.
+    Status prepare() {
+        if (Status prepared = demotion_.prepare(); !prepared) {
+            return prepared;
+        }
+        if (!demotion_.leaves_primary_running()) {
+            if (Status archived = unless_forced(await_archiver(op_, primary_), "the WAL archive would have a gap");
+                !archived) {
+                return archived;
+            }
+        }
+        if (Status copied = unless_forced(await_failover_slots(op_, primary_, successor_, kSlotCopyTime),
+                                          "the slot's consumer would lose its position");
+            !copied) {
+            return copied;
+        }
+        if (Status done = checkpoint(); !done) {
+            return done;
+        }
+        const auto written = op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()");
+        if (!written) {
+            return written.error();
+        }
+        if (Status replayed = await_position("pg_last_wal_replay_lsn() >= ", written->front()); !replayed) {
+            return replayed;
+        }
+        if (!demotion_.leaves_primary_running()) {
+            limit_senders_at_shutdown(op_, primary_);
+        }
+        if (Status ready = demotion_.prepare_stop(); !ready) {
+            return ready;
+        }
+        // A second checkpoint writes what changed since the first, so that the shutdown checkpoint has less to do.
+        return checkpoint();
+    }
+
+    Status unless_forced(const Status &checked, const std::string &consequence) const {
+        if (checked) {
+            return Ok{};
+        }
+        const std::string problem = fmt::format("{}, so {}", checked.error().message, consequence);
+        if (!op_.force) {
+            return make_error("{}; correct this, or force the switchover", problem);
+        }
+        log_at(LogLevel::warning, "{}; the switchover is forced", problem);
+        return Ok{};
+    }
+
+    // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.
+    void copy_last_confirmations() {
+        if (const Status copied = await_failover_slots(op_, primary_, successor_, kLastSlotCopyTime); !copied) {
+            log_at(LogLevel::warning, "{}; the slot's consumer may receive some changes twice", copied.error().message);
+        }
+    }
+
+    Status checkpoint() { return op_.execute(primary_, "CHECKPOINT", op_.config.failover_command_timeout); }
+
+    Status await_idle() {
+        const auto held = [&] { return (op_.shared.hold() & kHoldSwitchover) != 0 && op_.shared.all_held(); };
+        if (!await(held, op_.config.switchover_drain_timeout, kSwitchoverPoll)) {
+            return Error{"transactions on the primary did not end within switchover_drain_timeout"};
+        }
+        return Ok{};
+    }
+
+    Status swap_roles() {
+        if (!op_.leads()) {
+            return Error{"this pgbalancer is no longer the leader"}; // the new leader decides how to continue
+        }
+        std::optional<Status> taken_over;
+        const Result<std::string> last = demotion_.stop([&] { taken_over = take_over(); });
+        if (taken_over) {
+            if (!last) {
+                log_at(LogLevel::warning, "{}", last.error().message);
+            }
+            return *taken_over;
+        }
+        if (!last) {
+            return last.error();
+        }
+        const Status received = last->empty() ? Ok{} : await_position("pg_last_wal_receive_lsn() > ", *last);
+        return received ? take_over() : received;
+    }
+
+    // Promotes the successor and redirects the other standbys. The successor must have all WAL of the old primary.
+    Status take_over() {
+        if (!op_.reporter.supervisor_alive()) {
+            return Error{"the supervisor has exited"};
+        }
+        op_.reporter.progress(60, "promoting " + op_.name(successor_));
+        Status promoted = promote(op_, successor_);
+        // Retry while the successor answers: once asked to promote it will leave recovery, so there is no way back.
+        while (!promoted && promoted.error().sqlstate != kPromotionWithdrawn && op_.leads() &&
+               op_.query_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()") &&
+               op_.config.failover_command.empty()) {
+            promoted = promote(op_, successor_);
+        }
+        if (!promoted) {
+            return promoted;
+        }
+        const std::vector<int> others = followers(op_, successor_);
+        op_.reporter.promoted(successor_);
+        op_.reporter.progress(80, fmt::format("pointing the other standbys to {}", op_.name(successor_)));
+        problems_of_followers_ = follow(op_, others, successor_, Cascading::kept);
+        return Ok{};
+    }
+
+    Status await_position(const std::string &condition, const std::string &lsn) {
+        bool answered = false;
+        const auto there = [&] {
+            const auto row = op_.query_row(
+                successor_, fmt::format("SELECT pg_catalog.{}{}::pg_catalog.pg_lsn", condition, sql_literal(lsn)));
+            answered = row.operator bool();
+            return !answered || row->front() == "t";
+        };
+        if (!await(there, kCatchUpTime, kSwitchoverPoll)) {
+            return make_error("{} lags too far behind: it did not reach WAL position {} in time", op_.name(successor_),
+                              lsn);
+        }
+        return answered ? Status(Ok{}) : make_error("{} does not answer", op_.name(successor_));
+    }
+
+    int cancel(const std::string &why) {
+        demotion_.cancel();
+        clean_up_slots(op_, primary_);
+        return op_.reporter.fail(why);
+    }
+
+    int roll_back(const std::string &why) {
+        if (!op_.leads()) {
+            return op_.reporter.fail(fmt::format("{}; another pgbalancer decides which node is the primary", why));
+        }
+        op_.reporter.progress(50, fmt::format("undoing the switchover: returning to {}", op_.name(primary_)));
+        const Status resumed = demotion_.resume();
+        op_.reporter.release();
+        // Wake the standbys with a reload. They may sleep before reconnecting, and synchronous commits wait for them.
+        for (const int node : followers(op_, primary_)) {
+            (void)op_.execute(node, "SELECT pg_catalog.pg_reload_conf()");
+        }
+        clean_up_slots(op_, primary_);
+        return op_.reporter.fail(why + (resumed ? fmt::format("; {} remains the primary", op_.name(primary_))
+                                                : "; " + resumed.error().message));
+    }
+
+    int finish() {
+        std::string outcome = fmt::format("{} is the primary", op_.name(successor_));
+        if (demotion_.leaves_primary_running()) {
+            outcome += fmt::format("; {} was left running and needs recovery", op_.name(primary_));
+        } else if (Status started = demotion_.start(); !started) {
+            outcome += "; " + started.error().message;
+        }
+        if (!problems_of_followers_.empty()) {
+            outcome += "; " + problems_of_followers_;
+        }
+        clean_up_slots(op_, successor_);
+        outcome += warnings_;
+        return demotion_.came_back_as_primary() ? op_.reporter.fail(outcome) : op_.reporter.succeed(outcome);
+    }
+
+    RunningOperation &op_;
+    int primary_;
+    int successor_;
+    std::string warnings_;
+    Demotion demotion_;
+    std::string problems_of_followers_;
+};
+
+} // namespace
+
+int run_switchover(RunningOperation &op) {
+    const Succession succession = survey_standbys(op, true);
+    if (succession.successor < 0) {
+        return op.reporter.fail(succession.obstacle);
+    }
+    return Switchover(op, succession).run();
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,783 @@
+#include "main/cluster_operations.h"
+
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/text.h"
+#include "config/discovery.h"
+#include "failover/commands.h"
+#include "failover/operation.h"
+#include "failover/successor.h"
+#include "main/nodes/cluster_report.h"
+#include "main/operation_policy.h"
+#include "main/process/child_process.h"
+#include "main/process/daemon.h"
+#include "main/process/subprocess.h"
+#include "main/watchdog_client.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+#include <sys/wait.h>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+EventType event_of(OperationKind kind) {
+    switch (kind) {
+    case OperationKind::failover: return EventType::failover;
+    case OperationKind::switchover: return EventType::switchover;
+    case OperationKind::recovery: return EventType::recovery;
+    case OperationKind::restart: return EventType::restart;
+    }
+    return EventType::failover;
+}
+
+HoldReason hold_reason(OperationKind kind) {
+    return kind == OperationKind::switchover ? kHoldSwitchover
+           : kind == OperationKind::restart  ? kHoldRestart
+                                             : kHoldFailover;
+}
+
+// Runs the operation in its own process, and holds the lock on work_dir meanwhile.
+int run_locked(OperationContext context) {
+    const auto lock = lock_directory(context.config.work_dir);
+    // An operation of an earlier release, which may outlast an upgrade, locks this file instead.
+    const auto earlier = find_owner(context.config.work_dir + "/pgbalancer.operation");
+    if (!lock || (earlier && *earlier)) {
+        context.obstacle = fmt::format("an earlier operation is still running: {}",
+                                       lock ? fmt::format("process {}", **earlier) : lock.error().message);
+    }
+    return run_operation(std::move(context));
+}
+
+std::string_view text_of_report(const OperationReportBody &report) {
+    return {report.text, strnlen(report.text, sizeof report.text)};
+}
+
+int64_t microseconds(std::chrono::nanoseconds time) {
+    return std::chrono::duration_cast<std::chrono::microseconds>(time).count();
+}
+
+Operations::StartResult refuse(std::string why) { return {.code = AnswerCode::conflict, .message = std::move(why)}; }
+
+std::string command_hint(const std::string &command, std::string_view action) {
+    return fmt::format(
+        ". Run \"pgbalancer init\", or set {}_command = '{}' and each backend_data_directoryN, and reload", command,
+        server_command(server_program_path(), action));
+}
+
+constexpr auto kPromotionWait = 2ms; // short, because held sessions are waiting
+constexpr std::chrono::nanoseconds kProgressInterval = 2s;
+constexpr std::chrono::nanoseconds kPromotionRetry = 1s;
+constexpr HoldReason kOperationHolds[] = {kHoldSwitchover, kHoldFailover, kHoldRestart};
+
+bool is_standby_restart(const AgreedOperation &operation) {
+    return operation.published.kind == OperationKind::restart &&
+           operation.published.node != operation.published.old_primary;
+}
+
+bool is_over(const AgreedOperation &operation, OperationKind kind) {
+    return operation.published.kind == kind && operation.published.state != OperationState::running;
+}
+
+} // namespace
+
+ClusterOperations::ClusterOperations(Parts parts) : parts_(parts), shared_(parts.shared) {
+    operation_.id = shared_.last_operation();
+    operation_.state = OperationState::succeeded;
+}
+
+std::vector<NodeSnapshot> ClusterOperations::snapshots() const {
+    std::vector<NodeSnapshot> nodes(static_cast<size_t>(shared_.node_count()));
+    for (size_t i = 0; i < nodes.size(); i++) {
+        (void)shared_.read_node(static_cast<int>(i), nodes[i]); // cannot fail: this process is the only writer
+    }
+    return nodes;
+}
+
+bool ClusterOperations::is_taken_out(int node) const { return pgbalancer::is_taken_out(snapshots()[node].status); }
+
+std::string ClusterOperations::forecast() const { return report_forecast(shared_, parts_.config); }
+
+// ---- Starting an operation ----
+
+NextCheck ClusterOperations::check() {
+    if (stopped_) {
+        return std::nullopt;
+    }
+    if (!parts_.config.backend_discovery.empty()) {
+        former_primary_ = shared_.primary_node() >= 0 ? shared_.primary_node() : former_primary_;
+        return std::nullopt;
+    }
+    if (!decides()) {
+        return check_as_follower();
+    }
+    if (leads_since_ == 0ns) {
+        leads_since_ = monotonic_now();
+    }
+    if (resume_promotion()) {
+        return running() ? std::nullopt : std::optional(promotion_retry_at_);
+    }
+    const bool maintenance = shared_.in_maintenance();
+    if (std::exchange(in_maintenance_, maintenance) && !maintenance) {
+        watch_ = {}; // maintenance has ended, and the primary may just have been started: restart the failover timer
+    }
+    auto due = failover_due();
+    if (due && watchdog_ != nullptr) {
+        // A new leader may have been cut off until now, so give the primary time to answer before a failover.
+        due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
+    }
+    if (running() && restarts_primary()) {
+        return std::nullopt; // check() runs again when the restart ends
+    }
+    const bool now = due && monotonic_now() >= *due;
+    if (maintenance) {
+        if (!std::exchange(failover_withheld_, now) && now) {
+            log_at(LogLevel::error, "no failover: the primary is lost, but maintenance mode is on");
+        }
+        log_withheld_recovery();
+        return now ? std::nullopt : due;
+    }
+    failover_withheld_ = false;
+    recovery_withheld_ = false;
+    if (running()) {
+        // check() runs again when the operation ends. A due failover cancels a recovery, which may take hours and has
+        // lost its source, and the restart of a standby, which may be needed now. It waits for a restart that was
+        // requested after the loss, because that may make the failover possible.
+        if (moves_primary() || (operation_.kind == OperationKind::restart && began_without_primary_)) {
+            return std::nullopt;
+        }
+        if (now) {
+            abandon();
+        }
+    } else if (now) {
+        begin_automatic(OperationKind::failover, -1, former_primary_);
+    } else if (!due && shared_.primary_node() >= 0) {
+        const auto returned = check_auto_recovery();
+        const auto straggler = parts_.config.auto_failback && !running() ? check_rejoin() : std::nullopt;
+        return earliest(returned, straggler);
+    }
+    return now ? std::nullopt : due;
+}
+
+NextCheck ClusterOperations::check_rejoin() {
+    const int primary = shared_.primary_node();
+    const std::vector<NodeSnapshot> nodes = snapshots();
+    std::vector<StandbyView> standbys(nodes.size());
+    NodeObservation primary_seen;
+    const uint32_t timeline = shared_.read_observation(primary, primary_seen) ? primary_seen.timeline : 0;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        NodeObservation seen;
+        const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
+                          parts_.config.backends[i].allow_to_failover && static_cast<int>(i) != primary;
+        if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
+            standbys[i] = {.standby = seen.outcome == ProbeOutcome::answered && seen.in_recovery &&
+                                      !has_no_source(last_answers(shared_, static_cast<int>(i))),
+                           // WAL from an old timeline does not count: it comes from a replaced primary.
+                           .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
+        }
+    }
+    const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, monotonic_now());
+    if (decision.node >= 0) {
+        begin_automatic(OperationKind::recovery, decision.node, primary);
+    }
+    return decision.check_at;
+}
+
+// Returns the nodes as AutoRecoveryWatch needs them. Empty unless auto_recovery is on and there is a primary.
+std::vector<RecoveryCandidate> ClusterOperations::recovery_candidates() const {
+    const int primary = shared_.primary_node();
+    if (!parts_.config.auto_recovery || primary < 0) {
+        return {};
+    }
+    const Lineage &lineage = parts_.nodes.lineage();
+    const std::vector<BackendConfig> &backends = parts_.config.backends;
+    std::vector<RecoveryCandidate> nodes;
+    for (const NodeSnapshot &published : snapshots()) {
+        const size_t index = nodes.size();
+        RecoveryCandidate &node = nodes.emplace_back(RecoveryCandidate{.status = published.status});
+        NodeObservation seen;
+        if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == ProbeOutcome::answered) {
+            node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
+            node.of_this_cluster = seen.system_identifier != 0 && seen.system_identifier == lineage.system_identifier;
+            node.may_be_changed = backends[index].allow_to_failover && backends[primary].allow_to_failover;
+            node.newer_timeline = seen.timeline > lineage.timeline;
+            node.has_diverged = published.fault == NodeFault::diverged;
+        }
+    }
+    return nodes;
+}
+
+NextCheck ClusterOperations::check_auto_recovery() {
+    const std::vector<RecoveryCandidate> nodes = recovery_candidates();
+    const AutoRecoveryDecision decision = auto_recovery_.check(nodes, monotonic_now());
+    if (decision.node < 0) {
+        return decision.check_at;
+    }
+    log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
+           parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
+    const StartResult begun = recover(decision.node, false);
+    if (begun.code == AnswerCode::begun) {
+        return std::nullopt; // check() runs again when the recovery ends
+    }
+    log_at(LogLevel::error, "auto_recovery: {}", begun.message);
+    return monotonic_now(); // check again at once, which starts the pause before the next attempt
+}
+
+void ClusterOperations::log_withheld_recovery() {
+    const std::vector<RecoveryCandidate> nodes = recovery_candidates();
+    const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
+    if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
+        log_at(LogLevel::warning, "auto_recovery does not recover node {}, because maintenance mode is on",
+               parts_.nodes.id(static_cast<int>(due - nodes.begin())));
+    }
+}
+
+void ClusterOperations::begin_automatic(OperationKind kind, int node, int old_primary) {
+    const StartResult begun = begin(kind, node, old_primary, {});
+    if (begun.code != AnswerCode::begun) {
+        log_at(LogLevel::error, "{}: {}", name_of(kind), begun.message);
+    }
+}
+
+NextCheck ClusterOperations::failover_due() {
+    if (shared_.primary_node() >= 0) {
+        former_primary_ = shared_.primary_node();
+    }
+    if (std::exchange(watched_, former_primary_) != former_primary_) {
+        watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh
+        failover_withheld_ = false;
+    }
+    const bool switchover_interrupted =
+        operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
+    const PrimaryView view = view_primary(snapshots(), parts_.config.backends,
+                                          {.primary = shared_.primary_node(),
+                                           .former = former_primary_,
+                                           .switchover_interrupted = switchover_interrupted});
+    const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
+    if (!std::exchange(no_candidate_, alone) && alone && decides()) {
+        log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
+    }
+    return watch_.check(
+        view, monotonic_now(),
+        {.confirm_time = parts_.config.failover_confirm_time, .startup_grace = parts_.config.startup_grace});
+}
+
+std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {
+    const Config &config = parts_.config;
+    if (!config.backend_discovery.empty() && kind != OperationKind::restart) {
+        return std::string(kManagedByPatroni);
+    }
+    switch (kind) {
+    case OperationKind::failover: return {};
+    case OperationKind::switchover:
+        return config.demote_command.empty() && !config.switchover_via_sql && !force
+                   ? fmt::format("pgbalancer cannot stop the primary: set demote_command or switchover_via_sql{}",
+                                 command_hint("demote", "%a"))
+                   : "";
+    case OperationKind::recovery:
+        return config.recovery_command.empty()
+                   ? fmt::format("recovery_command is not set{}", command_hint("recovery", "recover"))
+                   : "";
+    case OperationKind::restart:
+        return config.restart_command.empty()
+                   ? fmt::format("restart_command is not set{}", command_hint("restart", "restart"))
+                   : "";
+    }
+    return {};
+}
+
+Operations::StartResult ClusterOperations::promote(int node, bool force) {
+    const int primary = shared_.primary_node();
+    if (std::string missing = missing_settings(OperationKind::failover, force); !missing.empty()) {
+        return refuse(std::move(missing));
+    }
+    if (node >= 0) {
+        if (node == primary) {
+            return refuse("the node is already the primary");
+        }
+        const NodeSnapshot wanted = snapshots()[node];
+        const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[node]);
+        const std::string bar =
+            why_not_promotable(facts, {.is_switchover = primary >= 0, .wanted = node, .force = force});
+        if (!bar.empty()) {
+            const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
+            return refuse(fmt::format("the node cannot be promoted: {}{}", bar, cause.empty() ? "" : ": " + cause));
+        }
+    }
+    if (primary < 0) {
+        if (former_primary_ >= 0 && is_taken_out(former_primary_) && !force) {
+            return refuse(
+                "the primary was detached, but may still be running: attach it first, then request the switchover");
+        }
+        return begin(OperationKind::failover, node, former_primary_, {.force = force});
+    }
+    if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
+        return refuse(std::move(missing));
+    }
+    return begin(OperationKind::switchover, node, primary, {.force = force});
+}
+
+Operations::StartResult ClusterOperations::recover(int node, bool force) {
+    const int primary = shared_.primary_node();
+    if (std::string missing = missing_settings(OperationKind::recovery, force); !missing.empty()) {
+        return refuse(std::move(missing));
+    }
+    if (primary < 0 || node == primary) {
+        return refuse(primary < 0 ? "there is no primary to recover from"
+                                  : "cannot recover the node: it is the primary");
+    }
+    NodeObservation seen;
+    const bool in_use = snapshots()[node].status == NodeStatus::up;
+    if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
+        return refuse("the node is in use and is receiving WAL: detach it first, or use --force");
+    }
+    return begin(OperationKind::recovery, node, primary, {.force = true});
+}
+
+Operations::StartResult ClusterOperations::restart(const Restart &asked) {
+    if (std::string missing = missing_settings(OperationKind::restart, asked.force); !missing.empty()) {
+        return refuse(std::move(missing));
+    }
+    int primary = shared_.primary_node();
+    if (primary < 0) {
+        // A lost primary is restarted as the primary, with a hold. So is a first primary that is not agreed yet.
+        const int expected = former_primary_ >= 0 ? former_primary_ : parts_.nodes.nominee();
+        primary = expected >= 0 && !is_taken_out(expected) ? expected : -1;
+    }
+    const auto timeout = asked.timeout > 0s ? asked.timeout : parts_.config.startup_grace;
+    return begin(OperationKind::restart, asked.node, primary,
+                 {.force = asked.force, .restart = {.conditions = asked.conditions, .timeout = timeout}});
+}
+
+Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, int old_primary,
+                                                 const Options &options) {
+    if (stopped_) {
+        return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
+    }
+    if (running()) {
+        return refuse(fmt::format("a {} is in progress", name_of(operation_.kind)));
+    }
+    Operation operation;
+    operation.id = std::max(operation_.id, shared_.last_operation()) + 1;
+    operation.kind = kind;
+    operation.node = node;
+    operation.old_primary = old_primary;
+    operation.started_us = wall_now_us();
+    operation.phase.set("beginning");
+    const Operation before = std::exchange(operation_, operation);
+    began_without_primary_ = shared_.primary_node() < 0;
+    if (watchdog_ != nullptr) {
+        pending_start_ = options;
+        record_ = {
+            .published = operation, .peer = watchdog_->self(), .promised = record_.promised, .asked = options.force};
+    } else if (Status started = start(options); !started) {
+        operation_ = before;
+        return {.code = AnswerCode::unavailable, .message = started.error().message};
+    }
+    shared_.publish_operation(operation_);
+    if (kind == OperationKind::failover) {
+        hold(true);
+    }
+    return {.code = AnswerCode::begun, .id = operation_.id, .message = fmt::format("{} has started", name_of(kind))};
+}
+
+Status ClusterOperations::start(const Options &options) {
+    const Result<pid_t> forked = fork_operation(operation_, options);
+    if (!forked) {
+        return forked.error();
+    }
+    pid_ = *forked;
+    log_at(LogLevel::notice, "{} begins, operation {}, PID {}", name_of(operation_.kind), operation_.id, pid_);
+    return Ok{};
+}
+
+Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, const Options &options) {
+    auto ends = ControlChannel::make_pair();
+    if (!ends) {
+        return ends.error();
+    }
+    ChildSpec spec;
+    spec.role = "operation";
+    spec.watch = parts_.watch;
+    spec.keep.push_back(ends->child_end.get());
+    spec.body = [&] {
+        CommandRunner commands = [socket = command_service_socket()](const CommandSpec &command) {
+            return run_shell_command(command, socket);
+        };
+        return run_locked({.config = parts_.config,
+                           .shared = &shared_,
+                           .control = std::move(ends->child_end),
+                           .operation = operation,
+                           .force = options.force,
+                           .commands = commands,
+                           .system_identifier = parts_.nodes.lineage().system_identifier,
+                           .timeline = parts_.nodes.lineage().timeline,
+                           .restart = options.restart,
+                           .needs_permission = watchdog_ != nullptr,
+                           .resumes = options.resumes});
+    };
+    Result<pid_t> pid = fork_child(parts_.title, spec);
+    if (pid) {
+        link_ = std::make_unique<ChildLink>(parts_.loop, std::move(ends->supervisor_end),
+                                            static_cast<ChildLink::Owner &>(*this));
+    }
+    return pid;
+}
+
+// ---- While an operation runs ----
+
+void ClusterOperations::on_message(ControlMessage message) {
+    const auto report = message.body_as<OperationReportBody>();
+    if (message.type != ControlType::operation_report || !report || report->id != operation_.id ||
+        report->node >= shared_.node_count()) {
+        log_at(LogLevel::error, "the operation's process sent an invalid message, which is ignored");
+        return;
+    }
+    on_report(*report);
+}
+
+void ClusterOperations::on_report(const OperationReportBody &report) {
+    switch (report.step) {
+    case OperationStep::hold: hold(true); [[fallthrough]];
+    case OperationStep::progress:
+        operation_.percent = std::min<uint8_t>(report.percent, 100);
+        if (const std::string_view text = text_of_report(report); !text.empty()) {
+            operation_.phase.set(shortened(text, operation_.phase.kMaxBytes));
+        }
+        shared_.publish_operation(operation_);
+        update_record(report.step == OperationStep::hold);
+        break;
+    case OperationStep::promoting:
+        promotion_ = report.node;
+        check_promotion();
+        break;
+    case OperationStep::promoted:
+        // Do not return a restarted primary to service if an operator has detached it meanwhile.
+        if (report.node >= 0 && !(operation_.kind == OperationKind::restart && is_taken_out(report.node))) {
+            operation_.node = report.node;
+            former_primary_ = report.node;
+            if (watchdog_ != nullptr) {
+                parts_.nodes.nominate(report.node);
+                record_.promised = -1;
+                record_.promoted = true;
+            }
+            // A restarted primary needs no agreement. It must count as up at once: the last health check may have found
+            // it down, which would start a failover as soon as the restart ends.
+            if (watchdog_ == nullptr ||
+                (operation_.kind == OperationKind::restart && report.node == parts_.nodes.agreed_primary())) {
+                parts_.nodes.promote(report.node, operation_.old_primary);
+            }
+        }
+        hold(false);
+        break;
+    case OperationStep::release:
+        record_.promised = -1; // the chosen node is lost, or was the old primary
+        hold(false);
+        break;
+    case OperationStep::succeeded:
+    case OperationStep::failed:
+        // Publish the outcome only when the process has exited, so that a waiting caller can start the next operation.
+        hold(false);
+        outcome_ = report;
+        break;
+    }
+}
+
+void ClusterOperations::apply_hold(bool on) {
+    if (operation_.kind == OperationKind::restart && !restarts_primary()) {
+        if (on) {
+            parts_.nodes.begin_restart(operation_.node); // reads go to other nodes instead of waiting
+        }
+        return;
+    }
+    set_holds(on ? uint64_t{hold_reason(operation_.kind)} : 0);
+    if (!on) {
+        record_hold_time();
+    } else if (held_since_ == 0ns) {
+        held_since_ = monotonic_now();
+    }
+}
+
+// Makes `reasons` the only holds of operations. A new hold begins before an old one ends, so no session slips through.
+void ClusterOperations::set_holds(uint64_t reasons) {
+    for (const bool on : {true, false}) {
+        for (const HoldReason reason : kOperationHolds) {
+            if (((reasons & reason) != 0) == on && ((shared_.hold() & reason) != 0) != on) {
+                shared_.set_hold(reason, on);
+            }
+        }
+    }
+}
+
+void ClusterOperations::record_hold_time() {
+    if (held_since_ > 0ns) {
+        operation_.hold_us = microseconds(monotonic_now() - std::exchange(held_since_, 0ns));
+        shared_.publish_operation(operation_);
+    }
+}
+
+// ---- The end of an operation ----
+
+void ClusterOperations::finish(OperationState state, std::string_view message) {
+    hold(false);
+    record_hold_time(); // with other pgbalancers, the release may not be agreed yet
+    operation_.state = state;
+    operation_.ended_us = wall_now_us();
+    operation_.message.set(shortened(message, operation_.message.kMaxBytes));
+    if (state == OperationState::succeeded) {
+        operation_.percent = 100;
+    }
+    shared_.publish_operation(operation_);
+    if (state == OperationState::succeeded && operation_.kind == OperationKind::recovery) {
+        parts_.nodes.recovered(operation_.node);
+    } else if (operation_.kind == OperationKind::restart) {
+        parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
+    }
+    const int64_t duration_us = operation_.ended_us - operation_.started_us;
+    const char *result = state == OperationState::succeeded ? "succeeded" : "failed";
+    const LogLevel failure_level = stopped_ ? LogLevel::warning : LogLevel::error; // a shutdown cancels operations
+    log_at(state == OperationState::succeeded ? LogLevel::notice : failure_level,
+           "{} {} after {} ms, sessions held for {} ms: {}", name_of(operation_.kind), result, duration_us / 1000,
+           operation_.hold_us / 1000, message);
+    Event event = new_event(event_of(operation_.kind));
+    event.node = operation_.node;
+    event.old_primary = operation_.old_primary;
+    event.epoch = operation_.node < 0 ? 0 : snapshots()[operation_.node].epoch;
+    event.time_us = operation_.ended_us;
+    event.duration_us = duration_us;
+    event.text.set(shortened(fmt::format("{}: {}", result, message), event.text.kMaxBytes));
+    shared_.append_event(event);
+    update_record(true);
+}
+
+bool ClusterOperations::reap(pid_t pid, int wait_status) {
+    if (pid != pid_ || pid == 0) {
+        return false;
+    }
+    const bool abandoned = !link_;
+    if (link_) {
+        link_->drain();
+        link_.reset();
+    }
+    pid_ = 0;
+    if (std::exchange(abandoned_, false)) {
+        outcome_.reset();
+        finish_takeover();
+        return true;
+    }
+    if (const auto outcome = std::exchange(outcome_, std::nullopt)) {
+        finish(outcome->step == OperationStep::succeeded ? OperationState::succeeded : OperationState::failed,
+               text_of_report(*outcome));
+    } else {
+        finish(OperationState::failed,
+               WIFSIGNALED(wait_status)
+                   ? fmt::format("the operation's process was terminated by signal {}", WTERMSIG(wait_status))
+               : abandoned ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
+                           : std::string("the operation's process exited without reporting a result"));
+    }
+    if (operation_.kind == OperationKind::failover && operation_.state == OperationState::failed) {
+        watch_.failed(monotonic_now());
+    }
+    return true;
+}
+
+// ---- With other pgbalancers ----
+//
+// The leader starts the operations, every pgbalancer applies their holds, and
+// an agreed promotion is completed by the current leader.
+
+bool ClusterOperations::decides() const { return watchdog_ == nullptr || watchdog_->leads(); }
+
+// ---- Proposing the operation's state ----
+
+// Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.
+void ClusterOperations::update_record(bool at_once) {
+    const auto now = monotonic_now();
+    if (watchdog_ != nullptr && (at_once || now - record_updated_at_ >= kProgressInterval)) {
+        record_updated_at_ = now;
+        record_.published = operation_;
+    }
+}
+
+void ClusterOperations::hold(bool on) {
+    if (watchdog_ == nullptr) {
+        apply_hold(on);
+        return;
+    }
+    // A hold begins here at once, but ends only after agreement (on_agreed), when all pgbalancers know the primary.
+    if (on) {
+        watchdog_->begin_hold();
+        apply_hold(true);
+    }
+    // Keep the hold while an agreed promotion is unfinished, because there may be two primaries.
+    if (on || record_.promised < 0) {
+        record_.hold = on ? uint64_t{hold_reason(operation_.kind)} : 0;
+    }
+    update_record(true);
+}
+
+// ---- On a follower ----
+
+// A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
+NextCheck ClusterOperations::check_as_follower() {
+    leads_since_ = 0ns;
+    (void)failover_due();
+    return std::nullopt;
+}
+
+void ClusterOperations::take_over(const AgreedOperation &agreed, bool leads) {
+    const bool ours = operation_.id == agreed.published.id && (link_ != nullptr || operation_.ended_us != 0);
+    const OperationTakeover takeover =
+        decide_operation_takeover(agreed, {.leads = leads,
+                                           .self = watchdog_->self(),
+                                           .primary = shared_.primary_node(),
+                                           .has_process = ours && !pending_start_ && !stopped_});
+    const AgreedOperation before = std::exchange(record_, agreed);
+    if (takeover.step == TakeoverStep::keep) {
+        record_.published = operation_;
+    } else {
+        abandon_as_follower();
+    }
+    agreed_promotion_ = agreed.promised;
+    apply_agreed(before);
+    unfinished_ = takeover.step == TakeoverStep::start_again || takeover.step == TakeoverStep::fail;
+    finish_takeover();
+}
+
+void ClusterOperations::finish_takeover() {
+    if (!unfinished_) {
+        return;
+    }
+    const OperationTakeover takeover = decide_operation_takeover(
+        record_, {.leads = true, .self = watchdog_->self(), .primary = shared_.primary_node()});
+    const bool start_again = takeover.step == TakeoverStep::start_again;
+    if (start_again && (pid_ != 0 || stopped_)) {
+        return; // retried when the old operation's process ends; during a shutdown, left to the next leader
+    }
+    unfinished_ = false;
+    operation_ = record_.published;
+    if (!start_again) {
+        finish(OperationState::failed, takeover.why);
+        return;
+    }
+    log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, takeover.why);
+    operation_.old_primary = shared_.primary_node();
+    operation_.percent = 0;
+    operation_.phase.set(shortened(takeover.why, operation_.phase.kMaxBytes));
+    shared_.publish_operation(operation_);
+    record_.published = operation_;
+    record_.peer = watchdog_->self();
+    record_.attempt++;
+    pending_start_ = Options{.force = true};
+}
+
+// Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
+void ClusterOperations::abandon_as_follower() {
+    if (std::exchange(pending_start_, std::nullopt)) {
+        log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
+    }
+    if (link_) {
+        log_at(LogLevel::warning, "the running {} is abandoned: this pgbalancer is no longer the leader",
+               name_of(operation_.kind));
+        abandon();
+    }
+    abandoned_ = pid_ != 0;
+    held_since_ = 0ns;
+    promotion_ = -1;
+    promotion_timer_.disarm();
+}
+
+void ClusterOperations::apply_agreed(const AgreedOperation &before) {
+    const Operation &published = record_.published;
+    Operation known;
+    if (published.id != 0 && (!shared_.read_operation(published.id, known) || !(known == published))) {
+        shared_.publish_operation(published);
+    }
+    const bool same = before.published.id == published.id;
+    if (record_.promoted && !(same && before.promoted) && published.kind == OperationKind::restart && same) {
+        parts_.nodes.promote(published.node, published.old_primary); // the restarted primary accepts connections again
+    }
+    if (is_over(record_, OperationKind::recovery) && same && !is_over(before, OperationKind::recovery) &&
+        published.state == OperationState::succeeded) {
+        parts_.nodes.recovered(published.node);
+    }
+    const bool restarts = is_standby_restart(record_) && record_.hold != 0;
+    if (is_standby_restart(before) && before.hold != 0 && !(same && restarts)) {
+        parts_.nodes.end_restart(before.published.node, same && published.state == OperationState::succeeded);
+    }
+    if (restarts) {
+        parts_.nodes.begin_restart(published.node);
+    }
+    set_holds(restarts ? 0 : record_.hold);
+}
+
+// ---- On the leader ----
+
+void ClusterOperations::on_agreed(const AgreedOperation &agreed) {
+    const bool ours = agreed.peer == watchdog_->self() && agreed.attempt == record_.attempt;
+    if (pending_start_ && agreed.published.id == operation_.id && ours) {
+        const Options options = *std::exchange(pending_start_, std::nullopt);
+        if (Status started = start(options); !started) {
+            finish(OperationState::failed, started.error().message);
+        }
+    }
+    agreed_promotion_ = agreed.promised;
+    check_promotion();
+    if (agreed.hold == 0 && record_.hold == 0) {
+        set_holds(0); // also those that an earlier operation or leader began
+        record_hold_time();
+    }
+}
+
+// Permits the operation's process to promote a node, once all pgbalancers have stopped writing to the old primary and
+// have agreed on that node. Polls until then.
+void ClusterOperations::check_promotion() {
+    if (promotion_ < 0 || !link_) {
+        return;
+    }
+    const bool may_begin = shared_.peers_comply();
+    if (may_begin) {
+        record_.promised = promotion_;
+    }
+    if (may_begin && agreed_promotion_ == promotion_ && watchdog_->leads()) {
+        if (!link_->send(ControlType::proceed)) {
+            log_at(LogLevel::error, "could not send a message to the operation's process");
+        }
+        promotion_ = -1;
+        return;
+    }
+    promotion_timer_.arm<&ClusterOperations::check_promotion>(parts_.loop, kPromotionWait, this);
+}
+
+// Resumes an agreed promotion that is unfinished. Returns true while that keeps other operations from starting.
+bool ClusterOperations::resume_promotion() {
+    const int node = record_.promised;
+    if (watchdog_ == nullptr || node < 0 || running()) {
+        return false;
+    }
+    if (shared_.primary_node() == node) {
+        record_.promised = -1;
+        hold(false);
+        return false;
+    }
+    if (snapshots()[node].status == NodeStatus::down && watchdog_->majority_finds_lost(node)) {
+        log_at(LogLevel::warning,
+               "the node chosen for promotion is also lost; another standby may be promoted instead");
+        record_.promised = -1;
+        hold(false);
+        return false;
+    }
+    if (monotonic_now() >= promotion_retry_at_) {
+        promotion_retry_at_ = monotonic_now() + kPromotionRetry;
+        const int old_primary = node == former_primary_ ? -1 : former_primary_;
+        const StartResult begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
+        log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: {}", begun.message);
+    }
+    return true;
+}
+
+} // namespace pgbalancer

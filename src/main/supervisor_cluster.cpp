@@ -1,0 +1,133 @@
+// supervisor_cluster.cpp: the supervisor's work for the cluster: it runs the decisions about nodes and operations,
+// saves their results, and exchanges messages with the watchdog process.
+#include "common/clock.h"
+#include "common/log.h"
+#include "main/supervisor.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr auto kSaveDelay = 200ms;
+
+} // namespace
+
+// ---- Nodes ----
+
+void Supervisor::on_nodes_changed() {
+    update_status();
+    check_nodes();
+    save_state();
+}
+
+// Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
+void Supervisor::save_soon() {
+    const bool changed = shared_.last_event() != saved_event_ || nodes_.epoch() != saved_epoch_ || new_standbys_;
+    if (changed && !save_timer_.pending()) {
+        save_timer_.arm<&Supervisor::save_state>(loop_, kSaveDelay, this);
+    }
+}
+
+void Supervisor::save_state() {
+    saved_event_ = shared_.last_event();
+    saved_epoch_ = nodes_.epoch();
+    new_standbys_ = false;
+    state_.save(nodes_, shared_);
+}
+
+// Retries the writes to work_dir that have failed.
+void Supervisor::check_storage() {
+    state_.check(nodes_, shared_);
+    if (status_outdated_) {
+        update_status();
+    }
+    const bool fails = !shared_.storage_error().empty();
+    if (!std::exchange(storage_failed_, fails) || fails) {
+        return;
+    }
+    if (!config_.members.empty()) {
+        store_members(config_);
+    }
+    if (watchdog_) {
+        watchdog_->on_configured(); // agreed parameters that were refused here are tried again
+    }
+}
+
+// Runs the decisions about nodes, operations and schedules, and arms a timer for the next one that depends on time.
+void Supervisor::check_nodes() {
+    if (nodes_.check()) {
+        update_status();
+    }
+    const NextCheck operation = operations_.check();
+    const NextCheck schedule = scheduler_.check();
+    node_timer_.disarm();
+    if (const NextCheck next = earliest(nodes_.next_check(), earliest(operation, schedule))) {
+        const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
+        node_timer_.arm<&Supervisor::check_nodes>(loop_, std::max<std::chrono::microseconds>(wait, 1ms), this);
+    }
+}
+
+bool Supervisor::forward_node_suspect(const ControlMessage &message) {
+    const auto body = message.body_as<NodeBody>();
+    if (!body || body->node < 0 || body->node >= nodes_.size()) {
+        return false;
+    }
+    suspect(body->node);
+    return true;
+}
+
+// Asks the health process to check the node at once.
+void Supervisor::suspect(int node) {
+    // If health is not running, skip the request: health checks every node when it restarts.
+    ChildRecord &health = children_.health();
+    if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
+        log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
+                                  "reading its control channel");
+    }
+}
+
+// ---- The other pgbalancers ----
+
+// Handles a message that concerns the other pgbalancers. Returns false if it is invalid, or this child may not send it.
+bool Supervisor::handle_peer_message(const ChildRecord &child, ControlMessage &message) {
+    if (message.type == ControlType::remote_cancel) {
+        const auto body = message.body_as<RemoteCancelBody>();
+        if (!body || (child.kind != ChildKind::worker && child.kind != ChildKind::watchdog)) {
+            return false;
+        }
+        if (child.kind == ChildKind::watchdog) {
+            cancel_for_peer(*body);
+        } else {
+            (void)send_to_watchdog(ControlType::remote_cancel, message.body,
+                                   -1); // no watchdog: the request is dropped
+        }
+        return true;
+    }
+    return child.kind == ChildKind::watchdog && watchdog_ && watchdog_->handle(message);
+}
+
+void Supervisor::cancel_for_peer(const RemoteCancelBody &request) {
+    const auto owner = shared_.find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
+    ChildRecord *worker = owner ? &children_.worker(owner->worker) : nullptr;
+    if (worker != nullptr && worker->running() &&
+        !worker->link()->send_body(ControlType::cancel, CancelBody{.worker = static_cast<uint32_t>(owner->worker),
+                                                                   .worker_generation = owner->worker_generation,
+                                                                   .session = owner->session,
+                                                                   .key_pid = request.key_pid,
+                                                                   .key_secret = request.key_secret})) {
+        log_at(LogLevel::warning,
+               "a cancel request from another pgbalancer was dropped: {} is not reading its control channel",
+               worker->name());
+    }
+}
+
+bool Supervisor::send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) {
+    ChildRecord *watchdog = children_.watchdog();
+    return watchdog != nullptr && watchdog->running() && watchdog->link()->send(type, body, text);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,748 @@
+#include "main/watchdog_client.h"
+
+#include "common/clock.h"
+#include "common/files.h"
+#include "common/log.h"
+#include "common/text.h"
+#include "config/config_loader.h"
+#include "failover/failover_policy.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+#include <limits>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr auto kLeaderPollInterval = 100ms;
+constexpr auto kLeaderChangeInterval = 200ms;
+// Polling for compliance starts fast, because all pgbalancers wait for it, and slows down if it takes long.
+constexpr std::chrono::microseconds kFirstPollDelay = 1ms;
+constexpr std::chrono::microseconds kMaxPollDelay = 50ms;
+// A worker may still start a read on a standby that was just taken out of use, until the turn of its event loop ends.
+constexpr auto kWorkerTurnTime = 25ms;
+constexpr auto kProposalRetry = 50ms;
+// After this time a reload counts as applied, so that one slow process cannot keep this instance from following.
+constexpr int64_t kReloadTimeoutUs = 1'000'000;
+constexpr uint64_t kNotAgreedYet = std::numeric_limits<uint64_t>::max();
+constexpr auto kEarlyPollInterval = 10ms;
+constexpr auto kEarlyTimeout = 2s;
+
+template <class Body> std::span<const std::byte> bytes_of(const Body &body) {
+    return std::as_bytes(std::span(&body, 1));
+}
+
+bool concerns_all(const Event &event) {
+    switch (event.type) {
+    case EventType::node_weight:
+    case EventType::failover:
+    case EventType::switchover:
+    case EventType::recovery:
+    case EventType::restart:
+    case EventType::paused:
+    case EventType::resumed:
+    case EventType::maintenance_began:
+    case EventType::maintenance_ended:
+    case EventType::schedule: return event.peer < 0;
+    default: return false; // other events are local, or each pgbalancer records them itself
+    }
+}
+
+AnswerBody refusal(uint64_t tag, std::string_view why) {
+    AnswerBody answer{};
+    answer.tag = tag;
+    answer.code = AnswerCode::unavailable;
+    shortened(why, sizeof answer.message - 1).copy(answer.message, sizeof answer.message - 1);
+    return answer;
+}
+
+} // namespace
+
+WatchdogClient::WatchdogClient(Parts parts)
+    : parts_(parts), shared_(parts.shared),
+      leader_requests_(parts.loop, parts.nodes, parts.requests, std::bind_front(&WatchdogClient::leads, this),
+                       std::bind_front(&Host::send_to_watchdog, &parts.host)),
+      parameters_(std::bind_front(&Host::reload, &parts.host)) {
+    read_parameters();
+    parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
+    parts_.operations.join(*this);
+    parts_.requests.join(*this);
+    parts_.scheduler.join(*this);
+    leader_change_timer_.arm<&WatchdogClient::record_leader_change>(parts_.loop, kLeaderChangeInterval, this, true);
+}
+
+// ---- For the supervisor ----
+
+bool WatchdogClient::handle(ControlMessage &message) {
+    switch (message.type) {
+    case ControlType::agreed: {
+        const auto text = read_sealed_text(message.fd);
+        return text && message.with_body<AgreedBody>([&](const AgreedBody &body) { on_agreed(body, *text); });
+    }
+    case ControlType::proposed:
+        return message.with_body<ProposedBody>([this](const ProposedBody &body) { on_proposed(body); });
+    case ControlType::leader_request: return leader_requests_.take_request(std::move(message));
+    case ControlType::leader_answer: return leader_requests_.take_answer(message);
+    default: return false;
+    }
+}
+
+void WatchdogClient::on_watchdog_gone() {
+    stop_leading();
+    reported_ = {}; // the next watchdog process must be sent the progress again
+    adopt_all(false);
+    leader_requests_.on_watchdog_gone();
+}
+
+void WatchdogClient::after_turn() {
+    parameters_.check();
+    publish_gap();
+    synchronize();
+    leader_requests_.free_answered();
+    if (leads_ && !leader_timer_.pending()) {
+        leader_timer_.arm<&WatchdogClient::poll_as_leader>(parts_.loop, kLeaderPollInterval, this);
+    }
+}
+
+void WatchdogClient::on_configured() {
+    read_parameters();
+    if (!leads_ && agreed_.has("nodes")) {
+        adopt_nodes(agreed_.state.nodes); // a weight in the file applies only once the leader has it too
+    }
+}
+
+void WatchdogClient::read_parameters() {
+    const auto text = read_file_text(overrides_path(parts_.config.work_dir));
+    parameters_.note(text && *text ? **text : std::string());
+}
+
+// ---- For requests and operations ----
+
+bool WatchdogClient::leads() const {
+    return leads_ && monotonic_now_us() < shared_.watchdog().leads_until_us.load(std::memory_order_acquire);
+}
+
+bool WatchdogClient::majority_finds_lost(int node) const {
+    WatchdogView view;
+    if (!shared_.watchdog().view.read(view)) {
+        return false; // the watchdog is writing the view right now
+    }
+    const int number = parts_.nodes.id(node);
+    const auto has = [number](const std::array<std::atomic<uint64_t>, 2> &set) {
+        const auto bits = set[static_cast<size_t>(number) / 64].load(std::memory_order_relaxed);
+        return (bits >> (number % 64) & 1) != 0;
+    };
+    std::vector<PeerVote> votes;
+    for (size_t peer = 0; peer < kPeerSlots; peer++) {
+        if (view.peers[peer].voter && static_cast<int>(peer) != self()) {
+            const PeerVotesShm &vote = shared_.watchdog().votes[peer];
+            votes.push_back({.voted = vote.heard_us.load(std::memory_order_relaxed) != 0 && has(vote.known),
+                             .lost = has(vote.lost)});
+        }
+    }
+    return is_lost_by_majority(votes, parts_.config.failover_require_consensus);
+}
+
+std::string WatchdogClient::gaps() const {
+    std::string text;
+    for (const PeerReport &peer : read_watchdog(shared_, true).peers) {
+        if (peer.alive() && peer.number != self() && !peer.view.gap.view().empty()) {
+            text += fmt::format("{}pgbalancer {} ({}) has not applied the change: {}", text.empty() ? "" : "; ",
+                                peer.number, peer.view.hostname.view(), peer.view.gap.view());
+        }
+    }
+    return text;
+}
+
+void WatchdogClient::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }
+
+WatchdogClient::ChangeStatus WatchdogClient::status_of(uint64_t change) const {
+    using enum ChangeStatus;
+    return change <= last_in_force_ ? in_force : change <= last_lost_ ? lost : pending;
+}
+
+// ---- Adopting the agreed state ----
+
+void WatchdogClient::on_agreed(const AgreedBody &body, std::string_view text) {
+    auto read = read_agreed(text);
+    if (!read) {
+        log_at(LogLevel::error, "could not read the state that the pgbalancers agreed on: {}", read.error().message);
+        return;
+    }
+    const uint64_t before = agreed_.revision;
+    agreed_ = std::move(*read);
+    poll_delay_ = kFirstPollDelay;
+    if (agreed_.revision > before) {
+        retry_timer_.disarm();
+        uncommitted_.reset(); // committed, or another leader's revision came first: either way, stop waiting
+    }
+    if (!body.leads) {
+        stop_leading();
+        adopt_all(false);
+    } else if (!leads_ || term_ != body.term) {
+        stop_leading();
+        adopt_all(true);
+        leads_ = true;
+        term_ = body.term;
+        first_revision_ = agreed_.revision + 1;
+        agreed_event_ = shared_.last_event();
+    } else {
+        for (const AgreedEvent &event : agreed_.events) {
+            if (event.revision >= first_revision_ && event.event.peer == self()) {
+                agreed_event_ = std::max(agreed_event_, event.event.number);
+            }
+        }
+        adopt_decisions();
+    }
+    adopted_at_ = monotonic_now();
+    synchronize();
+}
+
+void WatchdogClient::stop_leading() {
+    uncommitted_.reset();
+    proposals_.clear();
+    if (std::exchange(leads_, false) && last_change_ > last_in_force_) {
+        last_lost_ = last_change_;
+        parts_.requests.on_settled();
+    }
+}
+
+// Adopts the whole agreed state. This instance follows, or has just become the leader.
+void WatchdogClient::adopt_all(bool leads) {
+    const ClusterState &state = agreed_.state;
+    parts_.nodes.set_peer_role(NodeTable::PeerRole::follows);
+    if (agreed_.has("nodes") && agreed_.has("cluster")) {
+        adopt_nodes(state.nodes);
+        parts_.requests.adopt(state.paused_since_us, state.maintenance_since_us);
+        adopt_schedules(state);
+        parameters_.adopt(state.parameters);
+        adopt_events(agreed_.events);
+        adopted_ = true;
+    }
+    parts_.operations.take_over(agreed_operation(), leads);
+    if (leads) {
+        parts_.nodes.set_peer_role(NodeTable::PeerRole::leads);
+    }
+    finish_adoption(leads);
+}
+
+// An established leader adopts only the decisions that must be agreed before they take effect.
+void WatchdogClient::adopt_decisions() {
+    const SavedNodes &cluster = agreed_.state.nodes;
+    const auto primary = std::ranges::find(cluster.nodes, cluster.primary, &SavedNode::id);
+    parts_.nodes.agree(primary == cluster.nodes.end() ? -1 : parts_.nodes.find(*primary));
+    parts_.operations.on_agreed(agreed_operation());
+    finish_adoption(true);
+}
+
+void WatchdogClient::finish_adoption(bool leads) {
+    if (leads) {
+        publish_hold();
+    } else {
+        shared_.watchdog().hold_revision.store(0, std::memory_order_release);
+        shared_.watchdog().hold_is_final.store(false, std::memory_order_release);
+    }
+    publish_gap();
+    parts_.host.on_nodes_changed();
+}
+
+void WatchdogClient::adopt_nodes(const SavedNodes &agreed) {
+    NodeTable::Adoption adoption = parts_.nodes.adopt(agreed);
+    if (!adoption.misnumbered.empty() && adoption.misnumbered != misnumbered_) {
+        log_at(LogLevel::error,
+               "{}: requests that name a node are not forwarded to the leader; use the same node numbers everywhere",
+               adoption.misnumbered);
+    }
+    misnumbered_ = std::move(adoption.misnumbered);
+    leader_requests_.note_misnumbered(misnumbered_);
+    if (!adopted_) {
+        for (const std::string &change : adoption.changes) {
+            log_at(LogLevel::notice, "applying the state that the other pgbalancers agreed on: {}", change);
+        }
+    }
+    for (const std::string &node : adoption.unknown_nodes) {
+        if (unknown_nodes_.insert(node).second) {
+            log_at(LogLevel::warning, "the other pgbalancers use {}, which is missing from this configuration", node);
+        }
+    }
+}
+
+void WatchdogClient::adopt_schedules(const ClusterState &agreed) {
+    parts_.scheduler.note_last(agreed.last_schedule);
+    std::vector<Schedule> wanted = agreed.schedules;
+    std::erase_if(wanted, [this](Schedule &schedule) {
+        const bool any = schedule.candidate < 0;
+        schedule.node = parts_.nodes.find_id(schedule.node);
+        schedule.candidate = any ? -1 : parts_.nodes.find_id(schedule.candidate);
+        return schedule.id == 0 || schedule.node < 0 || (!any && schedule.candidate < 0);
+    });
+    for (const Schedule &present : shared_.schedules()) {
+        if (std::ranges::find(wanted, present.id, &Schedule::id) == wanted.end()) {
+            shared_.withdraw_schedule(present);
+        }
+    }
+    for (const Schedule &schedule : wanted) {
+        shared_.publish_schedule(schedule);
+    }
+}
+
+// Adds the agreed events that the history lacks, except those so old that a full history has already dropped them.
+void WatchdogClient::adopt_events(const std::vector<AgreedEvent> &events) {
+    std::vector<Event> present;
+    if (std::ranges::any_of(events, [this](const AgreedEvent &event) { return event.revision > seen_events_; })) {
+        shared_.for_each_event([&present](const Event &event) { present.push_back(event); });
+    }
+    const int64_t oldest_us = present.size() < kEventEntries ? 0 : present.front().time_us;
+    for (const AgreedEvent &agreed : events) {
+        if (agreed.revision <= seen_events_) {
+            continue;
+        }
+        Event event = agreed.event;
+        event.peer = event.peer == self() ? -1 : event.peer;
+        event.node = parts_.nodes.find_id(event.node);
+        event.old_primary = parts_.nodes.find_id(event.old_primary);
+        const bool known = std::ranges::any_of(present, [&event](const Event &other) {
+            return other.peer == event.peer && other.time_us == event.time_us && other.type == event.type;
+        });
+        if (!known && event.time_us >= oldest_us) {
+            shared_.append_event(event);
+        }
+    }
+    seen_events_ = events.empty() ? seen_events_ : std::max(seen_events_, events.back().revision);
+}
+
+// Returns the agreed operation, with indexes in the node table instead of node numbers. A node that this
+// configuration lacks becomes -1.
+AgreedOperation WatchdogClient::agreed_operation() const {
+    AgreedOperation operation = agreed_.state.operation;
+    for (int *node : {&operation.published.node, &operation.published.old_primary, &operation.promised}) {
+        *node = parts_.nodes.find_id(*node);
+    }
+    return operation;
+}
+
+// ---- Proposing changes ----
+
+void WatchdogClient::synchronize() {
+    if (leads_) {
+        propose();
+    }
+    report_progress();
+}
+
+void WatchdogClient::propose() {
+    if (uncommitted_) {
+        return;
+    }
+    const StateParts parts = differences(local_state(), agreed_);
+    const std::vector<Event> events = unproposed_events();
+    if (events.empty()) {
+        agreed_event_ = shared_.last_event();
+    }
+    if (parts.empty() && events.empty()) {
+        on_all_agreed();
+        return;
+    }
+    // Expect only the revisions of the changed parts. A decision may rest on others, but only the leader changes those.
+    Revisions expected;
+    for (const auto &[name, text] : parts) {
+        expected[name] = agreed_.has(name) ? agreed_.revisions.at(name) : 0;
+    }
+    const Proposal proposal{.tag = ++last_tag_, .covers = last_change_};
+    const auto command = seal_text(write_command(parts, expected, events, self()));
+    if (command &&
+        parts_.host.send_to_watchdog(ControlType::propose, bytes_of(TagBody{proposal.tag}), command->get())) {
+        uncommitted_ = proposal;
+        proposals_.push_back(proposal);
+    }
+}
+
+// Called whenever the whole local state is agreed, so the agreed revision includes any hold that has begun here. The
+// local changes count as in force once the last proposal is in effect everywhere.
+void WatchdogClient::on_all_agreed() {
+    if (shared_.watchdog().hold_revision.load(std::memory_order_relaxed) == kNotAgreedYet) {
+        shared_.watchdog().hold_revision.store(agreed_.revision, std::memory_order_release);
+    }
+    if (!proposals_.empty()) {
+        proposals_.back().covers = last_change_;
+    } else if (last_in_force_ < last_change_) {
+        last_in_force_ = last_change_;
+        parts_.requests.on_settled();
+    }
+}
+
+void WatchdogClient::on_proposed(const ProposedBody &body) {
+    const auto found = std::ranges::find(proposals_, body.tag, &Proposal::tag);
+    if (found == proposals_.end()) {
+        return; // the proposal is from an earlier term of this instance
+    }
+    const Proposal proposal = *found;
+    proposals_.erase(found);
+    if (body.outcome == ProposalOutcome::in_force) {
+        last_in_force_ = std::max(last_in_force_, proposal.covers);
+        parts_.requests.on_settled();
+    } else if (uncommitted_ && uncommitted_->tag == proposal.tag) {
+        // The proposal failed. A new agreed state normally follows and shows why; if none comes, propose again.
+        retry_timer_.arm<&WatchdogClient::propose_again>(parts_.loop, kProposalRetry, this);
+    }
+}
+
+void WatchdogClient::propose_again() {
+    uncommitted_.reset();
+    synchronize();
+}
+
+// Returns the state that this instance proposes while it is the leader.
+ClusterState WatchdogClient::local_state() const {
+    const ClusterState &agreed = agreed_.state;
+    const NodeTable &nodes = parts_.nodes;
+    ClusterState state{.nodes = nodes.saved_nodes(),
+                       .operation = parts_.operations.record(),
+                       .schedules = shared_.schedules(),
+                       .last_schedule = agreed.last_schedule,
+                       .maintenance_since_us = shared_.maintenance_since_us(),
+                       .paused_since_us = parts_.requests.paused_since_us(),
+                       .parameters = parameters_.agreed()};
+    state.nodes.primary = nodes.id(primary_to_agree());
+    for (int *node :
+         {&state.operation.published.node, &state.operation.published.old_primary, &state.operation.promised}) {
+        *node = nodes.id(*node);
+    }
+    for (Schedule &schedule : state.schedules) {
+        state.last_schedule = std::max(state.last_schedule, schedule.id);
+        schedule.node = nodes.id(schedule.node);
+        schedule.candidate = nodes.id(schedule.candidate);
+    }
+    return state;
+}
+
+// Returns the primary to propose. Keeps the agreed primary if it may be lost to this instance alone.
+int WatchdogClient::primary_to_agree() const {
+    const int nominee = parts_.nodes.nominee();
+    const int agreed = parts_.nodes.agreed_primary();
+    NodeSnapshot now;
+    const AgreedOperation &operation = parts_.operations.record();
+    const bool promoted = operation.promoted && operation.published.node == nominee;
+    const bool answers = agreed >= 0 && shared_.read_node(agreed, now) &&
+                         (now.status == NodeStatus::up || now.status == NodeStatus::quarantined);
+    return agreed < 0 || promoted || answers || majority_finds_lost(agreed) ? nominee : agreed;
+}
+
+// Returns the local events that concern the peers and are not agreed yet.
+std::vector<Event> WatchdogClient::unproposed_events() const {
+    std::vector<Event> events;
+    const uint64_t last = shared_.last_event();
+    for (uint64_t number = std::max(agreed_event_, last - std::min(last, kEventEntries)) + 1; number <= last;
+         number++) {
+        Event event;
+        if (shared_.read_event(number, event) && concerns_all(event)) {
+            event.node = parts_.nodes.id(event.node);
+            event.old_primary = parts_.nodes.id(event.old_primary);
+            events.push_back(event);
+        }
+    }
+    return events;
+}
+
+void WatchdogClient::poll_as_leader() {
+    if (leads_) {
+        publish_hold();
+        parts_.host.check_nodes();
+    }
+}
+
+// Tells the watchdog whether the hold is for a failover. If nothing is held, clears the revision that the peers must
+// comply with; on_all_agreed() sets it once a hold is agreed.
+void WatchdogClient::publish_hold() {
+    WatchdogShm &watchdog = shared_.watchdog();
+    const uint64_t held = parts_.operations.record().hold;
+    watchdog.hold_is_final.store((held & kHoldFailover) != 0, std::memory_order_release);
+    if (held == 0 && !parts_.requests.awaits_others()) {
+        watchdog.hold_revision.store(0, std::memory_order_release);
+    }
+}
+
+// ---- Reporting ----
+
+// Tells the watchdog which revision this instance has applied, and which revision's hold it complies with.
+void WatchdogClient::report_progress() {
+    AppliedRevisionBody now = reported_;
+    if (is_in_force()) {
+        now.revision = agreed_.revision;
+        now.complied = complies() ? agreed_.revision : now.complied;
+    }
+    if ((now.revision != reported_.revision || now.complied != reported_.complied) &&
+        parts_.host.send_to_watchdog(ControlType::in_force, bytes_of(now), -1)) {
+        reported_ = now;
+    }
+    if (now.complied < agreed_.revision && !poll_timer_.pending()) {
+        poll_timer_.arm<&WatchdogClient::synchronize>(parts_.loop, poll_delay_, this);
+        poll_delay_ = std::min(2 * poll_delay_, kMaxPollDelay);
+    }
+}
+
+// Returns true if every local process has applied the adopted state.
+bool WatchdogClient::is_in_force() {
+    if (!parts_.host.is_reloading()) {
+        reloading_since_us_ = 0;
+        return true;
+    }
+    const int64_t now_us = monotonic_now_us();
+    reloading_since_us_ = reloading_since_us_ == 0 ? now_us : reloading_since_us_;
+    return now_us - reloading_since_us_ >= kReloadTimeoutUs;
+}
+
+// Returns true if no local work that the adopted state holds back is still running.
+bool WatchdogClient::complies() const {
+    const AgreedOperation &operation = parts_.operations.record();
+    const bool restarts = operation.published.kind == OperationKind::restart && operation.hold != 0 &&
+                          operation.published.node >= 0 && operation.published.node != operation.published.old_primary;
+    if (operation.hold == 0 && parts_.nodes.is_draining()) {
+        return false; // an unfinished drain delays compliance, but never an operation's hold
+    }
+    if (restarts &&
+        (monotonic_now() - adopted_at_ < kWorkerTurnTime || shared_.leases(operation.published.node).active != 0)) {
+        return false;
+    }
+    return (shared_.hold() & kHoldReasons) == 0 || shared_.workers_held();
+}
+
+// Publishes what this instance could not apply. This must precede the report of the applied revision, so that the peers
+// never see the revision without the gap.
+void WatchdogClient::publish_gap() {
+    std::string gap = parameters_.refusal();
+    if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
+        gap += fmt::format("{}the previous configuration is still in use in {}", gap.empty() ? "" : "; ", outdated);
+    }
+    if (!misnumbered_.empty()) {
+        gap += (gap.empty() ? "" : "; ") + misnumbered_;
+    }
+    if (gap != published_gap_) {
+        FixedText<200> text;
+        text.set(shortened(gap, text.kMaxBytes));
+        shared_.watchdog().gap.write(text);
+        published_gap_ = std::move(gap);
+    }
+}
+
+// Adds an event to the history when the leader of the pgbalancers changes.
+void WatchdogClient::record_leader_change() {
+    if (const auto text = leader_change_.next(read_watchdog(shared_, true), monotonic_now_us())) {
+        shared_.append_event(new_event(EventType::leader_changed, *text));
+    }
+}
+
+std::optional<std::string> LeadershipChange::next(const WatchdogReport &report, int64_t now_us) {
+    const PeerReport *leader = report.leader();
+    if (leader != nullptr) {
+        vacant_since_us_.reset();
+        if (leader->number == reported_) {
+            return std::nullopt;
+        }
+        reported_ = leader->number;
+        const char *subject = leader->number == report.self ? "this pgbalancer" : "pgbalancer";
+        return fmt::format("{} {} ({}) is the leader, term {}", subject, leader->number, leader->view.hostname.view(),
+                           report.term);
+    }
+    vacant_since_us_ = vacant_since_us_.value_or(now_us);
+    if (reported_ < 0 || now_us - *vacant_since_us_ < kDelay.count()) {
+        return std::nullopt;
+    }
+    reported_ = -1;
+    return fmt::format("the watchdog has no leader: {}", report.reason);
+}
+
+// ---- Parameters ----
+
+void AgreedParameters::note(std::string_view text) {
+    present_ = merge_overrides({}, text);
+    again_ = !refused_.empty();
+}
+
+void AgreedParameters::adopt(const std::string &agreed) {
+    const std::string changes = changes_between(present_, agreed);
+    if (changes == refused_) {
+        return;
+    }
+    if (!changes.empty()) {
+        log_at(LogLevel::notice, "applying parameter changes that were requested at another pgbalancer");
+    }
+    take(changes);
+}
+
+// Tries all changes together, since one may need another. If that fails, tries each alone, and then the rest together.
+void AgreedParameters::take(const std::string &changes) {
+    refused_.clear();
+    again_ = false;
+    Status done = changes.empty() ? Status(Ok{}) : change_(changes);
+    if (done) {
+        return;
+    }
+    std::string left;
+    for (std::string_view rest = changes; !rest.empty();) {
+        const std::string line = std::string(take_until(rest, '\n')) + "\n";
+        left += line != changes && change_(line) ? "" : line;
+    }
+    if (left != changes && !left.empty()) {
+        done = change_(left);
+    }
+    again_ = false;
+    if (done || left.empty()) {
+        return;
+    }
+    refused_ = left;
+    why_ = done.error().message;
+    log_at(LogLevel::error, "could not apply the parameter changes that the pgbalancers agreed on: {}", why_);
+}
+
+void AgreedParameters::forget_refused(const std::string &changes) {
+    std::string left;
+    for (std::string_view rest = refused_; !rest.empty();) {
+        const std::string line = std::string(take_until(rest, '\n')) + "\n";
+        left += is_changed(changes, line.substr(0, line.find_first_of(" \t='\n"))) ? "" : line;
+    }
+    refused_ = left;
+}
+
+void AgreedParameters::check() {
+    if (again_) {
+        take(std::string(refused_));
+    }
+}
+
+std::string AgreedParameters::agreed() const {
+    return refused_.empty() ? present_ : merge_overrides(present_, refused_);
+}
+
+// ---- Requests for the leader ----
+
+// The Requester for one request that another pgbalancer has forwarded. Sends the answer back through the watchdog.
+class LeaderRequests::Peer final : public Requester {
+  public:
+    Peer(const Send &send, uint64_t ticket, int peer) : send_(send), ticket_(ticket), peer_(peer) {}
+
+    bool take_answer(const AnswerBody &answer, int text) override {
+        answered_ = true;
+        const PeerAnswerBody body{.ticket = ticket_, .peer = peer_, .answer = answer};
+        return send_(ControlType::leader_answer, bytes_of(body), text);
+    }
+    bool answered() const { return answered_; }
+
+  private:
+    const Send &send_;
+    uint64_t ticket_;
+    int peer_;
+    bool answered_ = false;
+};
+
+LeaderRequests::LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestHandler &requests,
+                               std::function<bool()> leads, Send send)
+    : loop_(loop), nodes_(nodes), requests_(requests), leads_(std::move(leads)), send_(std::move(send)) {}
+LeaderRequests::~LeaderRequests() = default;
+
+void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Requester &from) {
+    PeerRequestBody body{.ticket = ++last_ticket_, .peer = -1, .request = request};
+    if (!is_about_peers(request.kind)) {
+        for (int32_t *node : {&body.request.node, &body.request.leader}) {
+            if (*node < -1 || *node >= nodes_.size()) {
+                AnswerBody answer = refusal(request.tag, "no such node");
+                answer.code = AnswerCode::invalid;
+                (void)from.take_answer(answer, -1);
+                return;
+            }
+            if (*node != -1 && !misnumbered_.empty()) {
+                (void)from.take_answer(
+                    refusal(request.tag, fmt::format("the node number is ambiguous: {}", misnumbered_)), -1);
+                return;
+            }
+            *node = *node == -1 ? -1 : nodes_.id(*node);
+        }
+    }
+    if (!send_(ControlType::leader_request, bytes_of(body), text.get())) {
+        (void)from.take_answer(refusal(request.tag, "the watchdog process is restarting; try again"), -1);
+        return;
+    }
+    forwarded_.push_back({.ticket = body.ticket, .requester = &from, .tag = request.tag});
+}
+
+bool LeaderRequests::take_answer(const ControlMessage &message) {
+    const auto body = message.body_as<PeerAnswerBody>();
+    if (!body) {
+        return false;
+    }
+    const auto found = std::ranges::find(forwarded_, body->ticket, &Forwarded::ticket);
+    if (found != forwarded_.end()) {
+        const Forwarded question = *found;
+        forwarded_.erase(found);
+        AnswerBody answer = body->answer;
+        answer.tag = question.tag;
+        answer.message[sizeof answer.message - 1] = '\0';
+        (void)question.requester->take_answer(answer, message.fd.get());
+    }
+    return true;
+}
+
+void LeaderRequests::forget(const Requester &gone) {
+    std::erase_if(forwarded_, [&gone](const Forwarded &question) { return question.requester == &gone; });
+}
+
+void LeaderRequests::on_watchdog_gone() {
+    for (const Forwarded &question : std::exchange(forwarded_, {})) {
+        (void)question.requester->take_answer(
+            refusal(question.tag,
+                    "the watchdog process exited before the answer arrived; check whether the request took effect"),
+            -1);
+    }
+}
+
+// ---- Requests forwarded to this instance ----
+
+bool LeaderRequests::take_request(ControlMessage message) {
+    const auto question = RequestHandler::read_forwarded(message);
+    if (!question) {
+        return false;
+    }
+    if (leads_()) {
+        execute(*question, message.fd);
+    } else {
+        early_.push_back(
+            {.question = *question, .text = std::move(message.fd), .deadline = monotonic_now() + kEarlyTimeout});
+        poll_early();
+    }
+    return true;
+}
+
+void LeaderRequests::poll_early() {
+    const bool leads = leads_();
+    for (Early &early : std::exchange(early_, {})) {
+        if (leads) {
+            execute(early.question, early.text);
+        } else if (monotonic_now() < early.deadline) {
+            early_.push_back(std::move(early));
+        } else {
+            Peer refused(send_, early.question.ticket, early.question.peer);
+            (void)refused.take_answer(
+                refusal(early.question.request.tag, "the watchdog has no leader at the moment; try again"), -1);
+        }
+    }
+    if (!early_.empty()) {
+        early_timer_.arm<&LeaderRequests::poll_early>(loop_, kEarlyPollInterval, this);
+    }
+}
+
+void LeaderRequests::execute(const PeerRequestBody &question, const UniqueFd &text) {
+    Peer &peer = *peers_.emplace_back(std::make_unique<Peer>(send_, question.ticket, question.peer));
+    RequestBody request = question.request;
+    RequestHandler::find_nodes(request, nodes_);
+    requests_.handle(request, text, peer);
+}
+
+void LeaderRequests::free_answered() {
+    std::erase_if(peers_, [](const auto &peer) { return peer->answered(); });
+}
+
+} // namespace pgbalancer

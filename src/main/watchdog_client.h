@@ -1,0 +1,282 @@
+// watchdog_client.h: the supervisor's side of a cluster of pgbalancers. WatchdogClient keeps the supervisor's state in
+// step with the state that the pgbalancers agree on, by exchanging messages with the watchdog process. Exists only with
+// use_watchdog; otherwise this instance decides everything itself. Supervisor only.
+//
+// The watchdog always sends the whole agreed state, so a missed change does no harm. A follower adopts that state. The
+// leader proposes its local differences, one proposal at a time, each on the condition that the same parts have not
+// changed meanwhile. A new leader first adopts the agreed state.
+#pragma once
+
+#include "common/event_loop.h"
+#include "common/result.h"
+#include "common/unique_fd.h"
+#include "config/config.h"
+#include "ipc/control_channel.h"
+#include "main/cluster_operations.h"
+#include "main/nodes/node_table.h"
+#include "main/nodes/stored_state.h"
+#include "main/request_handler.h"
+#include "main/scheduler.h"
+#include "shm/shared_state.h"
+
+#include <chrono>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <set>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// ---- Parameters ----
+//
+// AgreedParameters applies the parameter changes, made by request, that several pgbalancers have agreed on.
+//
+// A change stays agreed even if this instance cannot apply it, for example because a file is missing here. The change
+// is tried again after the next reload. Supervisor only.
+
+class AgreedParameters {
+  public:
+    // Applies `name = value` lines (config/config_loader.h) and reloads the configuration. An error changes nothing.
+    using Change = std::function<Status(const std::string &lines)>;
+    explicit AgreedParameters(Change change) : change_(std::move(change)) {}
+
+    // Called after each reload. `text` is the content of the overrides file, which holds the changes made by request.
+    void note(std::string_view text);
+    void adopt(const std::string &agreed);
+    // Called when a request has applied `changes` here. Forgets earlier refused changes of the same parameters.
+    void forget_refused(const std::string &changes);
+    // Retries refused changes after a reload. Call it after every turn of the event loop.
+    void check();
+
+    // Returns the overrides to propose: those in effect here, plus the agreed ones that were refused here.
+    std::string agreed() const;
+    // Returns why some agreed changes are not in effect here, or an empty string if all are.
+    std::string refusal() const { return refused_.empty() ? std::string() : why_; }
+
+  private:
+    void take(const std::string &changes);
+
+    Change change_;
+    std::string present_; // the overrides as in the file
+    std::string refused_; // lines that are agreed, but not in effect here
+    std::string why_;
+    bool again_ = false;
+};
+
+// ---- Requests for the leader ----
+//
+// LeaderRequests forwards operators' requests to the leading pgbalancer, and carries out forwarded requests on the
+// leader. They travel through the watchdog processes, which send the answer instead if there is no leader or the leader
+// is lost.
+
+class LeaderRequests {
+  public:
+    // Sends a message to the watchdog process, with the sealed memfd `text` or -1. Returns false if it cannot be sent.
+    using Send = std::function<bool(ControlType type, std::span<const std::byte> body, int text)>;
+
+    // The references must outlive this object. `leads` returns whether this instance is the leader.
+    LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestHandler &requests, std::function<bool()> leads,
+                   Send send);
+    ~LeaderRequests();
+
+    // ---- Requests made here, for the leader ----
+    // Forwards a request to the leader. `from` may get the answer before this call returns.
+    void ask(const RequestBody &request, const UniqueFd &text, Requester &from);
+    // `how` describes a node number that differs from the leader's. Unless it is empty, requests naming a node fail.
+    void note_misnumbered(std::string how) { misnumbered_ = std::move(how); }
+    // Passes the leader's answer to the requester. Returns false if the message is malformed.
+    bool take_answer(const ControlMessage &message);
+    void forget(const Requester &gone);
+    void on_watchdog_gone();
+
+    // ---- Requests forwarded to this instance ----
+    // A request that arrives just before this instance learns that it is the leader waits briefly for that.
+    bool take_request(ControlMessage message);
+    // Frees the forwarded requests that have been answered. Call it periodically.
+    void free_answered();
+
+  private:
+    class Peer;
+    struct Forwarded {
+        uint64_t ticket;
+        Requester *requester;
+        uint64_t tag;
+    };
+    struct Early {
+        PeerRequestBody question;
+        UniqueFd text;
+        std::chrono::nanoseconds deadline;
+    };
+
+    void poll_early();
+    void execute(const PeerRequestBody &question, const UniqueFd &text);
+
+    EventLoop &loop_;
+    const NodeTable &nodes_;
+    RequestHandler &requests_;
+    std::function<bool()> leads_;
+    Send send_;
+    std::vector<Forwarded> forwarded_;
+    std::vector<std::unique_ptr<Peer>> peers_; // each waits for one answer
+    std::vector<Early> early_;
+    TimerEvent early_timer_;
+    uint64_t last_ticket_ = 0;
+    std::string misnumbered_;
+};
+
+// ---- Changes of leader ----
+
+// Describes the change of leader since the last call, if any. Having no leader is reported only after kDelay. Pure.
+class LeadershipChange {
+  public:
+    static constexpr std::chrono::microseconds kDelay{3000000};
+
+    std::optional<std::string> next(const WatchdogReport &report, int64_t now_us);
+
+  private:
+    int reported_ = -1; // number of the leader that was last reported; -1 = none
+    std::optional<int64_t> vacant_since_us_;
+};
+
+// ---- The client ----
+
+// Collects the local state to propose, and applies the agreed state to the classes that own it: nodes, operations,
+// requests, schedules and parameters. Requests and operations also consult the other pgbalancers through this class.
+class WatchdogClient {
+  public:
+    // What the client needs from the supervisor.
+    class Host {
+      public:
+        // Sends a message to the watchdog process. Returns false if that is not running or not reading.
+        virtual bool send_to_watchdog(ControlType type, std::span<const std::byte> body, int text) = 0;
+        virtual Status reload(const std::string &changes) = 0; // as RequestHandler::Service::reload()
+        virtual bool is_reloading() const = 0;    // some process has not applied the latest configuration yet
+        virtual std::string outdated() const = 0; // names the processes that could not apply it
+        virtual void on_nodes_changed() = 0;
+        virtual void check_nodes() = 0;
+
+      protected:
+        ~Host() = default;
+    };
+    // All parts must outlive the client.
+    struct Parts {
+        EventLoop &loop;
+        SharedState &shared;
+        const Config &config;
+        NodeTable &nodes;
+        ClusterOperations &operations;
+        Scheduler &scheduler;
+        RequestHandler &requests;
+        Host &host;
+    };
+    explicit WatchdogClient(Parts parts);
+
+    // -- For the supervisor. handle() takes a message from the watchdog process, and returns false if it is invalid.
+    bool handle(ControlMessage &message);
+    void on_watchdog_gone();
+    // Proposes local changes, and reports the applied revision to the watchdog. Call it after every turn of the loop.
+    void after_turn();
+    // Called after the configuration has been reloaded.
+    void on_configured();
+    // Called when a request has changed these parameters on this instance.
+    void on_changed(const std::string &changes) { parameters_.forget_refused(changes); }
+
+    // -- For requests and operations.
+    int self() const { return parts_.config.pgbalancer_node_id; } // number of this pgbalancer
+    // Returns true if this instance is the leader and its lease is valid, so that no other can be the leader now.
+    bool leads() const;
+    // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
+    // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
+    bool majority_finds_lost(int node) const;
+    // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
+    std::string gaps() const;
+    // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
+    void begin_hold();
+    // Returns a number that stands for all local changes so far. Pass it to status_of() to learn if they are agreed.
+    uint64_t note_change() { return ++last_change_; }
+    enum class ChangeStatus : uint8_t {
+        pending,
+        in_force, // applied on every pgbalancer that serves clients
+        lost,     // this instance lost the leadership, so the change may or may not be agreed
+    };
+    ChangeStatus status_of(uint64_t change) const;
+    LeaderRequests &leader_requests() { return leader_requests_; }
+
+  private:
+    // A proposal that is not yet in effect on every pgbalancer.
+    struct Proposal {
+        uint64_t tag;
+        uint64_t covers; // the last note_change() number that the proposal includes
+    };
+
+    // Adopting the agreed state
+    void on_agreed(const AgreedBody &body, std::string_view text);
+    void stop_leading();
+    void adopt_all(bool leads);
+    void adopt_decisions();
+    void finish_adoption(bool leads);
+    void adopt_nodes(const SavedNodes &agreed);
+    void adopt_schedules(const ClusterState &agreed);
+    void adopt_events(const std::vector<AgreedEvent> &events);
+    AgreedOperation agreed_operation() const;
+    void read_parameters();
+
+    // Proposing changes
+    void synchronize();
+    void propose();
+    void on_all_agreed();
+    void on_proposed(const ProposedBody &body);
+    void propose_again();
+    ClusterState local_state() const;
+    int primary_to_agree() const;
+    std::vector<Event> unproposed_events() const;
+    void poll_as_leader();
+    void publish_hold();
+
+    // Reporting
+    void report_progress();
+    bool is_in_force();
+    bool complies() const;
+    void publish_gap();
+    void record_leader_change();
+
+    Parts parts_;
+    SharedState &shared_;
+    LeaderRequests leader_requests_;
+    AgreedParameters parameters_;
+
+    AgreedSnapshot agreed_;
+    bool adopted_ = false;                // an agreed state has been adopted since the start
+    std::set<std::string> unknown_nodes_; // agreed nodes that this configuration lacks, already logged
+    std::string misnumbered_;             // see NodeTable::Adoption
+    uint64_t seen_events_ = 0;            // agreed events up to this revision are in the history
+
+    bool leads_ = false;          // this instance is the leader and knows all earlier agreements; see also leads()
+    uint64_t term_ = 0;           // the latest term in which this instance was the leader
+    uint64_t first_revision_ = 0; // the first revision that this instance can have proposed in its term
+    uint64_t agreed_event_ = 0;   // the latest local event that was agreed, or does not concern the peers
+    std::optional<Proposal> uncommitted_; // the proposal in progress; the next one waits for it
+    std::vector<Proposal> proposals_;
+    uint64_t last_tag_ = 0;
+    uint64_t last_change_ = 0; // of note_change(); the next two fields say how far these changes are in force or lost
+    uint64_t last_in_force_ = 0;
+    uint64_t last_lost_ = 0;
+    TimerEvent retry_timer_;
+    TimerEvent leader_timer_; // polls: no message announces that a peer has lost a node, or that the lease has ended
+
+    AppliedRevisionBody reported_{};
+    std::chrono::nanoseconds adopted_at_{0}; // when the latest agreed state was adopted
+    std::string published_gap_;
+    int64_t reloading_since_us_ = 0;
+    std::chrono::microseconds poll_delay_{0};
+    TimerEvent poll_timer_; // polls, because no message announces that the workers comply
+    LeadershipChange leader_change_;
+    TimerEvent leader_change_timer_;
+};
+
+} // namespace pgbalancer

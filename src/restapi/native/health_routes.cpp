@@ -1,0 +1,275 @@
+// health_routes.cpp: GET health, health/* and status, used by people, load balancers and Kubernetes.
+#include "common/clock.h"
+#include "config.h"
+#include "config/value_text.h"
+#include "failover/conditions.h"
+#include "failover/forecast.h"
+#include "restapi/core/api_server.h"
+#include "restapi/core/reports.h"
+#include "restapi/http/http_message.h"
+#include "restapi/native/native_api.h"
+#include "shm/names.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+namespace {
+
+bool any_worker_serves(const SharedState &shared) {
+    for (int i = 0; i < shared.worker_count(); i++) {
+        if (shared.worker(i).state.load(std::memory_order_relaxed) == static_cast<uint32_t>(WorkerState::serving)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool is_usable_standby(const NodeReport &node) {
+    return !node.is_primary && node.is_up() && node.is_confirmed_standby();
+}
+
+bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
+
+// Returns the problems that the supervisor has found in this pgbalancer. Also reports an unresponsive supervisor.
+std::vector<std::string> own_problems(const SharedState &shared) {
+    constexpr int64_t kSupervisorSilenceUs = 5'000'000;
+    const SupervisionShm &supervision = shared.supervision();
+    std::vector<std::string> problems;
+    if (const int64_t looked_us = supervision.checked_monotonic_us.load(std::memory_order_relaxed);
+        looked_us != 0 && monotonic_now_us() - looked_us > kSupervisorSilenceUs) {
+        problems.emplace_back("the supervisor does not respond");
+    }
+    if (FixedText<128> names; supervision.silent_children.read(names) && !names.view().empty()) {
+        problems.push_back(fmt::format("a process does not respond: {}", names.view()));
+    }
+    if (supervision.health_unavailable.load(std::memory_order_relaxed)) {
+        problems.emplace_back("the servers are not being checked");
+    }
+    if (const std::string error = shared.storage_error(); !error.empty()) {
+        problems.push_back(fmt::format("the state cannot be stored in work_dir: {}", error));
+    }
+    return problems;
+}
+
+struct HealthReport {
+    std::string_view status;
+    std::string reason; // empty if the status is "ok"
+};
+
+HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &nodes) {
+    const SharedState &shared = api.shared();
+    std::string reason = has_primary(nodes)        ? ""
+                         : shared.in_maintenance() ? "there is no primary, and maintenance mode prevents a failover"
+                                                   : "there is no primary";
+    const auto add = [&reason](const std::string &why) { reason += (reason.empty() ? "" : "; ") + why; };
+    if (!any_worker_serves(shared)) {
+        add("no worker serves clients");
+    }
+    std::ranges::for_each(own_problems(shared), add);
+    for (int i = 0; i < shared.worker_count(); i++) {
+        if (shared.worker(i).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0) {
+            add(fmt::format("worker {} is short of file descriptors", i));
+        }
+    }
+    for (const NodeReport &node : nodes) {
+        const NodeSnapshot &snapshot = node.snapshot;
+        if ((snapshot.status != NodeStatus::up && !is_taken_out(node.snapshot.status)) || snapshot.refuses_logins) {
+            const std::string_view why = snapshot.last_error.view();
+            add(fmt::format("node {} is {}{}{}", snapshot.id, name_of(snapshot.status), why.empty() ? "" : ": ", why));
+        }
+        if (node.seen.is_full && snapshot.status == NodeStatus::up) {
+            add(fmt::format("node {} refuses logins because it has too many connections", snapshot.id));
+        }
+        // This route needs no login, so omit the servers' error messages, which name users.
+        if (const std::string remark = login_remark(node.logins, false);
+            !remark.empty() && !is_taken_out(node.snapshot.status)) {
+            add(fmt::format("node {}: {}", snapshot.id, remark));
+        }
+    }
+    for (const Problem &problem : find_problems(last_answers(shared, api.config()))) {
+        if (problem.prevents(kDegradesHealth)) {
+            add(fmt::format("node {}: {}", id_of_node(shared, problem.node), problem.message));
+        }
+    }
+    if (api.config().enable_pool_hba && shared.role_members().too_many()) {
+        add(kTooManyMembers);
+    }
+    if (!api.port_error().empty()) {
+        add(api.port_error());
+    }
+    const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
+    if (!watchdog.reason.empty()) {
+        add(fmt::format("the watchdog has no leader: {}", watchdog.reason));
+    }
+    if (!watchdog.hindrance.empty()) {
+        add(watchdog.hindrance);
+    }
+    for (const PeerReport &peer : watchdog.peers) {
+        if (peer.view.voter && peer.view.state == PeerState::lost) {
+            add(fmt::format("pgbalancer {} is lost", peer.number));
+        }
+        if (peer.alive() && peer.view.no_disk) {
+            add(fmt::format("pgbalancer {} cannot write the watchdog's state to disk", peer.number));
+        }
+        if (!peer.view.gap.view().empty()) {
+            add(fmt::format("pgbalancer {} has not applied all of the shared configuration", peer.number));
+        }
+    }
+    if (!watchdog.writes) {
+        add("this pgbalancer refuses writes, because another node may have become the primary");
+    }
+    const bool readable = (watchdog.writes || api.config().no_quorum_reads) &&
+                          (has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby));
+    const bool serves = readable && any_worker_serves(shared);
+    return {.status = !serves ? "down" : reason.empty() ? "ok" : "degraded", .reason = std::move(reason)};
+}
+
+Reply check_response(bool good, std::string_view code, std::string_view why) {
+    return good ? json_response(Json::object({{"status", "ok"}})) : error_response(503, code, why);
+}
+
+Reply get_health(ApiServer &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    const std::vector<NodeReport> nodes = read_node_reports(shared);
+    const HealthReport health = health_of(api, nodes);
+    const auto up = std::ranges::count_if(nodes, &NodeReport::is_up);
+    const auto primary = std::ranges::find_if(nodes, &NodeReport::is_primary);
+    const int64_t now = wall_now_us();
+    const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
+    return json_response(Json::object({{"status", health.status},
+                                       {"reason", health.reason},
+                                       {"version", "pgbalancer " PGBALANCER_VERSION},
+                                       {"uptime_seconds", (now - shared.start_time_us()) / 1000000},
+                                       {"timestamp", utc_text(now)},
+                                       {"total_nodes", nodes.size()},
+                                       {"nodes_up", up},
+                                       {"nodes_down", nodes.size() - static_cast<size_t>(up)},
+                                       {"maintenance", shared.in_maintenance()},
+                                       {"primary_node", primary == nodes.end() ? Json() : Json(primary->snapshot.id)},
+                                       {"watchdog_enabled", watchdog.enabled()},
+                                       {"watchdog_quorum", watchdog.quorum}}),
+                         health.status == "down" ? 503 : 200);
+}
+
+Reply get_health_live(ApiServer &, ApiCall &) { return check_response(true, {}, {}); }
+
+Reply get_health_ready(ApiServer &api, ApiCall &) {
+    return check_response(!api.config().is_witness() &&
+                              health_of(api, read_node_reports(api.shared())).status != "down",
+                          "not_ready", "no client can be served now");
+}
+
+Reply get_health_primary(ApiServer &api, ApiCall &) {
+    const bool writes = read_watchdog(api.shared(), api.config().use_watchdog).writes;
+    return check_response(writes && !api.config().is_witness() && any_worker_serves(api.shared()) &&
+                              api.shared().primary_node() >= 0,
+                          "no_primary",
+                          writes ? "there is no primary to write to"
+                                 : "this pgbalancer refuses writes, because another node may have become the primary");
+}
+
+Reply get_health_replica(ApiServer &api, ApiCall &call) {
+    std::optional<uint64_t> max_lag;
+    if (const auto lag = call.request.parameter("lag")) {
+        max_lag = parse_bytes(*lag);
+        if (!max_lag) {
+            return error_response(400, "invalid_parameter", "lag must be a size such as 100, 16kB or 10MB");
+        }
+    }
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
+    const bool found = !api.config().is_witness() && std::ranges::any_of(nodes, [&](const NodeReport &node) {
+        return is_usable_standby(node) && (!max_lag || (node.lag_bytes && *node.lag_bytes <= *max_lag));
+    });
+    return check_response(found, "no_replica",
+                          max_lag ? "no standby is within the requested lag" : "no standby is available for reads");
+}
+
+Reply get_health_read_only(ApiServer &api, ApiCall &) {
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
+    const bool readable = has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby);
+    return check_response(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
+}
+
+Reply get_health_stats(ApiServer &api, ApiCall &) {
+    Json list = Json::array();
+    for (const NodeReport &node : read_node_reports(api.shared())) {
+        const NodeObservation &seen = node.seen;
+        const auto successes = static_cast<int64_t>(std::max<uint64_t>(seen.successes, 1));
+        list.add(Json::object({{"node_id", node.snapshot.id},
+                               {"hostname", node.snapshot.hostname.view()},
+                               {"port", node.snapshot.port},
+                               {"checks", seen.checks},
+                               {"successes", seen.successes},
+                               {"failures", seen.failures},
+                               {"retries", seen.retries},
+                               {"consecutive_failures", seen.consecutive_failures},
+                               {"last_duration_ms", us_to_ms(seen.last_duration_us)},
+                               {"min_duration_ms", us_to_ms(seen.min_duration_us)},
+                               {"max_duration_ms", us_to_ms(seen.max_duration_us)},
+                               {"mean_duration_ms", us_to_ms(seen.total_duration_us / successes)},
+                               {"last_check", utc_text(seen.last_check_us)},
+                               {"last_success", utc_text(seen.last_success_us)},
+                               {"last_failure", utc_text(seen.last_failure_us)},
+                               {"last_error", seen.last_error.view()}}));
+    }
+    return json_response(Json::object({{"nodes", std::move(list)}}));
+}
+
+Reply get_status(ApiServer &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    const std::vector<NodeReport> nodes = read_node_reports(shared);
+    const PoolReport pool = read_pool(shared);
+    const LoadRates rates = api.rates();
+    const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
+    const auto count = [&](auto test) { return std::ranges::count_if(nodes, test); };
+    const auto up = count(&NodeReport::is_up);
+    return json_response(Json::object(
+        {{"server", Json::object({{"version", "pgbalancer " PGBALANCER_VERSION},
+                                  {"uptime_seconds", (wall_now_us() - shared.start_time_us()) / 1000000},
+                                  {"start_time", utc_text(shared.start_time_us())}})},
+         {"backends", Json::object({{"total", nodes.size()},
+                                    {"up", up},
+                                    {"down", nodes.size() - static_cast<size_t>(up)},
+                                    {"primary", count(&NodeReport::is_primary)},
+                                    {"standby", count([](const NodeReport &node) {
+                                         return !node.is_primary && node.snapshot.role == NodeRole::standby;
+                                     })}})},
+         {"pool", Json::object({{"mode", api.config().pool_mode == PoolMode::session ? "session" : "transaction"},
+                                {"processes", shared.worker_count()},
+                                {"active_connections", pool.active},
+                                {"idle_connections", pool.unused()},
+                                {"open_connections", pool.open},
+                                {"utilization_percent", pool.utilization_percent()},
+                                {"waiting_clients", pool.waiting},
+                                {"paused", (shared.hold() & kHoldPause) != 0}})},
+         {"maintenance", shared.in_maintenance()},
+         {"performance", Json::object({{"queries_per_second", rounded(rates.queries_per_second, 2)},
+                                       {"avg_response_time_ms", rounded(rates.avg_response_time_ms, 3)},
+                                       {"error_rate", rounded(rates.error_rate, 6)}})},
+         {"watchdog", Json::object({{"enabled", watchdog.enabled()},
+                                    {"state", watchdog.state_name},
+                                    {"quorum", watchdog.quorum},
+                                    {"alive_nodes", watchdog.alive()}})}}));
+}
+
+} // namespace
+
+RouteTable health_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/api/v1/health", Access::anyone, get_health, "Shows the health of the cluster", "Health", {}, "503"},
+        {get, "/api/v1/health/live", Access::anyone, get_health_live, "Checks that pgbalancer is running", "Word"},
+        {get, "/api/v1/health/ready", Access::anyone, get_health_ready, "Checks that clients can be served", "Word", {}, "503"},
+        {get, "/api/v1/health/primary", Access::anyone, get_health_primary, "Checks that writes are possible", "Word", {}, "503"},
+        {get, "/api/v1/health/replica", Access::anyone, get_health_replica, "Checks that a standby is available for reads", "Word", {}, "400 503", "lag"},
+        {get, "/api/v1/health/read-only", Access::anyone, get_health_read_only, "Checks that reads are possible", "Word", {}, "503"},
+        {get, "/api/v1/health/stats", Access::anyone, get_health_stats, "Shows health check statistics for each node", "HealthStats"},
+        {get, "/api/v1/status", Access::viewer, get_status, "Shows a summary of nodes, pool and traffic", "Status"},
+    };
+    // clang-format on
+}
+
+} // namespace pgbalancer

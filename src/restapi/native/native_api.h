@@ -1,0 +1,44 @@
+// native_api.h: what the files of pgbalancer's own API share. Each file has handlers and, at its end, their routes. A
+// handler reads shared memory and answers at once, or asks the supervisor and answers later.
+#pragma once
+
+#include "restapi/core/supervisor_requests.h"
+
+#include <span>
+#include <string_view>
+
+namespace pgbalancer {
+
+RouteTable health_routes();
+RouteTable node_routes();
+RouteTable control_routes();
+RouteTable config_routes(); // in control_routes.cpp
+RouteTable failover_routes();
+RouteTable event_routes(); // in failover_routes.cpp
+RouteTable auth_routes();
+RouteTable metrics_routes();
+
+// The OpenAPI schema of a node, made from the same table as the node's JSON.
+Json node_schema();
+
+// The standard success response.
+inline HttpResponse success_response(std::string_view message) {
+    return json_response(Json::object({{"status", "success"}, {"message", message}}));
+}
+// Like success_response(), with the supervisor's message.
+inline Reply done_reply(ApiCall &, const AnswerBody &answer) { return success_response(message_of(answer)); }
+
+inline HttpResponse unknown_node(std::string_view name) {
+    return error_response(404, "unknown_node", "there is no node " + valid_utf8(name.substr(0, 32)));
+}
+
+// A file of src/restapi/static, compiled into the program.
+struct StaticFile {
+    std::string_view name; // without the directory
+    std::string_view content;
+};
+std::span<const StaticFile> static_files(); // scripts/embed-files generates this function
+// Returns null if there is no such file.
+const StaticFile *find_static_file(std::string_view name);
+
+} // namespace pgbalancer

@@ -1,0 +1,211 @@
+#include "watchdog/peer_heartbeat.h"
+
+#include "common/passwords.h"
+#include "watchdog/peer_protocol.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+
+namespace pgbalancer {
+
+namespace {
+
+// One list of fields serves both writing and reading, so that neither can miss a field.
+template <class Each> void for_each_field(Each each, auto &heartbeat) {
+    each("version", heartbeat.version);
+    each("cluster", heartbeat.cluster);
+    each("member", heartbeat.member);
+    each("process", heartbeat.process);
+    each("sent", heartbeat.sent_us);
+    each("wall", heartbeat.wall_us);
+    each("to_process", heartbeat.to_process);
+    each("echo", heartbeat.echo_us);
+    each("leads", heartbeat.leads);
+    each("term", heartbeat.term);
+    each("leader", heartbeat.leader);
+    each("promise", heartbeat.promise_us);
+    each("released", heartbeat.released_us);
+    each("free", heartbeat.free_us);
+    each("voters", heartbeat.voters);
+    each("planned", heartbeat.planned);
+    each("granted", heartbeat.granted_us);
+    each("speaks", heartbeat.speaks);
+    each("silence", heartbeat.silence_us);
+    each("unable", heartbeat.unable);
+    each("founded", heartbeat.founded);
+    each("revision", heartbeat.revision);
+    each("in_force", heartbeat.in_force);
+    each("complied", heartbeat.complied);
+    each("gap", heartbeat.gap);
+    each("witness", heartbeat.witness);
+    each("address", heartbeat.address);
+    each("unfit", heartbeat.unfit);
+    each("no_disk", heartbeat.no_disk);
+    each("leaving", heartbeat.leaving);
+    each("founder", heartbeat.founder);
+    each("lost_0", heartbeat.lost[0]);
+    each("lost_1", heartbeat.lost[1]);
+    each("known_0", heartbeat.known[0]);
+    each("known_1", heartbeat.known[1]);
+}
+
+// No peer makes a longer promise. A longer reported promise is cut to this length.
+constexpr int64_t kMaxPromiseUs = 60'000'000;
+constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
+
+} // namespace
+
+// ---- The message ----
+
+std::string PeerHeartbeat::text() const {
+    PeerMessageWriter writer(kHeartbeatKind);
+    for_each_field([&writer](const char *name, const auto &value) { writer.put(name, value); }, *this);
+    return writer.take();
+}
+
+std::optional<PeerHeartbeat> PeerHeartbeat::from_text(std::string_view text) {
+    const PeerMessageReader reader(text);
+    if (reader.kind() != kHeartbeatKind) {
+        return std::nullopt;
+    }
+    PeerHeartbeat heartbeat;
+    for_each_field([&reader](const char *name, auto &value) { reader.read(name, value); }, heartbeat);
+    return heartbeat;
+}
+
+// ---- The peers ----
+
+uint64_t new_member(int peer) { return static_cast<uint64_t>(peer) + 1 + 256 * (random_u64() & kRandomPart); }
+
+std::string member_address(uint64_t member) { return fmt::format("{}/{}", peer_of(member), member / 256); }
+
+PeerTable::PeerTable(const Config &config, uint64_t process, int64_t now_us)
+    : self_(config.pgbalancer_node_id), process_(process), started_us_(now_us) {
+    configure(config);
+}
+
+void PeerTable::configure(const Config &config) {
+    silence_us_ = std::chrono::microseconds(config.wd_election_timeout).count() * 3 / 2;
+    for (PeerRecord &peer : peers_) {
+        peer.configured = false;
+    }
+    for (const PeerConfig &peer : config.peers) {
+        at(peer.id).configured = true;
+        at(peer.id).config = peer;
+    }
+}
+
+Voters PeerTable::configured() const {
+    Voters all = 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        all |= (*this)[i].configured ? voter(i) : 0;
+    }
+    return all;
+}
+
+int64_t clock_ahead(int64_t theirs, int64_t ours, int64_t round_trip_us) {
+    const int64_t least = theirs - ours;
+    return least > 0 ? least : std::min<int64_t>(least + round_trip_us, 0);
+}
+
+void PeerTable::on_heartbeat(int number, PeerHeartbeat heartbeat, int64_t now_us, int64_t wall_us) {
+    PeerRecord &peer = at(number);
+    if (!is_alive(number, now_us) || peer.reported.process != heartbeat.process) {
+        peer.alive_since_us = now_us;
+    }
+    peer.reported = std::move(heartbeat);
+    peer.heard_us = now_us;
+    const int64_t answered = answered_us(number);
+    if (answered > 0 && peer.reported.wall_us > 0) {
+        peer.clock_ahead_us = clock_ahead(peer.reported.wall_us, wall_us, now_us - answered);
+    }
+    if (answered > 0 && peer.reported.promise_us > 0) {
+        const int64_t until = answered + trusted_us(std::min(peer.reported.promise_us, kMaxPromiseUs));
+        peer.bound_until_us = peer.bound_term == peer.reported.term ? std::max(peer.bound_until_us, until) : until;
+        peer.bound_term = peer.reported.term;
+        const int64_t ago = std::clamp(peer.reported.released_us, -kMaxPromiseUs, now_us);
+        peer.released_us = now_us - (ago > 0 ? trusted_us(ago) : ago + ago / 16);
+    }
+}
+
+bool PeerTable::is_alive(int number, int64_t now_us) const {
+    const PeerRecord &peer = (*this)[number];
+    return number == self_ || (peer.alive_since_us != 0 && now_us - peer.heard_us < silence_us_);
+}
+
+Voters PeerTable::alive(int64_t now_us) const {
+    Voters all = 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        all |= is_alive(i, now_us) ? voter(i) : 0;
+    }
+    return all;
+}
+
+bool PeerTable::expire_silent_peers(int64_t now_us) {
+    bool silent = false;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        if (at(i).alive_since_us != 0 && !is_alive(i, now_us)) {
+            at(i).alive_since_us = 0;
+            silent = true;
+        }
+    }
+    return silent;
+}
+
+int64_t PeerTable::answered_us(int number) const {
+    const PeerRecord &peer = (*this)[number];
+    const bool ours = peer.reported.to_process == process_ && peer.reported.echo_us >= started_us_;
+    return ours && peer.reported.echo_us <= peer.heard_us ? peer.reported.echo_us : 0;
+}
+
+UnboundPeriod PeerTable::unbound_period(int number) const {
+    const PeerRecord &peer = (*this)[number];
+    const int64_t answered = answered_us(number);
+    if (answered == 0 || peer.reported.free_us < 0) {
+        return {};
+    }
+    // The peer had been unbound for `free_us` when it sent the heartbeat, at some time between `answered` and
+    // `heard_us`.
+    return {.from_us = peer.heard_us - trusted_us(std::min(peer.reported.free_us, peer.heard_us)),
+            .until_us = answered,
+            .voters = peer.reported.voters,
+            .planned = peer.reported.planned,
+            .revision = peer.reported.revision};
+}
+
+// ---- Votes on lost nodes ----
+
+NodeVotes::Found NodeVotes::update(int64_t now_us) {
+    Found found;
+    starting_since_us_.resize(static_cast<size_t>(shared_.node_count()));
+    for (int i = 0; i < shared_.node_count(); i++) {
+        int64_t &starting_since = starting_since_us_[i];
+        NodeObservation seen;
+        NodeSnapshot node;
+        const bool known = shared_.read_observation(i, seen) && seen.outcome != ProbeOutcome::none &&
+                           shared_.read_node(i, node) && node.status != NodeStatus::removed && node.id >= 0 &&
+                           node.id < 128;
+        if (!known || seen.outcome != ProbeOutcome::starting) {
+            starting_since = 0;
+        } else if (starting_since == 0) {
+            starting_since = now_us;
+        }
+        if (!known) {
+            continue;
+        }
+        const size_t word = static_cast<size_t>(node.id) / 64;
+        const uint64_t bit = uint64_t{1} << (node.id % 64);
+        found.known[word] |= bit;
+        const bool stuck = starting_since != 0 && now_us - starting_since >= startup_grace_.count();
+        found.lost[word] |= seen.outcome == ProbeOutcome::failed || stuck ? bit : 0;
+    }
+    return found;
+}
+
+int NodeVotes::primary() const {
+    const int slot = shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
+    NodeSnapshot node;
+    return slot >= 0 && slot < shared_.node_count() && shared_.read_node(slot, node) ? node.id : -1;
+}
+
+} // namespace pgbalancer
