@@ -112,6 +112,13 @@ void check_lag_limits(const ConfigCheck &check) {
     }
 }
 
+// A sleeping pgbalancer could not tell the others whether a server is lost.
+void check_sleep(const ConfigCheck &check) {
+    if (check.config.sleep_after_idle.count() > 0 && check.config.use_watchdog) {
+        check.error("sleep_after_idle", "sleep_after_idle cannot be used with use_watchdog");
+    }
+}
+
 void check_listeners(const ConfigCheck &check) {
     // Both lists have a default, so they are empty only if the configuration says so.
     if (check.config.listen_addresses.empty() && check.config.unix_socket_directories.empty()) {
@@ -487,6 +494,7 @@ void check_consistency(const ConfigCheck &check) {
     check_redirects(check, "database_redirect_preference_list", config.database_redirect_preference_list);
     check_redirects(check, "app_name_redirect_preference_list", config.app_name_redirect_preference_list);
     check_lag_limits(check);
+    check_sleep(check);
     check_listeners(check);
     check_ports(check);
     check_authentication(check);

@@ -206,7 +206,8 @@ constexpr Parameter kTable[] = {
     {"backend_flag", backends, BackendFlagsType{}, kReload,
      "Failover flags of node N, joined by '|'.",
      "A node with DISALLOW_TO_FAILOVER is promoted only on request, and is not replaced automatically when it is the primary. "
-     "ALWAYS_PRIMARY treats the node as the primary, whatever the server reports. Only one node can be ALWAYS_PRIMARY."},
+     "ALWAYS_PRIMARY treats the node as the primary, whatever the server reports. Only one node can be ALWAYS_PRIMARY. "
+     "MANY_SERVERS says that several standbys answer under the node's host name, and implies DISALLOW_TO_FAILOVER."},
     {"backend_application_name", backends, TextType{&BackendConfig::application_name, TextKind::plain}, kGuardedReload,
      "The application_name in the primary_conninfo of node N.",
      "Empty means 'serverN'."},
@@ -321,6 +322,10 @@ constexpr Parameter kTable[] = {
      "Closes a server connection that is older than this time, once no client uses it.",
      "Connections expire at 75% to 100% of connection_max_age, so they do not all close together. If the primary refuses new logins "
      "for a role, that role's open sessions keep their server connections. 0 means no limit."},
+    {"sleep_after_idle", timeouts, seconds(&Config::sleep_after_idle, 0ms, kLongest), kReload,
+     "Stops all checks and closes unused server connections when no client has needed a server for this time.",
+     "Use it for servers that sleep when unused. The next client waits while the primary wakes, which may take startup_grace. "
+     "0 means never."},
 
     // --- Authentication ---
     {"enable_pool_hba", authentication, BoolType{&Config::enable_pool_hba}, kGuardedReload,
@@ -572,9 +577,10 @@ constexpr Parameter kTable[] = {
      "Command that restarts a server.",
      "The placeholders are those of recovery_command. The supplied command is 'pgbalancer-server restart'."},
     {"backend_discovery", failover, TextType{&Config::backend_discovery, TextKind::plain}, kGuardedReload,
-     "Lets Patroni supply the nodes and choose the primary.",
-     "Write 'patroni:' followed by comma-separated URLs of Patroni's REST API. With Patroni, pgbalancer never promotes a standby. "
-     "The parameters of node N apply to the Patroni member named in backend_application_nameN."},
+     "Lets Patroni or a DNS name supply the nodes.",
+     "Write 'patroni:' followed by comma-separated URLs of Patroni's REST API, or 'dns:' followed by comma-separated NAME[:PORT]. "
+     "pgbalancer then never promotes a standby. "
+     "The parameters of node N apply to the Patroni member, or the address, that is named in backend_application_nameN."},
     {"backend_discovery_user", failover, TextType{&Config::backend_discovery_user, TextKind::plain}, kGuardedReload,
      "User for Patroni's REST API, if it requires a login."},
     {"backend_discovery_password", failover, TextType{&Config::backend_discovery_password, TextKind::secret}, kGuardedReload,
@@ -583,7 +589,7 @@ constexpr Parameter kTable[] = {
      "Certificate authorities that verify Patroni's HTTPS certificates.",
      "Empty means the operating system's authorities."},
     {"backend_discovery_period", failover, seconds(&Config::backend_discovery_period, 100ms, 1h), kReload,
-     "Time between requests to Patroni.",
+     "Time between the requests or lookups for backend_discovery.",
      "Requests are more frequent while the cluster is changing."},
 
     // --- Watchdog ---

@@ -287,7 +287,7 @@ std::string PoolModesType::print(const Modes &modes) const {
 }
 
 Result<BackendFlagsType::Flags> BackendFlagsType::parse(RawValue raw) {
-    bool allows = false, disallows = false, always_primary = false;
+    bool allows = false, disallows = false, always_primary = false, many_servers = false;
     for (const std::string_view word : split_unquoted(raw.text, '|')) {
         if (equals_ignoring_case(word, "ALLOW_TO_FAILOVER")) {
             allows = true;
@@ -295,6 +295,8 @@ Result<BackendFlagsType::Flags> BackendFlagsType::parse(RawValue raw) {
             disallows = true;
         } else if (equals_ignoring_case(word, "ALWAYS_PRIMARY")) {
             always_primary = true;
+        } else if (equals_ignoring_case(word, "MANY_SERVERS")) {
+            many_servers = true;
         } else if (!trimmed(raw.text).empty()) {
             return make_error("must consist of the flags {}, joined by '|'", info().range);
         }
@@ -302,12 +304,15 @@ Result<BackendFlagsType::Flags> BackendFlagsType::parse(RawValue raw) {
             return Error{"both allows and disallows failover"};
         }
     }
-    return Flags{!disallows, always_primary};
+    if (many_servers && (allows || always_primary)) {
+        return Error{"cannot combine MANY_SERVERS with ALLOW_TO_FAILOVER or ALWAYS_PRIMARY"};
+    }
+    return Flags{!disallows && !many_servers, always_primary, many_servers};
 }
 
 std::string BackendFlagsType::print(Flags flags) {
-    return fmt::format("{}{}", flags.first ? "ALLOW_TO_FAILOVER" : "DISALLOW_TO_FAILOVER",
-                       flags.second ? "|ALWAYS_PRIMARY" : "");
+    return fmt::format("{}{}{}", flags.allow_to_failover ? "ALLOW_TO_FAILOVER" : "DISALLOW_TO_FAILOVER",
+                       flags.always_primary ? "|ALWAYS_PRIMARY" : "", flags.many_servers ? "|MANY_SERVERS" : "");
 }
 
 Result<NodeTags> TagsType::parse(RawValue raw) {

@@ -203,21 +203,27 @@ struct PoolModesType {
     std::string print(const Modes &modes) const;
 };
 
-// Words joined by '|', which set two members of a node.
+// Words joined by '|', which set three members of a node.
 struct BackendFlagsType {
-    using Flags = std::pair<bool, bool>; // allow_to_failover, always_primary
+    struct Flags {
+        bool allow_to_failover = true;
+        bool always_primary = false;
+        bool many_servers = false;
+        bool operator==(const Flags &) const = default;
+    };
     struct FlagsField {
         static Flags get(const ConstConfigPart &part) {
-            return {part.backend->allow_to_failover, part.backend->always_primary};
+            return {part.backend->allow_to_failover, part.backend->always_primary, part.backend->many_servers};
         }
         static void set(const ConfigPart &part, Flags flags) {
-            part.backend->allow_to_failover = flags.first;
-            part.backend->always_primary = flags.second;
+            part.backend->allow_to_failover = flags.allow_to_failover;
+            part.backend->always_primary = flags.always_primary;
+            part.backend->many_servers = flags.many_servers;
         }
     } field = {};
 
     static TypeInfo info() {
-        return {"flags", "ALLOW_TO_FAILOVER, DISALLOW_TO_FAILOVER, ALWAYS_PRIMARY", TypeInfo::text};
+        return {"flags", "ALLOW_TO_FAILOVER, DISALLOW_TO_FAILOVER, ALWAYS_PRIMARY, MANY_SERVERS", TypeInfo::text};
     }
     static Result<Flags> parse(RawValue raw);
     static std::string print(Flags flags);

@@ -110,6 +110,7 @@ struct BackendConfig {
     std::string data_directory;       // may be empty
     bool allow_to_failover = true;
     bool always_primary = false;
+    bool many_servers = false; // several standbys answer at this address; implies !allow_to_failover
     NodeTags tags;
     // These default to the global parameters of the same name (backend_ssl…, health_check_…).
     SslMode sslmode = SslMode::allow;
@@ -193,6 +194,7 @@ struct Config {
     std::chrono::milliseconds idle_transaction_timeout{0};   // inside a transaction, also after a deferred BEGIN
     std::chrono::milliseconds connection_life_time{0};       // idle time after which a server connection is closed
     std::chrono::milliseconds connection_max_age{0};         // age after which an unused server connection is closed
+    std::chrono::milliseconds sleep_after_idle{0};           // time without clients' work after which checks stop
 
     // Authentication
     bool enable_pool_hba = false;
