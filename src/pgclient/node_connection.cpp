@@ -10,6 +10,16 @@
 
 namespace pgbalancer {
 
+namespace {
+
+// libpq returns such a result again and again, until the COPY has ended.
+bool is_copy(const PGresult &result) {
+    const ExecStatusType status = PQresultStatus(&result);
+    return status == PGRES_COPY_IN || status == PGRES_COPY_OUT || status == PGRES_COPY_BOTH;
+}
+
+} // namespace
+
 bool NodeConnection::Failure::is_refusal() const {
     return needs_password || classify_refusal(find_sqlstate(message)) == ProbeOutcome::alive;
 }
@@ -161,26 +171,28 @@ void NodeConnection::query(const std::string &text, Deadline deadline, OnResult 
     }
 }
 
+// A server sends an error at once, and ReadyForQuery later. Only then is it known whether the connection is usable.
 void NodeConnection::read_result() {
     PGconn *connection = connection_.get();
     const int unsent = PQflush(connection);
-    if (unsent < 0 || PQconsumeInput(connection) == 0) {
+    const bool is_lost = unsent < 0 || PQconsumeInput(connection) == 0;
+    while (!is_lost) {
+        if (PQisBusy(connection) != 0) {
+            watch(static_cast<short>(unsent > 0 ? EV_READ | EV_WRITE : EV_READ));
+            return;
+        }
+        LibpqResult next(PQgetResult(connection));
+        if (!next || PQstatus(connection) == CONNECTION_BAD || is_copy(*next)) {
+            break;
+        }
+        result_ = result_ ? std::move(result_) : std::move(next); // a single statement has a single result
+    }
+    const LibpqResult result = std::move(result_);
+    if (!result) {
         fail();
         return;
     }
-    if (PQisBusy(connection) != 0) {
-        watch(static_cast<short>(unsent > 0 ? EV_READ | EV_WRITE : EV_READ));
-        return;
-    }
-    const LibpqResult result(PQgetResult(connection));
-    if (!result || PQstatus(connection) == CONNECTION_BAD) {
-        fail();
-        return;
-    }
-    // A single statement has a single result, so any further results are discarded.
-    while (const LibpqResult rest{PQisBusy(connection) == 0 ? PQgetResult(connection) : nullptr}) {
-    }
-    if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
+    if (!is_lost && PQtransactionStatus(connection) == PQTRANS_IDLE) {
         enter(Stage::idle);
         watch(EV_READ);
     } else {
@@ -246,6 +258,7 @@ void NodeConnection::close() {
     password_timer_.disarm();
     connection_.close();
     command_login_.reset();
+    result_.reset();
     enter(Stage::closed);
 }
 

@@ -109,6 +109,7 @@ class NodeConnection {
     bool answered_ = false;
     std::string address_;
     PgConnection connection_;
+    LibpqResult result_; // the running statement's result, until the server is ready for the next
     std::unique_ptr<CommandLogin> command_login_; // null unless a login with password_command is in progress
     IoEvent event_; // declared after connection_ and command_login_, so it is unregistered before their sockets close
     TimerEvent password_timer_;

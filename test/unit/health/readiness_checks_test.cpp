@@ -78,7 +78,8 @@ TEST(a_temporary_failure_keeps_the_last_verdict) {
 TEST(rights_are_needed_for_operations_only) {
     LoginFixture no_promotion({kLoggedIn, kLoggedIn, standing("f"), kMayConfigure});
     LoginFixture no_configuration({kLoggedIn, kLoggedIn, standing(), answer("f")});
-    LoginFixture no_answer({kLoggedIn, kLoggedIn, error("42501", "permission denied for function pg_ls_waldir")});
+    LoginFixture no_answer(
+        {kLoggedIn, kLoggedIn, error("42501", "permission denied for function pg_ls_waldir") + kReadyForQuery});
     const NodeLogins first = no_promotion.result();
     const NodeLogins second = no_configuration.result();
     const NodeLogins third = no_answer.result();
@@ -105,9 +106,10 @@ TEST(auth_user_must_be_able_to_run_auth_query) {
         LoginVerdict verdict;
     } cases[] = {
         {kLoggedIn, answer(std::vector<std::string>{"health", "secret"}), LoginVerdict::accepted},
-        {kLoggedIn, error("42883", "function login(text) does not exist"), LoginVerdict::powerless},
-        {kLoggedIn, error("42501", "permission denied for table pg_authid"), LoginVerdict::powerless},
-        {kLoggedIn, error("57014", "canceling statement due to statement timeout"), LoginVerdict::unknown},
+        {kLoggedIn, error("42883", "function login(text) does not exist") + kReadyForQuery, LoginVerdict::powerless},
+        {kLoggedIn, error("42501", "permission denied for table pg_authid") + kReadyForQuery, LoginVerdict::powerless},
+        {kLoggedIn, error("57014", "canceling statement due to statement timeout") + kReadyForQuery,
+         LoginVerdict::unknown},
         {kWrongPassword, {}, LoginVerdict::refused},
     };
     for (const auto &c : cases) {

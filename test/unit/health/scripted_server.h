@@ -8,6 +8,7 @@
 
 #include <arpa/inet.h>
 #include <cstdlib>
+#include <cstring>
 #include <deque>
 #include <memory>
 #include <netinet/in.h>
@@ -47,6 +48,7 @@ inline std::string answer(const std::string &value) { return answer(std::vector{
 inline constexpr const char *kHangUp = "hang up";
 
 // `script` has one reply for each message of a client, over all connections. An empty reply means silence.
+// A reply may end with kHangUp.
 class ScriptedServer {
   public:
     explicit ScriptedServer(EventLoop &loop) : loop_(loop), listener_(socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0)) {
@@ -101,12 +103,12 @@ class ScriptedServer {
         if (n > 0 && !script.empty()) {
             script.pop_front();
         }
-        if (next == kHangUp) {
+        const bool hangs_up = next.ends_with(kHangUp);
+        send(client.fd.get(), next.data(), next.size() - (hangs_up ? strlen(kHangUp) : 0), MSG_NOSIGNAL);
+        if (hangs_up) {
             client.event.disarm();
             client.fd.reset();
-            return;
         }
-        send(client.fd.get(), next.data(), next.size(), MSG_NOSIGNAL);
     }
 
     EventLoop &loop_;
