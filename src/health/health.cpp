@@ -13,6 +13,8 @@
 #include "health/readiness_checks.h"
 #include "ipc/control_loop.h"
 #include "pgclient/connection.h"
+#include "pgclient/optional_functions.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 #include <map>
@@ -30,6 +32,7 @@ using namespace std::chrono_literals;
 constexpr auto kReadyTimeout = 1000ms;
 // The reply to a reload waits at most this long for test logins with the new settings.
 constexpr auto kReloadLoginTimeout = 2000ms;
+constexpr auto kRefusalsPollInterval = 500ms;
 constexpr auto kReloadPollInterval = 5ms;
 constexpr size_t kMaxReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
 
@@ -60,6 +63,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         sample_positions();
         defaults_.emplace(loop_, shared_, addresses_, config_);
         discovery_.configure(config_);
+        refusals_timer_.arm<&Health::log_refusals>(loop_, kRefusalsPollInterval, this, true);
         return run_loop(loop_, control_);
     }
 
@@ -100,6 +104,18 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
             nodes_.at(body->node)->checker.suspect();
         }
         return true;
+    }
+
+    // Logs one remark for each node that refuses functions, and another if it refuses more.
+    void log_refusals() {
+        for (const auto &[index, monitors] : nodes_) {
+            const NodeReport node = read_node_report(shared_, index);
+            FunctionSet &logged = logged_refusals_[node.snapshot.id];
+            if ((node.refused_functions() & ~logged) != 0) {
+                logged |= node.refused_functions();
+                log_at(LogLevel::warning, "node {}: {}", node.snapshot.id, refusal_remark(node.refused_functions()));
+            }
+        }
     }
 
     void sample_positions() {
@@ -150,6 +166,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
             monitors->checker.try_new_settings();
         }
         if (old_slots == slots_of(config_)) {
+            positions_->retry_refused_functions();
             positions_->configure(config_);
         } else {
             sample_positions();
@@ -203,6 +220,8 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     Discovery discovery_{loop_, shared_, [this](const MembersBody &members) {
                              return control_.send_body(ControlType::members, members);
                          }};
+    std::map<int, FunctionSet> logged_refusals_; // by node number
+    TimerEvent refusals_timer_;
     int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};
     TimerEvent reload_timer_;

@@ -281,8 +281,9 @@ bool HistoryChecker::comparison_is_due(const NodeObservation &seen) const {
 void HistoryChecker::query(int node, const std::string &text, const std::vector<std::string> &values,
                            const OnRow &on_row) {
     const auto on_result = [this, on_row](const PGresult &result) {
-        // Stop comparing after a permission error, because the server logs each one.
-        permission_denied_ = result_sqlstate(result) == "42501";
+        // Stop comparing if the server refuses a function, because it logs each error.
+        const std::string_view sqlstate = result_sqlstate(result);
+        permission_denied_ = sqlstate.starts_with("42") || sqlstate == "0A000";
         on_row(result_single_row(result));
     };
     connection_.close();

@@ -25,7 +25,6 @@ constexpr auto kFailureReportSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
 constexpr auto kLookupInterval = 10ms;
 
-constexpr const char *kRecoveryQuery = "SELECT pg_catalog.pg_is_in_recovery()";
 // A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
 // being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
 // that has left recovery does not return to it, so the CASE cannot fail.
@@ -36,7 +35,6 @@ constexpr const char *kProbeQuery =
     "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status "
     "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
     "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
-constexpr const char *kInsufficientPrivilege = "42501";
 
 enum ProbeColumn {
     kProbedInRecovery,
@@ -58,6 +56,14 @@ void read_history(const PGresult &answer, NodeProbeResult &result) {
     if (const std::string_view status = result_value(answer, 0, kProbedReceiverStatus); !status.empty()) {
         result.streaming = status == "streaming";
     }
+}
+
+// A control file may name the former timeline for minutes after a failover. So it counts only if it is read in full,
+// and the WAL receiver or the replay position can show that the standby follows the primary.
+bool hides_standby_timeline(FunctionSet refused) {
+    constexpr FunctionSet kOtherEvidence = ServerFunction::wal_receiver | ServerFunction::replay_position;
+    return (refused & (ServerFunction::control_checkpoint | ServerFunction::control_recovery)) != 0 ||
+           (refused & kOtherEvidence) == kOtherEvidence;
 }
 
 NodeProbeResult failure_of(std::string error) { return {.outcome = ProbeOutcome::failed, .error = std::move(error)}; }
@@ -150,8 +156,8 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
     if (!(target == target_)) {
         connection_.close();
         target_ = target;
-        role_only_ = false;
     }
+    has_searched_ = false;
     running_ = true;
     deadline_ = monotonic_now() + timeout;
     first_turn_.arm<&NodeProbe::on_first_turn>(loop_, 0us, this);
@@ -172,18 +178,36 @@ void NodeProbe::connect() {
 }
 
 void NodeProbe::send_query() {
-    connection_.query(role_only_ ? kRecoveryQuery : kProbeQuery, deadline_,
+    if (!has_searched_ && refused_.search_is_due()) {
+        search_refused_functions();
+        return;
+    }
+    connection_.query(without_functions(kProbeQuery, refused_.set()), deadline_,
                       [this](const PGresult &answer) { on_query_result(answer); });
 }
 
+void NodeProbe::search_refused_functions() {
+    has_searched_ = true;
+    refused_.search(connection_, deadline_, [this] {
+        if (connection_.is_idle()) {
+            send_query();
+        } else {
+            abandon_connection(failure_of("the server closed the connection during the health check"));
+        }
+    });
+}
+
 void NodeProbe::on_query_result(const PGresult &answer) {
-    if (result_sqlstate(answer) == kInsufficientPrivilege && !role_only_ && connection_.is_idle()) {
-        role_only_ = true;
-        send_query();
+    if (!result_sqlstate(answer).empty() && !has_searched_ && connection_.is_idle()) {
+        search_refused_functions();
         return;
     }
     NodeProbeResult result = answered(answer, connection_.server_version());
     result.address = connection_.address();
+    result.refused = refused_.set();
+    if (result.in_recovery && hides_standby_timeline(result.refused)) {
+        result.timeline = 0;
+    }
     if (result.outcome == ProbeOutcome::starting) {
         abandon_connection(result);
     } else {
@@ -267,6 +291,7 @@ void NodeChecker::try_new_settings() {
     const ServerTls &tls = targets_.front().tls;
     const bool changed = std::exchange(new_targets_, false) || !tls.ca_cert.empty() || !tls.cert.empty();
     is_new_ = !checked_;
+    probe_.retry_refused_functions();
     if (is_new_) {
         reload_probe_pending_ = reload_probe_started_ = true; // a new node's first probe already uses the new settings
     } else if (changed && observation_.outcome != ProbeOutcome::failed) {
@@ -501,7 +526,9 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
         observation_.timeline = result.timeline;
         // If the WAL receiver's status is hidden, it counts as working once it survives a check. A rejected one exits.
         const bool same = !checked_ || result.receiver_pid == receiver_pid_;
-        observation_.receiving = result.receiver_pid != 0 && result.streaming.value_or(same);
+        const bool assumed = result.in_recovery && (result.refused & ServerFunction::wal_receiver) != 0;
+        observation_.receiving = assumed || (result.receiver_pid != 0 && result.streaming.value_or(same));
+        observation_.refused = result.refused;
         receiver_pid_ = result.receiver_pid;
     } else {
         observation_.last_error.set(shortened(result.error, observation_.last_error.kMaxBytes));

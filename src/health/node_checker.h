@@ -9,6 +9,7 @@
 #include "config/config.h"
 #include "health/address_book.h"
 #include "pgclient/node_connection.h"
+#include "pgclient/optional_functions.h"
 #include "shm/layout.h"
 #include "shm/shared_state.h"
 
@@ -61,6 +62,7 @@ struct NodeProbeResult {
     // The next two are set if the outcome is `answered` and the user may read them. See NodeObservation.
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
+    FunctionSet refused = 0;
     int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
     std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
     std::string error = {};             // set for every outcome except `answered`
@@ -70,7 +72,8 @@ struct NodeProbeResult {
     bool is_full = false;               // with `alive`: too many connections
 };
 
-// NodeProbe asks one server whether it is in recovery, and for its system identifier and timeline.
+// NodeProbe asks one server whether it is in recovery and, unless that is refused, for its system identifier and
+// timeline.
 //
 // The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
 // dead kept connection proves nothing about the server, so the same probe continues with a new connection.
@@ -84,12 +87,14 @@ class NodeProbe {
     bool running() const { return running_; }
     // Returns true if a connection from an earlier probe is still open.
     bool keeps_connection() const { return !connection_.is_closed(); }
+    void retry_refused_functions() { refused_.search_soon(); }
     // Starts a probe; no other may be running. The result comes through the event loop, never before start() returns.
     void start(const NodeTarget &target, std::chrono::milliseconds timeout);
 
   private:
     void connect();
     void send_query();
+    void search_refused_functions();
     void on_first_turn();
     void on_query_result(const PGresult &answer);
     void on_failure(const NodeConnection::Failure &failure);
@@ -103,7 +108,8 @@ class NodeProbe {
     NodeTarget target_;
     bool running_ = false;
     bool reused_connection_ = false; // the connection was made by an earlier probe
-    bool role_only_ = false;         // the user lacks the privileges for the full query, so only the role is queried
+    bool has_searched_ = false;      // this probe has searched for refused functions
+    RefusedFunctions refused_;
     NodeConnection connection_;
     NodeConnection::Deadline deadline_{0};
     TimerEvent first_turn_;

@@ -22,6 +22,7 @@ namespace {
 
 constexpr auto kReopenSpacing = 1s;
 constexpr auto kRefusedSpacing = 10s;
+constexpr auto kSearchSpacing = 10s;
 constexpr auto kDetailsSpacing = 2s;
 constexpr auto kSettingsSpacing = 1s;
 constexpr std::chrono::milliseconds kShortestPeriod = 10ms;
@@ -181,7 +182,7 @@ class Row {
 
 } // namespace
 
-std::optional<PositionSample> parse_position(const PGresult &answer) {
+std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet refused) {
     const int rows = PQntuples(&answer);
     if (rows < 1 || PQnfields(&answer) != kColumns) {
         return std::nullopt;
@@ -205,6 +206,7 @@ std::optional<PositionSample> parse_position(const PGresult &answer) {
         if (!row.text(kReplayAge).empty() && age_seconds < 1e12) {
             sample.replay_age_us = static_cast<int64_t>(std::max(age_seconds, 0.0) * 1e6);
         }
+        sample.receiver_is_hidden = (refused & ServerFunction::wal_receiver) != 0;
         // A user without pg_monitor sees only the WAL receiver's process ID, and an empty status.
         if (row.text(kReceiverStatus).empty() || row.text(kReceiverStatus) == "streaming") {
             sample.receiver_pid = row.number<int32_t>(kReceiverPid);
@@ -213,7 +215,7 @@ std::optional<PositionSample> parse_position(const PGresult &answer) {
     } else {
         sample.lsn = without_page_header(row.lsn(kInserted), wal);
         sample.timeline = row.timeline_of_file(kWalFile);
-        sample.flushed_lsn = row.lsn(kFlushed);
+        sample.flushed_lsn = without_page_header(row.lsn(kFlushed), wal);
         sample.flushed_pages_only = sample.flushed_lsn % wal.page_bytes == 0 && sample.flushed_lsn < sample.lsn;
         const SynchronousNames synchronous = parse_synchronous_names(row.text(kSynchronousNames));
         sample.num_sync = synchronous.needed;
@@ -230,7 +232,9 @@ std::optional<PositionSample> parse_position(const PGresult &answer) {
             }
         }
     }
-    return row.good() && sample.lsn != 0 ? std::optional(std::move(sample)) : std::nullopt;
+    const bool lacks_position =
+        (refused & (sample.in_recovery ? ServerFunction::replay_position : ServerFunction::insert_position)) != 0;
+    return row.good() && (sample.lsn != 0 || lacks_position) ? std::optional(std::move(sample)) : std::nullopt;
 }
 
 // ---- PositionConnection ----
@@ -256,7 +260,9 @@ void PositionConnection::sample_position() {
     if (!target_ || now < not_before_) {
         return;
     }
-    if (connection_.is_idle()) {
+    if (connection_.is_idle() && refused_.search_is_due()) {
+        search_refused_functions([this] { send_query(); });
+    } else if (connection_.is_idle()) {
         send_query();
     } else if (opened_ == 0ns || now - opened_ >= kReopenSpacing) {
         began_ = opened_ = now;
@@ -266,20 +272,21 @@ void PositionConnection::sample_position() {
 
 void PositionConnection::prepare() {
     details_due_ = settings_due_ = 0ns;
-    connection_.query(kPreparePositionQuery, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
-        if (PQresultStatus(&answer) == PGRES_COMMAND_OK && connection_.is_idle()) {
-            send_query();
-        } else {
-            on_position_answer(answer); // reports the error
-        }
-    });
+    connection_.query(without_functions(kPreparePositionQuery, refused_.set()), NodeConnection::kNoDeadline,
+                      [this](const PGresult &answer) {
+                          if (PQresultStatus(&answer) == PGRES_COMMAND_OK && connection_.is_idle()) {
+                              send_query();
+                          } else {
+                              on_position_answer(answer); // reports the error
+                          }
+                      });
 }
 
 void PositionConnection::send_query() {
     began_ = monotonic_now();
     queried_us_ = std::chrono::duration_cast<std::chrono::microseconds>(began_).count();
     if (began_ >= settings_due_) {
-        connection_.query(kSettingsQuery, NodeConnection::kNoDeadline,
+        connection_.query(without_functions(kSettingsQuery, refused_.set()), NodeConnection::kNoDeadline,
                           [this](const PGresult &answer) { on_settings_answer(answer); });
     } else {
         connection_.query(kPositionQuery, NodeConnection::kNoDeadline,
@@ -287,7 +294,36 @@ void PositionConnection::send_query() {
     }
 }
 
+// After an error, searches for refused functions, unless the last error has just caused a search. Returns true if so.
+bool PositionConnection::search_after_error(const PGresult &answer, std::function<void()> otherwise) {
+    if (result_sqlstate(answer).empty() || !connection_.is_idle() ||
+        (searched_ != 0ns && monotonic_now() - searched_ < kSearchSpacing)) {
+        return false;
+    }
+    searched_ = monotonic_now();
+    search_refused_functions(std::move(otherwise));
+    return true;
+}
+
+// If the server refuses other functions than before, a new connection prepares the position query for them.
+void PositionConnection::search_refused_functions(std::function<void()> if_unchanged) {
+    began_ = monotonic_now();
+    const auto on_done = [this, before = refused_.set(), if_unchanged = std::move(if_unchanged)] {
+        if (connection_.is_idle() && refused_.set() == before) {
+            if_unchanged();
+            return;
+        }
+        connection_.close();
+        opened_ = searched_ = 0ns;
+        owner_.on_position_lost(node_);
+    };
+    refused_.search(connection_, NodeConnection::kNoDeadline, on_done);
+}
+
 void PositionConnection::on_settings_answer(const PGresult &answer) {
+    if (search_after_error(answer, [this] { send_query(); })) {
+        return;
+    }
     if (!connection_.is_idle()) {
         owner_.on_position_lost(node_);
         return;
@@ -299,19 +335,24 @@ void PositionConnection::on_settings_answer(const PGresult &answer) {
 }
 
 // Called right after a position has arrived, so that the details query does not delay the next position.
-// The details query is repeated even after an error, because a missing privilege may be granted later.
 void PositionConnection::query_details() {
     const auto now = monotonic_now();
     if (connection_.is_idle() && now >= details_due_) {
         details_due_ = now + kDetailsSpacing;
         began_ = now;
-        connection_.query(kDetailsQuery, NodeConnection::kNoDeadline,
-                          [this](const PGresult &answer) { owner_.on_details(node_, parse_details(answer)); });
+        const auto on_result = [this](const PGresult &answer) {
+            owner_.on_details(node_, parse_details(answer));
+            (void)search_after_error(answer, [] {});
+        };
+        connection_.query(without_functions(kDetailsQuery, refused_.set()), NodeConnection::kNoDeadline, on_result);
     }
 }
 
 void PositionConnection::on_position_answer(const PGresult &answer) {
-    auto sample = PQresultStatus(&answer) == PGRES_TUPLES_OK ? parse_position(answer) : std::nullopt;
+    if (search_after_error(answer, [this] { close(); })) {
+        return;
+    }
+    auto sample = PQresultStatus(&answer) == PGRES_TUPLES_OK ? parse_position(answer, refused_.set()) : std::nullopt;
     if (sample) {
         last_error_.clear();
         sample->queried_us = queried_us_;
@@ -388,6 +429,12 @@ void PositionSampler::configure(const Config &config) {
     }
 }
 
+void PositionSampler::retry_refused_functions() {
+    for (const auto &link : links_) {
+        link->retry_refused_functions();
+    }
+}
+
 void PositionSampler::on_period() {
     note_primary();
     for (const auto &link : links_) {
@@ -398,7 +445,7 @@ void PositionSampler::on_period() {
 void PositionSampler::on_position(int node, const PositionSample &sample) {
     note_primary();
     table_.take(node, sample);
-    if (node == table_.primary() && !sample.in_recovery) {
+    if (node == table_.primary() && !sample.in_recovery && sample.lsn != 0) {
         shared_.note_primary_lsn(sample.flushed_lsn);
         note_synchronous(sample);
     }
@@ -477,6 +524,7 @@ void PositionSampler::publish() {
             now.replication_sync_state.set("async");
         }
         settings_.describe(static_cast<int>(i), now);
+        now.refused = links_[i]->refused_functions();
         if (!(now == published_[i])) {
             published_[i] = now;
             shared_.publish_position(static_cast<int>(i), published_[i]);

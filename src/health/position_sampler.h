@@ -11,6 +11,7 @@
 #include "health/position_table.h"
 #include "health/settings_comparison.h"
 #include "pgclient/node_connection.h"
+#include "pgclient/optional_functions.h"
 #include "shm/node_layout.h"
 #include "shm/shared_state.h"
 
@@ -25,7 +26,8 @@
 namespace pgbalancer {
 
 // Parses the rows of the position query into all fields except queried_us. Returns nullopt if they are malformed.
-std::optional<PositionSample> parse_position(const PGresult &answer);
+// `refused` are the functions that the query has left out.
+std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet refused = 0);
 
 // PositionConnection is the connection that repeatedly queries one server's WAL position.
 //
@@ -60,11 +62,15 @@ class PositionConnection {
     void configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout);
     // Sends the query unless one is pending, and connects first if necessary. The answer arrives in on_position().
     void sample_position();
+    FunctionSet refused_functions() const { return refused_.set(); }
+    void retry_refused_functions() { refused_.search_soon(); }
 
   private:
     void on_failure(const NodeConnection::Failure &failure);
     void prepare();
     void send_query();
+    bool search_after_error(const PGresult &answer, std::function<void()> otherwise);
+    void search_refused_functions(std::function<void()> if_unchanged);
     void on_position_answer(const PGresult &answer);
     void query_details();
     void on_settings_answer(const PGresult &answer);
@@ -82,6 +88,8 @@ class PositionConnection {
     int64_t queried_us_ = 0;
     std::chrono::nanoseconds details_due_{0};
     std::chrono::nanoseconds settings_due_{0};
+    std::chrono::nanoseconds searched_{0}; // when an error last caused a search for refused functions
+    RefusedFunctions refused_;
     std::string last_error_; // the last logged error, which is not logged again
     NodeConnection connection_;
 };
@@ -95,6 +103,7 @@ class PositionSampler final : private PositionConnection::Owner {
 
     // Call this after the configuration or a node's addresses have changed.
     void configure(const Config &config);
+    void retry_refused_functions();
 
   private:
     void on_period();

@@ -61,7 +61,7 @@ void PositionTable::restart(int primary, uint64_t epoch) {
 
 void PositionTable::take(int node, const PositionSample &sample) {
     // Discard the sample if the server's role differs from the role it is used in. A new epoch will follow soon.
-    if (sample.in_recovery == (node == primary_)) {
+    if (sample.in_recovery == (node == primary_) || sample.lsn == 0) {
         forget(node);
         return;
     }
@@ -102,6 +102,7 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
     standby = {.timeline = sample.timeline,
                .receiver_pid = sample.receiver_pid,
                .former_receiver_pid = standby.receiver_pid,
+               .receiver_is_hidden = sample.receiver_is_hidden,
                .replay_age_us = sample.replay_age_us,
                .caught_up_until_us = standby.caught_up_until_us};
 }
@@ -135,13 +136,15 @@ void PositionTable::note_senders(const std::vector<WalSenderRow> &senders) {
     }
 }
 
-// Returns true if the standby receives the primary's timeline. If the timeline is hidden, a WAL receiver that survives
-// one period counts as accepted: the primary would keep rejecting a standby with a different history.
+// Returns true if the standby receives the primary's timeline. If a timeline is hidden, a WAL receiver that survives
+// one period counts as accepted: the primary would keep rejecting a standby with a different history. If the receiver
+// is hidden too, only HistoryChecker can find a standby with a different history.
 bool PositionTable::follows_primary(const Standby &standby) const {
     if (standby.receiver_pid == 0) {
-        return false;
+        return standby.receiver_is_hidden;
     }
-    return standby.timeline != 0 ? standby.timeline == timeline_ : standby.receiver_pid == standby.former_receiver_pid;
+    return standby.timeline != 0 && timeline_ != 0 ? standby.timeline == timeline_
+                                                   : standby.receiver_pid == standby.former_receiver_pid;
 }
 
 // Recomputes each standby's lag and freshness from the latest samples.

@@ -37,7 +37,8 @@ struct PositionSample {
 
     // Set only for a standby:
     uint64_t received_lsn = 0;
-    int32_t receiver_pid = 0; // process ID of the working WAL receiver; 0 if there is none
+    int32_t receiver_pid = 0;        // process ID of the working WAL receiver; 0 if there is none
+    bool receiver_is_hidden = false; // the server refuses to show its WAL receiver
     // Age of the last replayed commit: the standby's clock minus the primary's commit time. -1 if there is none.
     int64_t replay_age_us = -1;
 
@@ -108,6 +109,7 @@ class PositionTable {
         uint32_t timeline = 0;
         int32_t receiver_pid = 0;
         int32_t former_receiver_pid = 0; // receiver_pid of the previous sample
+        bool receiver_is_hidden = false;
         int64_t replay_age_us = -1;
         // The standby has replayed all that the primary had flushed at this time; 0 if unknown.
         int64_t caught_up_until_us = 0;

@@ -82,8 +82,7 @@ std::string settings_remark(const ServerSettings &standby, const ServerSettings 
                             const std::vector<std::string> &names) {
     if (!standby.refusal.empty() || !primary.refusal.empty()) {
         const bool own = !standby.refusal.empty();
-        return fmt::format("gets no reads: {} settings cannot be read: {} (let sr_check_user read pg_settings)",
-                           own ? "its" : "the primary's",
+        return fmt::format("gets no reads: {} settings cannot be read: {}", own ? "its" : "the primary's",
                            shortened((own ? standby : primary).refusal, 2 * kMaxValueBytes));
     }
     std::string text;

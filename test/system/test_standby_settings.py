@@ -191,9 +191,8 @@ def test_a_server_that_refuses_the_question(start, pair):
     try:
         pair.await_replay()
         balancer = start()
-        await_remark(balancer, "permission denied for view pg_settings")
-        await_condition(lambda: balancer.show("POOL_NODES")[1]["staleness_seconds"], what="positions are known all the same")
-        assert reader(balancer) == 0
+        await_remark(balancer, "the servers' settings are not compared (the server refuses pg_settings)")
+        await_reader(balancer, 1)
     finally:
         pair.primary.query("GRANT SELECT ON pg_settings TO PUBLIC")
         pair.await_replay()

@@ -17,10 +17,7 @@ class Choice {
   public:
     Choice(const RoutingNeed &need, const RouteSession &session, const Topology &nodes, const LoadBalancing &how,
            int64_t global_mark_us, uint64_t random)
-        : session_(session), nodes_(nodes), how_(how), need_(need),
-          // Without positions no standby is ever known to be fresh, so only the session's own writes count.
-          mark_us_(std::max(how.by_table && nodes.positions_expected() ? need.table_mark_us : session.mark_us,
-                            global_mark_us)),
+        : session_(session), nodes_(nodes), how_(how), need_(need), global_mark_us_(global_mark_us),
           shown_lsn_(std::max(session.visible_lsn, need.visible_lsn)), random_(random) {}
 
     Route make();
@@ -45,8 +42,12 @@ class Choice {
             node.fresh_until_us <= std::min(session_.read_us, session_.changed_us)) {
             return false;
         }
-        return (mark_us_ == 0 || node.fresh_until_us > mark_us_) && node.fresh_until_us >= session_.seen_us &&
-               (node.fresh_until_us != 0 || !nodes_.positions_expected());
+        // Without positions no standby is ever known to be fresh, so only the session's own writes count.
+        const bool measured = nodes_.is_measured(node);
+        const int64_t mark_us =
+            std::max(how_.by_table && measured ? need_.table_mark_us : session_.mark_us, global_mark_us_);
+        return (mark_us == 0 || node.fresh_until_us > mark_us) && node.fresh_until_us >= session_.seen_us &&
+               (node.fresh_until_us != 0 || !measured);
     }
 
   private:
@@ -94,7 +95,7 @@ class Choice {
     const Topology &nodes_;
     const LoadBalancing &how_;
     const RoutingNeed &need_;
-    int64_t mark_us_;
+    int64_t global_mark_us_;
     uint64_t shown_lsn_;
     uint64_t random_;
 };

@@ -87,6 +87,8 @@ void Topology::read_positions(const SharedState &shared) {
         node.fresh_until_us = known ? position.fresh_until_us : 0;
         node.visible_lsn = known && position.timeline != 0 ? position.lsn : 0;
         node.delay_us = known ? position.delay_us : -1;
+        node.lacks_position = (of_primary.refused & ServerFunction::insert_position) != 0 ||
+                              (position.refused & ServerFunction::replay_position) != 0;
         node.lag_known = known && primary_known && position.lsn != 0;
         node.lag_bytes = node.lag_known ? position.lag_bytes : 0;
         compare_settings(node, position, of_primary, shared.server_reload_us());

@@ -28,6 +28,7 @@ struct RoutingNode {
     int64_t fresh_until_us = 0;
     // A standby has replayed the primary's WAL up to this position. 0 if unknown, or from another primary.
     uint64_t visible_lsn = 0;
+    bool lacks_position = false; // the standby or the primary refuses to tell its WAL position
     bool lag_known = false;
     uint64_t lag_bytes = 0;
     int64_t delay_us = -1; // replay delay; -1 if unknown
@@ -55,8 +56,8 @@ class Topology {
     // Whether some standby may get reads. If not, there is no routing decision to make.
     bool any_standby() const { return standbys_ > 0; }
     int standbys() const { return standbys_; }
-    // Whether replay positions are being measured. If so, a standby without a position is not considered fresh.
-    bool positions_expected() const { return positions_expected_; }
+    // Whether the standby's replay position is being measured. If so, it is not considered fresh without a position.
+    bool is_measured(const RoutingNode &node) const { return positions_expected_ && !node.lacks_position; }
     // Increases when a node's role, state or weight has changed. Sessions then choose their node again.
     uint32_t version() const { return version_; }
     // The value of SharedState::nodes_generation() at the last refresh().

@@ -41,6 +41,27 @@ enum class NodeFault : uint8_t {
     wal_gone,      // a standby that needs WAL which the primary has removed; it needs recovery
 };
 
+// The functions and views that a server may refuse (pgclient/optional_functions.h).
+using FunctionSet = uint32_t;
+struct ServerFunction {
+    enum : FunctionSet {
+        wal_file_name = 1 << 0,
+        flush_position = 1 << 1,
+        insert_position = 1 << 2,
+        replay_position = 1 << 3,
+        receive_position = 1 << 4,
+        replay_time = 1 << 5,
+        replay_paused = 1 << 6,
+        wal_receiver = 1 << 7,
+        wal_senders = 1 << 8,
+        control_system = 1 << 9,
+        control_checkpoint = 1 << 10,
+        control_recovery = 1 << 11,
+        start_time = 1 << 12,
+        settings = 1 << 13,
+    };
+};
+
 // The supervisor's decisions about a node. Workers route by them.
 struct NodeSnapshot {
     int32_t id = 0; // N of backend_*N
@@ -101,7 +122,8 @@ struct NodeObservation {
     int32_t server_version = 0;     // PQserverVersion()
     uint64_t system_identifier = 0; // the identifier that initdb gave the cluster; 0 = not known
     uint32_t timeline = 0;          // 0 = not known
-    bool receiving = false;         // the node is a standby that streams WAL from some server
+    FunctionSet refused = 0;        // what the server refuses to the health check's user
+    bool receiving = false;         // the node is a standby that streams WAL, or that refuses to say so
     bool refuses_logins = false;    // see NodeSnapshot::refuses_logins; last_error has the message
     bool is_full = false;           // the server refused the last login because it has too many connections
     StandbyHistory history;
@@ -152,6 +174,7 @@ struct NodePosition {
     // Digest of settings that affect a read's result (health/settings_comparison.h); valid in any epoch. 0 = not known.
     uint64_t settings_digest = 0;
     int64_t settings_queried_us = 0; // monotonic time, taken before the server was asked for those settings
+    FunctionSet refused = 0;         // what the server refuses to sr_check_user; valid in any epoch
 
     bool operator==(const NodePosition &) const = default;
 };

@@ -69,6 +69,7 @@ struct NodeReport {
     bool is_up() const { return snapshot.status == NodeStatus::up; }
     // Whether the server responded to the last health check, even if pgbalancer does not use the node.
     bool responds() const { return seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::alive; }
+    FunctionSet refused_functions() const { return seen.refused | position.refused; }
     bool is_confirmed_standby() const { return snapshot.role == NodeRole::standby && !snapshot.unconfirmed; }
 };
 

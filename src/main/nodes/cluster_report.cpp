@@ -4,6 +4,7 @@
 #include "common/text_table.h"
 #include "failover/forecast.h"
 #include "failover/operation.h"
+#include "pgclient/optional_functions.h"
 #include "shm/names.h"
 #include "shm/node_report.h"
 
@@ -47,7 +48,8 @@ std::string remark_of(const SharedState &shared, const NodeReport &report) {
     std::string text(!node.is_used() || node.refuses_logins ? node.last_error.view()
                      : report.is_primary                    ? warning_of(shared.synchronous_warning())
                                                             : "");
-    for (const std::string &remark : {login_remark(report.logins), shared.settings_remark(report.index)}) {
+    for (const std::string &remark : {login_remark(report.logins), shared.settings_remark(report.index),
+                                      refusal_remark(report.refused_functions())}) {
         text += (text.empty() || remark.empty() ? "" : "; ") + remark;
     }
     return text;

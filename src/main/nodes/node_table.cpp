@@ -362,7 +362,8 @@ void NodeTable::choose_primary(std::span<const ClusterNode> all) {
         // The primary defines the cluster's system identifier and timeline.
         const NodeObservation &seen = at(primary_).seen;
         const bool same = seen.system_identifier == 0 || seen.system_identifier == lineage_.system_identifier;
-        lineage_.timeline = same ? std::max(lineage_.timeline, seen.timeline) : seen.timeline;
+        const bool is_hidden = (seen.refused & (ServerFunction::insert_position | ServerFunction::wal_file_name)) != 0;
+        lineage_.timeline = same && !is_hidden ? std::max(lineage_.timeline, seen.timeline) : seen.timeline;
         lineage_.system_identifier = same ? lineage_.system_identifier : seen.system_identifier;
         lineage_.last_primary = primary_;
     }

@@ -2,6 +2,7 @@
 #include "common/clock.h"
 #include "common/text.h"
 #include "failover/forecast.h"
+#include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
@@ -28,7 +29,8 @@ std::string remark_on(const ApiServer &api, const NodeReport &node) {
     std::string text;
     for (const std::string &part :
          {std::string(is_at_fault ? snapshot.last_error.view() : ""), login_remark(node.logins),
-          synchronous_remark(api.shared(), api.config(), node.index), api.shared().settings_remark(node.index)}) {
+          synchronous_remark(api.shared(), api.config(), node.index), api.shared().settings_remark(node.index),
+          refusal_remark(node.refused_functions())}) {
         text += (text.empty() || part.empty() ? "" : "; ") + part;
     }
     return text;

@@ -221,7 +221,7 @@ TEST(positions_are_expected_where_somebody_asks_for_them) {
         cluster.config.health_check_user = c.health_check_user;
         cluster.config.sr_check_period = std::chrono::milliseconds(c.period_ms);
         (void)cluster.read();
-        const bool expected = cluster.nodes.positions_expected();
+        const bool expected = cluster.nodes.is_measured({});
         assert_int_equal(expected, c.expected);
     }
 }

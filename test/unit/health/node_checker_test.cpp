@@ -126,7 +126,7 @@ TEST(failed_logins_and_queries_are_classified) {
         {"hangs up", {kHangUp}, ProbeOutcome::failed},
         {"is not PostgreSQL", {"HTTP/1.1 400 Bad Request\r\n\r\n"}, ProbeOutcome::failed},
         {"neither yes nor no", {kLoggedIn, answer("maybe")}, ProbeOutcome::alive},
-        {"shut down just now", {kLoggedIn, error("57P01", "terminating connection")}, ProbeOutcome::starting},
+        {"shut down just now", {kLoggedIn, error("57P01", "terminating connection") + kHangUp}, ProbeOutcome::starting},
         {"nothing but ready", {kLoggedIn, kReadyForQuery}, ProbeOutcome::failed},
         {"hangs up after the login", {kLoggedIn, kHangUp}, ProbeOutcome::failed},
     };
@@ -157,13 +157,18 @@ TEST(the_probe_reads_system_identifier_and_timeline) {
     assert_true(nonsense.timeline == 0 && nonsense.receiver_pid == 0 && nonsense.streaming == false);
 }
 
+// The search asks for 14 functions, and then for the role alone.
 TEST(an_unprivileged_user_still_learns_the_role) {
     const std::string denied = error("42501", "permission denied for function pg_control_system") + kReadyForQuery;
+    std::deque<std::string> script(15, denied);
+    script.push_front(kLoggedIn);
+    script.insert(script.end(), 2, answer("t"));
     ProbeFixture f;
-    const ProbeOutcome first = f.run({kLoggedIn, denied, answer("t")});
+    const ProbeOutcome first = f.run(script);
+    const FunctionSet refused = f.result.refused;
     const ProbeOutcome second = f.run({answer("t")}); // not asked for more again
-    const ProbeOutcome nothing = f.run({denied});
-    assert_true(first == ProbeOutcome::answered && f.result.timeline == 0);
+    const ProbeOutcome nothing = f.run(std::deque<std::string>(17, denied));
+    assert_true(first == ProbeOutcome::answered && refused == (1 << 14) - 1);
     assert_true(second == ProbeOutcome::answered && nothing == ProbeOutcome::alive);
 }
 
