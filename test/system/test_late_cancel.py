@@ -51,6 +51,27 @@ def test_the_connection_stays_open_until_the_server_has_acted(request, cluster, 
             assert client.value("SELECT 1") == "1"
 
 
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("send", [fe.query, lambda sql: fe.extended(sql) + fe.sync()], ids=["simple", "extended"])
+def test_a_statement_that_waits_for_its_settings_is_not_run(single_server_balancer, cluster, dbname, send):
+    """A server process would ignore the request until it has read the statement, and a short statement is over by then."""
+    balancer = single_server_balancer
+    cluster.primary.query("CREATE TABLE items (id int)", dbname=dbname, user="app")
+    with connected(balancer, dbname, client_encoding="LATIN1") as client, connected(balancer, dbname) as other:
+        pid = int(other.value("SELECT pg_backend_pid()"))
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            await_condition(lambda: is_stopped(pid))
+            client.send(send("INSERT INTO items VALUES (1)"))
+            other.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the statement too
+            cancel(balancer, client.key)
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert [m.sqlstate for m in client.receive_ready() if m.kind == b"E"] == ["57014"]
+        assert other.value("SELECT count(*) FROM items") == "0"
+        assert client.value("SHOW client_encoding") == "LATIN1"
+
+
 def test_an_idle_session_of_any_worker_is_not_hit(target, dbname):
     with ExitStack() as stack:
         clients = [stack.enter_context(connected(target, dbname)) for _ in range(CLIENTS)]

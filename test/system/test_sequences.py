@@ -541,30 +541,26 @@ def test_who_draws_all_the_time_gives_way(one_server, cluster, tables):
             busy.join()
 
 
-@pytest.mark.parametrize(
-    "ask",
-    [
-        "SELECT pg_sleep(2), lastval()",
-        "INSERT INTO serials (a) SELECT 1 FROM pg_sleep(2) RETURNING lastval()",  # before which more is asked
-    ],
-)
-def test_a_cancel_request_while_numbers_are_fetched(make_balancer, cluster, tables, ask):
-    """It is meant for the statement that asks for them, and for none that comes later."""
-    balancer = make_balancer(num_init_children=1, max_pool=2)
+@pytest.mark.parametrize("begin", [False, True])
+@pytest.mark.parametrize("ask", ["SELECT lastval()", "INSERT INTO serials (a) VALUES (1) RETURNING lastval()"])
+def test_a_cancel_request_while_numbers_are_fetched(make_balancer, cluster, tables, ask, begin):
+    """It is meant for the statement that asks for them, however short that is, and for none that comes later."""
+    balancer = make_balancer(num_init_children=1)
     serials = [f"s{number}" for number in range(50)]
     cluster.primary.query(f"CREATE TABLE many (a int, {' serial, '.join(serials)} serial)", dbname=tables, user="app")
     waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
-
-    def cancelled():
-        with connected(balancer, tables, work_mem="7MB") as client, connected(cluster.primary, tables, user="postgres") as holder:
-            client.query("INSERT INTO many (a) VALUES (1)")
-            holder.query("BEGIN;" + "".join(f"ALTER SEQUENCE many_{name}_seq CACHE 2;" for name in serials))
-            # Only a server connection that was started with its settings can run this, and that has not drawn the numbers.
-            client.send(fe.query(f"RESET work_mem; {ask}"))
-            await_condition(lambda: cluster.primary.scalar(waiting, [tables]) == 1)
-            cancel(balancer, client.key)
-            holder.query("ROLLBACK")
-            return sqlstates(client.receive_ready()) == ["57014"]
-
-    # A server process that has not begun with the statement by then takes no notice.
-    assert any(cancelled() for _ in range(5))
+    with connected(balancer, tables, work_mem="7MB") as client, connected(cluster.primary, tables, user="postgres") as holder:
+        client.query("INSERT INTO many (a) VALUES (1)")
+        holder.query("BEGIN;" + "".join(f"ALTER SEQUENCE many_{name}_seq CACHE 2;" for name in serials))
+        if begin:
+            client.query("BEGIN")
+        # Only a server connection that was started with its settings can run this, and that has not drawn the numbers.
+        client.send(fe.query(f"RESET work_mem; {ask}"))
+        await_condition(lambda: cluster.primary.scalar(waiting, [tables]) == 1)
+        cancel(balancer, client.key)
+        holder.query("ROLLBACK")
+        reply = client.receive_ready()
+        assert sqlstates(reply) == ["57014"] and reply[-1].status == ("E" if begin else "I")
+        if begin:
+            client.query("ROLLBACK")
+        assert client.value("SELECT concat_ws(' ', lastval(), current_setting('work_mem'), count(*)) FROM serials") == "1 7MB 0"

@@ -237,6 +237,7 @@ class OwnQuery {
 
     // -- A cancel request that arrives during the query is meant for the client's statement, which is not sent yet.
     void postpone_cancel() { cancel_due_ = true; }
+    bool has_cancel() const { return cancel_due_; }
     bool take_cancel() { return std::exchange(cancel_due_, false); }
 
   private:
@@ -254,6 +255,7 @@ void await_own_query(Session &session);
 void count_probe(Session &session);
 void begin_probe(Session &session, ProbedSettings settings);
 void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body);
+bool is_cancelled_unsent(const Session &session);
 void deliver_cancel(Session &session);
 void release_ready(Session &session);
 

@@ -35,6 +35,14 @@ void send_probe(Session &session) {
     await_own_query(session);
 }
 
+// Fails the waiting statement like one that is cancelled in the pool's queue. Requires is_cancelled_unsent().
+void fail_unsent(Session &session) {
+    report_settings(session);
+    session.finish_lease(); // handles no input, because the session still waits
+    session.buffer.end_wait(Wait::own_query);
+    session.give_up_waiting({"57014", "canceling statement due to user request"});
+}
+
 // Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
 uint16_t pins_for_code(Session &session, const FunctionCheckResult &details) {
     session.this_lease.pending->unread_code = false;
@@ -149,6 +157,10 @@ void begin_probe(Session &session, ProbedSettings settings) {
 // Called when a query of pgbalancer's own has ended. If it has failed, `report_body` is the body of its ErrorResponse.
 void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body) {
     Lease &lease = session.this_lease;
+    if (purpose == Purpose::sequence_values && is_cancelled_unsent(session)) {
+        fail_unsent(session);
+        return;
+    }
     if (purpose == Purpose::compare || purpose == Purpose::sequence_values) {
         session.resume(Wait::own_query);
         deliver_cancel(session);
@@ -198,6 +210,10 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
     } else if (!lease.own_query.finish_goal(OwnQuery::Goal::restore)) {
         session.server()->set_settings(session.settings.now());
     }
+    if (purpose == Purpose::settings && is_cancelled_unsent(session)) {
+        fail_unsent(session);
+        return;
+    }
     session.buffer.end_wait(Wait::own_query);
     if (session.phase() == Phase::login) {
         session.login.complete(session);
@@ -208,6 +224,16 @@ void on_own_query_done(Session &session, Purpose purpose, const Error *error, st
     report_settings(session);
     release_ready(session);
     deliver_cancel(session);
+}
+
+// Whether a cancel request has been postponed, and the lease has run nothing for the client. The statement is then not
+// sent at all, because a server process ignores a cancel request that arrives before it has read the statement.
+bool is_cancelled_unsent(const Session &session) {
+    const Lease &lease = session.this_lease;
+    const ServerConnection *server = session.server();
+    return lease.own_query.has_cancel() && lease.own_query.held_ready() == 0 && !lease.may_leave_state() &&
+           session.phase() == Phase::ready && session.pins() == kNotPinned && !session.buffer.empty() &&
+           server != nullptr && server->quiet() && server->transaction_status() == 'I';
 }
 
 // Forwards a cancel request that arrived during an internal query. The request waits until no internal query runs,

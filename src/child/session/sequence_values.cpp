@@ -248,7 +248,13 @@ void SessionSequences::on_saved(Session &session, SequenceValueSet values) {
     values_->hidden = false;
     values_->earlier = false;
     session.this_lease.used_sequence = false;
-    if (session.this_lease.own_query.finish_goal(OwnQuery::Goal::sequences)) {
+    if (!session.this_lease.own_query.finish_goal(OwnQuery::Goal::sequences)) {
+        return;
+    }
+    if (is_cancelled_unsent(session)) {
+        // The lease cannot end before the settings that were sent ahead are answered. This query waits for them.
+        run_own_query(session, "SELECT", Purpose::settings);
+    } else {
         session.resume(Wait::own_query);
         deliver_cancel(session);
     }
