@@ -51,6 +51,7 @@ def test_deferred_begin_that_failed_stays_failed_for_the_extended_protocol(one_s
         holder.query("SELECT 1")
         client.query("BEGIN")
         client.send(fe.query("SELECT 2"))
+        holder.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the statement too
         assert client.is_silent(0.1)
         cancel(one_server, client.key)
         assert sqlstates(client.receive_ready()) == ["57014"]

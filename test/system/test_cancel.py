@@ -126,6 +126,7 @@ def test_a_session_that_waits_is_cancelled_here(make_balancer, cluster, dbname):
 
         def cancelled(*parts):
             waiter.send(*parts)
+            holder.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the statement too
             assert waiter.is_silent(0.1)
             cancel(balancer, waiter.key)
             return waiter.receive_ready()

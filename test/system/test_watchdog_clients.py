@@ -121,11 +121,13 @@ def test_the_first_commit_after_a_pause_hardly_waits(clients):
     assert sorted(taken)[7] < 0.05, taken
 
 
-def test_a_cancel_request_reaches_its_session(peers):
+def test_a_cancel_request_reaches_its_session(peers, trio):
     """Whichever of them it comes to, as behind an address that has moved."""
+    sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     for number in range(3):
         with connected(peers.balancers[number], "postgres") as client:
             client.send(fe.query("SELECT pg_sleep(60)"))
+            await_condition(lambda: any(server.scalar(sleeps) for server in trio.servers), what="the statement runs")
             began = time.monotonic()
             cancel(peers.balancers[(number + 1) % 3], client.key)
             assert time.monotonic() - began < 1, "nobody waits for an answer"
