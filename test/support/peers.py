@@ -11,6 +11,10 @@ from .tempdirs import SessionDirectory
 from .waiting import ConditionNotMet, await_condition
 
 
+def _watchdog(balancer: PgBalancer) -> dict:
+    return RestClient(balancer.rest_port).get("/api/v1/watchdog").json
+
+
 class Peers:
     """`balancers` by their numbers, which begin at 0; all with the same settings, for PgBalancer, but for the `own` ones of a number."""
 
@@ -34,11 +38,16 @@ class Peers:
             balancer.write_conf(**shared | {"pgbalancer_node_id": number} | (own or {}).get(number, {}))
 
     def start(self) -> None:
+        """Returns when all vote. A leader exists earlier, but the loss of a member could then leave no majority."""
         for balancer in self.balancers:
             balancer.launch()
         for balancer in self.balancers:
             await_condition(balancer.serves, 20, "pgbalancer serves")
+        self.wait_for(self._all_vote, 20, "all have joined")
         self.await_leader()
+
+    def _all_vote(self) -> bool:
+        return all(sum(peer["votes"] for peer in _watchdog(balancer)["nodes"]) == len(self.balancers) for balancer in self.balancers)
 
     def stop(self) -> None:
         for balancer in self.balancers:
@@ -57,7 +66,7 @@ class Peers:
 
     def leader(self) -> int | None:
         """Its number, if all that run agree who leads."""
-        said = {RestClient(b.rest_port).get("/api/v1/watchdog").json["leader_id"] for b in self.running()}
+        said = {_watchdog(balancer)["leader_id"] for balancer in self.running()}
         return said.pop() if len(said) == 1 else None
 
     def await_leader(self, deadline: float = 20) -> int:

@@ -10,16 +10,11 @@ from support.waiting import await_condition
 pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(120)]
 
 
-def all_vote(lab) -> bool:
-    return all(peer["votes"] for host in lab.hosts for peer in host.rest.get("/api/v1/watchdog").json["nodes"])
-
-
 def test_the_third_machine_waits_for_the_address_of_a_lost_successor(laboratory):
     """The first leader says that it has no address. That says nothing about the address of its successor."""
     lab = laboratory(3, 1, synchronous=False)
     first = lab.await_leader()
     second, third = (first + 1) % 3, (first + 2) % 3
-    await_condition(lambda: all_vote(lab), 20, "all three vote")
     # The first handover opens the successor's connections, and its messages then arrive all at once.
     for leader in second, first, second:
         lab.lead(leader)

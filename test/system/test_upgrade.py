@@ -131,10 +131,14 @@ def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(sess
             assert balancer.stop(signal.SIGTERM) in (0, None)
             balancer.program = program
             balancer.write_conf(**settings if together else dict.fromkeys(settings))
-        for balancer in peers.balancers:
-            balancer.launch()
-        for balancer in peers.balancers:
-            peers.wait_for(balancer.serves, 30, "pgbalancer serves")
+        # The first majority that meets chooses the founder, so it must include the one with the highest priority.
+        for group in peers.balancers[:2], peers.balancers[2:]:
+            for balancer in group:
+                balancer.launch()
+            for balancer in group:
+                peers.wait_for(balancer.serves, 30, "pgbalancer serves")
+            if together:
+                peers.await_leader()
 
     try:
         begin(first, together=False)

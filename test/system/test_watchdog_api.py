@@ -22,7 +22,6 @@ WATCHDOG = "/api/v1/watchdog"
 def peers(session_directory, cluster):
     peers = Peers(session_directory, cluster)
     peers.start()
-    await_condition(lambda: statuses(peers, 0).count("STANDBY") == 2, 20, "all have joined")
     yield peers
     peers.stop()
 
@@ -194,7 +193,8 @@ def test_a_witness_only_votes(session_directory, cluster):
     peers = Peers(session_directory, cluster, wd_witness2="on", wd_priority2=9)
     try:
         peers.start()
-        await_condition(lambda: statuses(peers, 2).count("STANDBY") == 2, 20, "all have joined")
+        # The witness may found the cluster, and then leads until another member can.
+        peers.wait_for(lambda: peers.leader() in (0, 1), 20, "the witness hands over")
         leader, witness = peers.await_leader(), peers.balancers[2]
         assert leader != 2 and seen(peers, 2)["nodes"][2]["witness"]
         with pytest.raises(psycopg.OperationalError, match="refused"):

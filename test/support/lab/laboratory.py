@@ -106,6 +106,8 @@ class Laboratory:
                 balancer.launch()
             for station, balancer in self.balancers.items():
                 await_condition(balancer.serves, 30, f"pgbalancer {station} serves")
+            if watchdog:  # a leader exists earlier, but the loss of a member could then leave no majority
+                await_condition(self._all_vote, 30, "all pgbalancers have joined")
         except BaseException:
             self.close()
             raise
@@ -115,6 +117,10 @@ class Laboratory:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _all_vote(self) -> bool:
+        told = (host.rest.get("/api/v1/watchdog").json["nodes"] for host in self.hosts)
+        return all(sum(peer["votes"] for peer in peers) == len(self.hosts) for peers in told)
 
     def _start_servers(self, count: int, settings: dict[str, object]) -> None:
         for host in self.hosts[:count]:
