@@ -20,6 +20,7 @@
 #include "main/service.h"
 #include "pgclient/connection.h"
 #include "pgclient/logins.h"
+#include "pgclient/optional_functions.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -111,8 +112,12 @@ std::set<std::string> own_certificates(const Config &config) {
 }
 
 bool lacks_role_for_promotion(const Config &config) {
-    return config.cluster_admin_user.empty() && config.failover_command.empty() && !config.backends.empty() &&
-           needs_login(LoginPurpose::operations, config, config.backends.front());
+    return config.cluster_admin_user.empty() && config.failover_command.empty() && promotes_standbys(config);
+}
+
+// A server that sleeps answers the first login only when it is awake.
+std::chrono::milliseconds login_timeout(const Config &config) {
+    return std::max<std::chrono::milliseconds>(kLoginTimeout, config.sleep_after_idle > 0s ? config.startup_grace : 0s);
 }
 
 // Tries every login that pgbalancer needs on every server, and prints each result. Returns false if any login fails.
@@ -121,7 +126,7 @@ bool try_logins(const Config &config) {
     for (const BackendConfig &backend : config.backends) {
         const std::string node = configured_node_label(backend);
         for (const RequiredLogin &needed : required_logins(config, backend)) {
-            const LoginTestResult result = try_login(config, backend, needed, kLoginTimeout);
+            const LoginTestResult result = try_login(config, backend, needed, login_timeout(config));
             if (result.accepts_no_logins) {
                 fprintf(stderr, "%s cannot be reached: %s\n", node.c_str(), result.reason.c_str());
                 all_work = false;
@@ -193,6 +198,7 @@ class ClusterCheck {
         for (const BackendConfig &backend : config_.backends) {
             query_server(backend);
         }
+        report_refused_functions();
         find_primary();
         try_commands();
         report(find_problems(cluster_));
@@ -221,16 +227,10 @@ class ClusterCheck {
         }
         const BlockingConnection link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
         (void)link.run_script("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
-        auto rows = link.query(conditions_query(node, {}));
-        if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
-            rows = link.query(conditions_query(node, {.superuser = false}));
-        }
-        if (!rows) {
-            findings_.push_back({.text = fmt::format("warning: {} was not checked: {}", configured_node_label(node),
-                                                     rows.error().message)});
+        state.answers = ask_conditions(node, link);
+        if (state.answers.empty()) {
             return;
         }
-        state.answers = read_answers(*rows);
         state.role = reported_role(state.answers);
         state.present = true;
         if (const auto server_info = inspect_server(link)) {
@@ -239,6 +239,51 @@ class ClusterCheck {
         }
         if (const auto conninfo = link.query("SHOW primary_conninfo")) {
             facts.conninfo = conninfo->front().front();
+        }
+    }
+
+    // Returns the answers to the conditions that the server does not refuse.
+    Answers ask_conditions(const BackendConfig &node, const BlockingConnection &link) {
+        QueryScope scope;
+        auto rows = link.query(conditions_query(node, scope));
+        if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
+            scope.superuser = false;
+            rows = link.query(conditions_query(node, scope));
+        }
+        if (rows) {
+            return read_answers(*rows);
+        }
+        Answers answers;
+        for (const std::string_view &condition : conditions_in(scope)) {
+            if (const auto one = link.query(conditions_query(node, std::span(&condition, 1)))) {
+                answers.merge(read_answers(*one));
+            }
+        }
+        if (answers.empty() || promotes_standbys(config_)) {
+            findings_.push_back({.text = fmt::format("warning: {} was not checked{}: {}", configured_node_label(node),
+                                                     answers.empty() ? "" : " completely", rows.error().message)});
+        }
+        return answers;
+    }
+
+    // Adds one remark for all servers on the functions that they refuse to the user that reads their WAL positions.
+    void report_refused_functions() {
+        FunctionSet refused = 0;
+        std::string nodes;
+        for (int node = 0; node < size(); node++) {
+            if (!node_state(node).present) {
+                continue;
+            }
+            const ServerLogin login = login_for(LoginPurpose::positions, config_, backend(node));
+            LoginAttempt attempt = log_in(backend(node), login, kLoginTimeout);
+            FunctionSet found =
+                attempt.problem.empty() ? find_refused_functions({std::move(attempt.connection), {}}) : 0;
+            found &= is_standby(node) ? ~ServerFunction::wal_file_name : found; // never works on a standby
+            nodes += found == 0 ? "" : (nodes.empty() ? "" : ", ") + configured_node_label(backend(node));
+            refused |= found;
+        }
+        if (refused != 0) {
+            findings_.push_back({.text = fmt::format("warning: {}: {}", nodes, refusal_remark(refused))});
         }
     }
 
@@ -254,8 +299,9 @@ class ClusterCheck {
                 primary = node;
             }
         }
-        for (int node = 0; node < size() && primary >= 0; node++) {
-            if (node_state(node).present && server(node).system_identifier != server(primary).system_identifier) {
+        for (int node = 0; node < size() && primary >= 0 && server(primary).system_identifier != 0; node++) {
+            const uint64_t identifier = server(node).system_identifier;
+            if (identifier != 0 && identifier != server(primary).system_identifier) {
                 node_state(node).present = false;
                 findings_.push_back({.text = fmt::format("warning: {} belongs to a different cluster than {}",
                                                          configured_node_label(backend(node)),
@@ -355,7 +401,9 @@ class ClusterCheck {
                 problem.hinders = tried->second & (problem.hinders | kHindersRecovery);
             }
         }
-        std::erase_if(problems, [](const Problem &problem) { return problem.hinders == 0; });
+        std::erase_if(problems, [&](const Problem &problem) {
+            return problem.hinders == 0 || !concerns_operator(config_, problem);
+        });
         while (!problems.empty()) {
             Problem first = problems.front();
             std::string nodes;

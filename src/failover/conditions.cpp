@@ -4,6 +4,7 @@
 
 #include "common/text.h"
 #include "failover/commands.h"
+#include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 #include "shm/shared_state.h"
 
@@ -61,7 +62,7 @@ class CheckedNode {
 struct Condition {
     std::string_view name = {};
     // An SQL expression, valid on every supported version; empty if the row judges other answers. The search path is
-    // pg_catalog, and `configured.directory` is backend_data_directoryN. An error here loses all answers of the server.
+    // pg_catalog, and `configured.directory` is backend_data_directoryN. An error here fails the whole query.
     std::string_view query = {};
     bool needs_superuser = false;
     bool costly = false; // if true, the health process asks only every five minutes, and a failover never asks
@@ -604,11 +605,25 @@ unsigned possible_hindrances(const CheckedNode &subject) {
 
 } // namespace
 
-std::string conditions_query(const BackendConfig &server, QueryScope scope) {
-    std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
+std::vector<std::string_view> conditions_in(QueryScope scope) {
+    std::vector<std::string_view> names;
     for (const Condition &condition : kConditions) {
         if (!condition.query.empty() && (scope.superuser || !condition.needs_superuser) &&
             (scope.costly || !condition.costly)) {
+            names.push_back(condition.name);
+        }
+    }
+    return names;
+}
+
+std::string conditions_query(const BackendConfig &server, QueryScope scope) {
+    return conditions_query(server, conditions_in(scope));
+}
+
+std::string conditions_query(const BackendConfig &server, std::span<const std::string_view> conditions) {
+    std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
+    for (const Condition &condition : kConditions) {
+        if (std::ranges::find(conditions, condition.name) != conditions.end()) {
             rows += fmt::format(", ({}, ({})::text)", sql_literal(condition.name), condition.query);
         }
     }
@@ -708,6 +723,11 @@ std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
         }
     }
     return problems;
+}
+
+bool concerns_operator(const Config &config, const Problem &problem) {
+    return promotes_standbys(config) || !config.demote_command.empty() || config.switchover_via_sql ||
+           (problem.hinders & ~(kHindersSwitchoverTo | kHindersSwitchoverFrom)) != 0;
 }
 
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances) {

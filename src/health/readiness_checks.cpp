@@ -50,6 +50,7 @@ void LoginChecker::configure(const Config &config) {
     shared_.publish_logins(index_, result_);
     current_ = attempts_.size();
     began_ = 0ns;
+    skips_status_ = false;
     period_.arm<&LoginChecker::poll>(loop_, kLoginPollInterval, this, true);
     poll();
 }
@@ -78,7 +79,7 @@ void LoginChecker::try_next() {
 
 void LoginChecker::on_open() {
     const RequiredLogin &needed = attempts_[current_];
-    if (needed.is_for_operations()) {
+    if (needed.is_for_operations() && !skips_status_) {
         connection_.query(kServerStatusQuery, deadline_, [this](const PGresult &result) { on_status(result); });
     } else if (needed.uses_auth_query()) {
         const auto on_result = [this](const PGresult &result) {
@@ -97,13 +98,16 @@ bool LoginChecker::check_result(const PGresult &result) {
     if (PQresultStatus(&result) == PGRES_TUPLES_OK && connection_.is_idle()) {
         return true;
     }
-    conclude(classify_query_error(attempts_[current_], result_primary_error(&result)));
+    conclude(classify_query_error(config_, attempts_[current_], result_primary_error(&result)));
     return false;
 }
 
 void LoginChecker::on_status(const PGresult &result) {
-    if (classify_query_error(attempts_[current_], result_primary_error(&result)).verdict == LoginVerdict::powerless) {
+    const LoginVerdict verdict =
+        classify_query_error(config_, attempts_[current_], result_primary_error(&result)).verdict;
+    if (verdict != LoginVerdict::unknown) {
         result_.status_monotonic_us = 0; // a failover could not read the server's position either
+        skips_status_ = verdict == LoginVerdict::accepted;
     }
     if (!check_result(result)) {
         return;
@@ -121,7 +125,7 @@ void LoginChecker::on_status(const PGresult &result) {
             note_timelines(timelines);
             query_privileges();
         } else {
-            conclude(classify_query_error(attempts_[current_], result_primary_error(&timelines)));
+            conclude(classify_query_error(config_, attempts_[current_], result_primary_error(&timelines)));
         }
     });
 }
@@ -240,40 +244,66 @@ void ConditionWatch::poll() {
     nodes_generation_ = shared_.nodes_generation();
     connection_.close(); // abandons a query that has not been answered for a whole period
     connection_.open(addresses_.target(index_, backend(), login_for(*purpose, config_, backend())),
-                     NodeConnection::kNoDeadline, [this] { send_query(); });
+                     NodeConnection::kNoDeadline, [this] { begin_queries(); });
 }
 
-void ConditionWatch::send_query() {
+void ConditionWatch::begin_queries() {
     // Repeat the costly queries once a superuser logs in. Right after the start, only a lesser login may have worked.
     const bool was_superuser = std::exchange(queried_as_superuser_, connection_.is_superuser());
     const bool costly = costly_queried_at_ == 0ns || queried_at_ - costly_queried_at_ >= kCostlyConditionsPeriod ||
                         (queried_as_superuser_ && !was_superuser);
     costly_queried_at_ = costly ? queried_at_ : costly_queried_at_;
-    const QueryScope scope{.superuser = connection_.is_superuser(), .costly = costly};
-    connection_.query(conditions_query(backend(), scope), NodeConnection::kNoDeadline,
+    if (costly) {
+        refused_.clear();
+    }
+    asked_ = conditions_in({.superuser = connection_.is_superuser(), .costly = costly});
+    std::erase_if(asked_, [this](std::string_view condition) { return refused_.contains(condition); });
+    queries_.assign(1, asked_);
+    answers_.clear();
+    send_query();
+}
+
+void ConditionWatch::send_query() {
+    connection_.query(conditions_query(backend(), queries_.back()), NodeConnection::kNoDeadline,
                       [this](const PGresult &result) { on_result(result); });
 }
 
 void ConditionWatch::on_result(const PGresult &result) {
-    connection_.close();
-    if (PQresultStatus(&result) != PGRES_TUPLES_OK || PQnfields(&result) != 2) {
-        if (!std::exchange(failure_logged_, true)) {
-            log_at(LogLevel::warning, "could not read the settings of node {}: {}", backend().id,
-                   tidy_message(PQresultErrorMessage(&result)));
+    const std::span<const std::string_view> conditions = queries_.back();
+    queries_.pop_back();
+    if (PQresultStatus(&result) == PGRES_TUPLES_OK) {
+        answers_.merge(read_answers(result_rows(result)));
+    } else if (conditions.size() > 1) {
+        for (size_t i = 0; i < conditions.size(); i++) {
+            queries_.push_back(conditions.subspan(i, 1));
         }
+    } else {
+        refused_.insert(conditions.begin(), conditions.end());
+        if (promotes_standbys(config_) && !std::exchange(failure_logged_, true)) {
+            log_at(LogLevel::warning, "could not read the settings of node {}: {}", backend().id, result_error(result));
+        }
+    }
+    if (queries_.empty()) {
+        connection_.close();
+        store();
+    } else if (connection_.is_idle()) {
+        send_query();
+    }
+}
+
+void ConditionWatch::store() {
+    if (answers_.empty()) { // the server has a problem that does not depend on the question
+        refused_.clear();
         return;
     }
-    failure_logged_ = false;
-    Answers answers;
-    for (int row = 0; row < PQntuples(&result); row++) {
-        answers[PQgetvalue(&result, row, 0)] = PQgetvalue(&result, row, 1);
-    }
-    if (Answers earlier = last_answers(shared_, index_); reported_role(earlier) == reported_role(answers)) {
-        answers.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
+    failure_logged_ = failure_logged_ && !refused_.empty();
+    if (Answers earlier = last_answers(shared_, index_); reported_role(earlier) == reported_role(answers_)) {
+        std::erase_if(earlier, [this](const auto &answer) { return refused_.contains(answer.first); });
+        answers_.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
     } else if (!earlier.empty()) {
         costly_queried_at_ = 0ns;
     }
-    store_answers(shared_, index_, answers);
+    store_answers(shared_, index_, answers_);
     log_changes();
 }
 
@@ -281,7 +311,7 @@ void ConditionWatch::log_changes() {
     std::map<std::string_view, std::string> now;
     commits_wait_ = false;
     for (const Problem &problem : find_problems(last_answers(shared_, config_))) {
-        if (problem.node != index_) {
+        if (problem.node != index_ || !concerns_operator(config_, problem)) {
             continue;
         }
         commits_wait_ = commits_wait_ || problem.prevents(kHindersCommits);

@@ -13,6 +13,8 @@
 #include <chrono>
 #include <map>
 #include <optional>
+#include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -56,6 +58,7 @@ class LoginChecker {
     size_t current_ = 0;                   // index of the login being tested; attempts_.size() if there is none
     NodeConnection::Deadline deadline_{0}; // for the current login and its queries
     NodeLogins result_;
+    bool skips_status_ = false;     // the server has refused the failover's query, and no failover needs it
     uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() when the last round began
     std::chrono::nanoseconds began_{0};
     TimerEvent period_;
@@ -65,7 +68,8 @@ class LoginChecker {
 
 // ConditionWatch runs the query of the table of conditions (failover/conditions.h) on one server, stores the answers in
 // shared memory, and logs each problem of the node when it begins and when it ends. It asks every 10 s, after any node
-// has changed its state, and every second while commits wait.
+// has changed its state, and every second while commits wait. If the server refuses the query, each condition is asked
+// separately. The refused ones are then left out for five minutes, because the server logs each error.
 class ConditionWatch {
   public:
     // `index` is the node's index in `config.backends`. All arguments must outlive this object.
@@ -79,8 +83,10 @@ class ConditionWatch {
     void poll();
     std::optional<LoginPurpose> working_login() const;
     void log_changes();
+    void begin_queries();
     void send_query();
     void on_result(const PGresult &result);
+    void store();
 
     EventLoop &loop_;
     SharedState &shared_;
@@ -93,6 +99,10 @@ class ConditionWatch {
     bool commits_wait_ = false;
     bool queried_as_superuser_ = false; // the last query ran as a superuser
     bool failure_logged_ = false;
+    std::vector<std::span<const std::string_view>> queries_; // the parts of asked_ that are still unanswered
+    std::vector<std::string_view> asked_;                    // the conditions of the current round
+    Answers answers_;                                        // the answers of the current round
+    std::set<std::string_view> refused_;
     std::map<std::string_view, std::string> logged_; // the logged message of each current problem, by condition name
     TimerEvent period_;
     NodeConnection connection_;

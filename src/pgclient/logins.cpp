@@ -66,17 +66,19 @@ ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendC
     return with_password_source(config, std::move(login));
 }
 
-bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig &backend) {
+bool promotes_standbys(const Config &config) {
     const auto in_failover = [](const BackendConfig &b) {
         return !b.removed && b.allow_to_failover && !b.always_primary;
     };
+    return config.backend_discovery.empty() && std::ranges::count_if(config.backends, in_failover) > 1;
+}
+
+bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig &backend) {
     switch (purpose) {
     case LoginPurpose::health: return !backend.health_check_user.empty();
     case LoginPurpose::positions:
         return config.sr_check_period.count() != 0 && !login_for(purpose, config, backend).user.empty();
-    case LoginPurpose::operations:
-        return !config.cluster_admin_user.empty() ||
-               (config.backend_discovery.empty() && std::ranges::count_if(config.backends, in_failover) > 1);
+    case LoginPurpose::operations: return !config.cluster_admin_user.empty() || promotes_standbys(config);
     case LoginPurpose::passwords: return !config.auth_user.empty() && !config.auth_database.empty();
     }
     return false;
@@ -110,13 +112,19 @@ LoginTestResult classify_login_failure(std::string_view message, bool needs_pass
             .accepts_no_logins = !answers};
 }
 
-LoginTestResult classify_query_error(const RequiredLogin &needed, const Error &error) {
-    // The operator writes auth_query, so any class 42 error counts there. Otherwise only a missing privilege counts.
-    const bool forbidden = error.sqlstate.starts_with(needed.uses_auth_query() ? "42" : "42501");
+LoginTestResult classify_query_error(const Config &config, const RequiredLogin &needed, const Error &error) {
+    if (needed.is_for_operations() && !promotes_standbys(config) && !error.sqlstate.empty()) {
+        return {.verdict = LoginVerdict::accepted};
+    }
+    // These errors do not pass by themselves: a missing privilege or object, and a function that is not supported.
+    const bool forbidden = error.sqlstate.starts_with("42") || error.sqlstate.starts_with("0A");
     return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown, .reason = error.message};
 }
 
 LoginTestResult check_failover_privileges(const Config &config, bool may_configure, bool may_promote) {
+    if (!promotes_standbys(config)) {
+        return {.verdict = LoginVerdict::accepted};
+    }
     if (!may_promote && config.failover_command.empty()) {
         return {.verdict = LoginVerdict::powerless, .reason = "the user lacks the privilege to promote a standby"};
     }
@@ -137,15 +145,16 @@ LoginTestResult try_login(const Config &config, const BackendConfig &backend, co
     const BlockingConnection server(std::move(attempt.connection), {});
     if (needed.uses_auth_query()) {
         const auto rows = server.query(config.auth_query, {needed.login.user});
-        return rows ? LoginTestResult{.verdict = LoginVerdict::accepted} : classify_query_error(needed, rows.error());
+        return rows ? LoginTestResult{.verdict = LoginVerdict::accepted}
+                    : classify_query_error(config, needed, rows.error());
     }
-    if (!needed.is_for_operations()) {
+    if (!needed.is_for_operations() || !promotes_standbys(config)) {
         return {.verdict = LoginVerdict::accepted};
     }
     const auto status_rows = server.query(kServerStatusQuery);
     const auto right = status_rows ? server.query(configure_privilege_query(server_version)) : status_rows;
     if (!right) {
-        return classify_query_error(needed, right.error());
+        return classify_query_error(config, needed, right.error());
     }
     const auto status = status_rows->empty() ? std::nullopt : parse_server_status(status_rows->front());
     return check_failover_privileges(config, *right == Rows{{"t"}}, status && status->may_promote);

@@ -62,7 +62,11 @@ struct QueryScope {
     bool superuser = true;
     bool costly = true;
 };
-// Returns one SQL statement for all conditions in `scope`. Each result row is a condition's name and its answer.
+// Returns the names of the conditions in `scope` that a server is asked about.
+std::vector<std::string_view> conditions_in(QueryScope scope);
+// These return one SQL statement, whose result has a row with each condition's name and answer, and a row with the
+// server's role. If the server refuses a part of it, the caller can ask for each condition separately.
+std::string conditions_query(const BackendConfig &server, std::span<const std::string_view> conditions);
 std::string conditions_query(const BackendConfig &server, QueryScope scope);
 Answers read_answers(std::span<const std::vector<std::string>> rows);
 // The role that the server had when it answered.
@@ -83,6 +87,9 @@ void store_answers(SharedState &shared, int node, const Answers &answers);
 // Returns all problems, ordered by node and then by table row. A problem lists only the operations that pgbalancer may
 // perform on that node in its current role.
 std::vector<Problem> find_problems(const ClusterAnswers &cluster);
+
+// Returns false for a problem that hinders only a switchover, if neither switchover nor failover is configured.
+bool concerns_operator(const Config &config, const Problem &problem);
 
 // The texts of the node's problems that prevent one of `hindrances`, joined; empty if there is none.
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances);

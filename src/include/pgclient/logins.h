@@ -32,6 +32,10 @@ ServerLogin admin_login(const Config &config);
 // password are used instead.
 ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendConfig &backend);
 
+// Returns true if the configuration lets pgbalancer promote a standby without a request. If not, the rights that only
+// a failover needs may be missing.
+bool promotes_standbys(const Config &config);
+
 // Returns true if the login is used. For example, sampling may be off, or a single server may need no failover.
 bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig &backend);
 
@@ -55,7 +59,7 @@ struct LoginTestResult {
 // Classifies a failed login by libpq's error text.
 LoginTestResult classify_login_failure(std::string_view message, bool needs_password);
 // Classifies the error of a test query that ran after a successful login.
-LoginTestResult classify_query_error(const RequiredLogin &needed, const Error &error);
+LoginTestResult classify_query_error(const Config &config, const RequiredLogin &needed, const Error &error);
 // Decides whether the login for operations has the privileges that a failover needs.
 LoginTestResult check_failover_privileges(const Config &config, bool may_configure, bool may_promote);
 

@@ -19,7 +19,8 @@ struct LoginFixture : ScriptedNode {
     std::unique_ptr<LoginChecker> checker;
 
     // Two users are configured. The health check's user is tested first.
-    explicit LoginFixture(std::deque<std::string> script) : ScriptedNode(std::move(script)) {
+    explicit LoginFixture(std::deque<std::string> script, size_t nodes = 1) : ScriptedNode(std::move(script)) {
+        config.backends.resize(nodes); // only the first node is tested
         config.cluster_admin_user = "postgres";
         checker = std::make_unique<LoginChecker>(loop, shared, addresses, config, 0);
     }
@@ -76,10 +77,10 @@ TEST(a_temporary_failure_keeps_the_last_verdict) {
 }
 
 TEST(rights_are_needed_for_operations_only) {
-    LoginFixture no_promotion({kLoggedIn, kLoggedIn, standing("f"), kMayConfigure});
-    LoginFixture no_configuration({kLoggedIn, kLoggedIn, standing(), answer("f")});
+    LoginFixture no_promotion({kLoggedIn, kLoggedIn, standing("f"), kMayConfigure}, 2);
+    LoginFixture no_configuration({kLoggedIn, kLoggedIn, standing(), answer("f")}, 2);
     LoginFixture no_answer(
-        {kLoggedIn, kLoggedIn, error("42501", "permission denied for function pg_ls_waldir") + kReadyForQuery});
+        {kLoggedIn, kLoggedIn, error("42501", "permission denied for function pg_ls_waldir") + kReadyForQuery}, 2);
     const NodeLogins first = no_promotion.result();
     const NodeLogins second = no_configuration.result();
     const NodeLogins third = no_answer.result();
@@ -90,6 +91,13 @@ TEST(rights_are_needed_for_operations_only) {
     assert_true(first.status_monotonic_us > 0 && !first.server_status.may_promote);
     assert_true(second.status_monotonic_us > 0);
     assert_int_equal(third.status_monotonic_us, 0);
+}
+
+TEST(without_failover_its_rights_may_be_missing) {
+    LoginFixture no_promotion({kLoggedIn, kLoggedIn, standing("f"), answer("f")});
+    LoginFixture no_answer({kLoggedIn, kLoggedIn, error("XX000", "not on this service") + kReadyForQuery});
+    assert_true(no_promotion.verdict(LoginPurpose::operations) == LoginVerdict::accepted);
+    assert_true(no_answer.verdict(LoginPurpose::operations) == LoginVerdict::accepted);
 }
 
 TEST(a_single_server_needs_no_operations) {
