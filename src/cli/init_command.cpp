@@ -1,5 +1,6 @@
 // init_command.cpp: `pgbalancer init`: sets up pgbalancer for an existing cluster, as doc/QUICK_START.md describes, and
 // reports what it has done. InitCommand::run() lists the steps; the parts that they use are in setup/.
+#include "child/credentials.h"
 #include "cli/check_command.h"
 #include "cli/commands.h"
 #include "cli/setup/cluster_search.h"
@@ -46,6 +47,9 @@ lists what you still have to do. You can run the command again: it keeps what is
 CONNECTION is a superuser connection string in any form that psql accepts, such as postgresql://postgres@db1. It is not
 stored. You can list several servers: postgresql://postgres@db1,db2:5433. The password comes from PGPASSWORD, ~/.pgpass
 or a prompt.
+
+At a provider, give the provider's connection string with all host names. Its user need not be a superuser. That user's
+password is then stored, because pgbalancer cannot fetch passwords from such servers. See PROVIDERS.md.
 
   --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
   --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
@@ -174,6 +178,7 @@ class InitCommand {
     Status create_roles();
     void match_configured_nodes();
     void find_standbys();
+    void report_members();
     void detect_cluster_manager();
     Status load_draft();
     Status write_files();
@@ -184,6 +189,7 @@ class InitCommand {
     void report_unreachable_servers();
     void report_remaining_work();
     void report_unreadable_files();
+    void report_hosted_limits();
     std::vector<ConfigSection> sections() const;
     Result<BlockingConnection> connect_as_admin(const ServerAddress &server) const;
     bool may_create_superuser() const;
@@ -199,6 +205,10 @@ class InitCommand {
     InspectedCluster cluster_;
     std::vector<ServerInfo> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
+    SecretText login_password_;  // of the user's login; empty unless the cluster is hosted
+    std::string login_database_; // the database that the user's login names
+    std::string first_client_;   // the user whose password this run has put into pool_passwd
+    bool wants_channel_binding_ = false;
     std::string new_roles_; // describes the created roles, for the report
     std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
     std::string text_;      // the text of the new configuration file
@@ -243,7 +253,10 @@ Status InitCommand::run() {
     if (Status made = create_roles(); !made) {
         return made;
     }
-    find_standbys();
+    if (!cluster_.is_hosted) { // a provider's own addresses are unreachable, or change
+        find_standbys();
+    }
+    report_members();
     detect_cluster_manager();
     if (Status drafted = load_draft(); !drafted) {
         return drafted;
@@ -254,6 +267,7 @@ Status InitCommand::run() {
     check_logins();
     check_operations();
     report_unreachable_servers();
+    report_hosted_limits();
     report_remaining_work();
     started_ = options_.start && start_or_reload(config_, starter_);
     return started_ || !options_.start ? Status(Ok{}) : Error{"pgbalancer was set up, but could not be started"};
@@ -262,7 +276,10 @@ Status InitCommand::run() {
 void InitCommand::print_report() const {
     FILE *out = options_.print_sql ? stderr : stdout;
     fputs(done_.c_str(), out);
-    if (started_) {
+    if (started_ && !first_client_.empty()) {
+        fprintf(out, "\nConnect with the same password:\n\n    psql -h localhost -p %u -U %s %s\n",
+                static_cast<unsigned>(config_.port), first_client_.c_str(), login_database_.c_str());
+    } else if (started_) {
         fprintf(out,
                 "\nConnect as you do to PostgreSQL, with the same users and passwords:\n\n"
                 "    psql -h localhost -p %u -U USER DATABASE\n",
@@ -315,6 +332,18 @@ Status InitCommand::examine_cluster() {
         own_.user = role_name_unused_by_standbys(cluster_.primary, own_.user);
     }
     tls_ = login.tls();
+    if (login.bypasses_pooler()) {
+        add_done("Note", "pgbalancer connects to the server, not to the provider's pooler: \"-pooler\" was removed");
+    }
+    if (cluster_.is_hosted) {
+        login_password_ = login.accepted_password();
+        login_database_ = login.database() == cluster_.primary.user() ? "DATABASE" : login.database();
+        wants_channel_binding_ = login.requires_channel_binding();
+        // pgbalancer's default would not encrypt a connection that psql encrypts.
+        if (login.was_encrypted() && std::ranges::count(tls_, "sslmode", &ConninfoOption::keyword) == 0) {
+            tls_.push_back({.keyword = "sslmode", .value = "require"});
+        }
+    }
     for (ServerInfo &member : cluster_.members) {
         member.address = address_for_roles(member);
     }
@@ -353,7 +382,10 @@ bool InitCommand::wants_commands() const {
 std::vector<ConfigSection> InitCommand::sections() const {
     const bool has_directories = is_default_config_file(config_file_) || existing_.sets("work_dir");
     std::vector<ConfigSection> sections{
-        draft_nodes(existing_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
+        draft_nodes(existing_, {.members = cluster_.members,
+                                .manager = cluster_.manager,
+                                .former = former_nodes_,
+                                .is_hosted = cluster_.is_hosted}),
         draft_logins(existing_, own_, cluster_.manager.empty() && may_create_superuser()),
         draft_server_tls(tls_),
         draft_clients(existing_, own_, cluster_.passwords),
@@ -361,6 +393,10 @@ std::vector<ConfigSection> InitCommand::sections() const {
     };
     if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
         sections.push_back(draft_commands(existing_, server_program_path()));
+    }
+    if (cluster_.manager == kNeonManager) {
+        sections.push_back({.comment = "After this many seconds without clients, pgbalancer lets the servers sleep.",
+                            .settings = {{"sleep_after_idle", "60"}}});
     }
     if (!options_.listen.empty()) {
         sections.push_back({.comment = "The addresses on which pgbalancer accepts clients.",
@@ -413,6 +449,16 @@ Status InitCommand::create_roles() {
     const Passwords passwords =
         existing_.sets("health_check_password") ? Passwords::from_configuration : Passwords::newly_generated;
     if (const Status made = create_or_alter_roles(cluster_.primary, needs, passwords); !made) {
+        // The user may not create roles, or the provider accepts only passwords in clear text, as Neon does.
+        if (cluster_.is_hosted && !may_create_superuser() && !made.error().sqlstate.empty() &&
+            !existing_.sets("health_check_user")) {
+            own_.user = cluster_.primary.user();
+            own_.user_password = login_password_.view();
+            new_roles_ =
+                fmt::format("none created ({}); pgbalancer checks the servers as {}, with that user's password",
+                            made.error().message, own_.user);
+            return Ok{};
+        }
         const char *hint =
             "\nIf you have no superuser login, print the SQL for your administrator: pgbalancer init --print-sql";
         return make_error("could not create the roles on {}: {}{}", name_of(primary), made.error().message,
@@ -420,7 +466,11 @@ Status InitCommand::create_roles() {
     }
     new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
                  (needs.admin.empty() ? "" : fmt::format("the superuser {}", needs.admin));
-    wait_for_standbys(cluster_.primary);
+    if (cluster_.is_hosted) {
+        wait_for_logins(config_, cluster_.members);
+    } else {
+        wait_for_standbys(cluster_.primary);
+    }
     return Ok{};
 }
 
@@ -494,7 +544,14 @@ void InitCommand::find_standbys() {
     for (ServerInfo &member : cluster_.members) {
         member.address =
             node_at(existing_.config, member.address) == nullptr ? fastest_address(member) : member.address;
-        add_done(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
+    }
+}
+
+void InitCommand::report_members() {
+    for (const ServerInfo &member : cluster_.members) {
+        const bool is_second_name = !member.in_recovery && &member != &cluster_.members.front();
+        add_done(member.in_recovery || is_second_name ? "Standby" : "Primary",
+                 name_of(member.address) + (is_second_name ? " (leads to the primary at present)" : ""));
     }
     if (!new_roles_.empty()) {
         add_done("Roles", new_roles_);
@@ -512,9 +569,8 @@ void InitCommand::detect_cluster_manager() {
         }
         discovery_ = find_patroni(hosts);
     }
-    add_done("Managed by",
-             fmt::format("{}: pgbalancer uses the primary that this tool chooses, and never promotes a standby",
-                         cluster_.manager));
+    add_done("Managed by", fmt::format("{}: pgbalancer uses the primary that {} chooses, and never promotes a standby",
+                                       cluster_.manager, cluster_.is_hosted ? cluster_.manager : "this tool"));
     if (cluster_.manager == "Patroni" && discovery_.empty() && !existing_.sets("backend_discovery")) {
         add_to_do(
             "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "
@@ -567,11 +623,38 @@ void InitCommand::check_operations() {
 // Reports the servers that were named, but were not added to the configuration because they did not answer.
 void InitCommand::report_unreachable_servers() {
     for (const UnreachableServer &unreachable : cluster_.unreachable) {
-        if (node_at(config_, unreachable.address) == nullptr) {
+        // A provider's names may share their addresses.
+        const bool is_node = cluster_.is_hosted
+                                 ? std::ranges::count(config_.backends, unreachable.address, backend_address) > 0
+                                 : node_at(config_, unreachable.address) != nullptr;
+        if (!is_node) {
             add_to_do(
                 "{} cannot be reached and was not added: {}\n    Run \"pgbalancer init\" again when the server answers",
                 name_of(unreachable.address), unreachable.reason);
         }
+    }
+}
+
+void InitCommand::report_hosted_limits() {
+    if (!first_client_.empty()) {
+        add_to_do(
+            "pgbalancer cannot fetch passwords from these servers. To admit another user, run \"pgbalancer passwd "
+            "--plain USER\", then \"pgbalancer reload\"");
+    }
+    if (cluster_.provider_is_assumed) {
+        add_to_do("a provider is assumed, because {} is no superuser. For automatic failover, if you run these servers "
+                  "yourself, remove DISALLOW_TO_FAILOVER from {} and run \"pgbalancer init\" as a superuser",
+                  cluster_.primary.user(), config_file_);
+    }
+    if (wants_channel_binding_ && config_.backends.front().sslmode != SslMode::verify_full) {
+        add_to_do("pgbalancer does not use channel binding at the servers. To verify them, set backend_sslmode = "
+                  "verify-full and backend_ssl_ca_cert in {}",
+                  config_file_);
+    }
+    if (cluster_.refuses_functions && config_.sleep_after_idle == 0s) {
+        add_to_do("if the servers sleep when unused, as with Aurora Serverless, set sleep_after_idle = 60 in {}; "
+                  "otherwise pgbalancer's checks keep them awake",
+                  config_file_);
     }
 }
 
@@ -610,9 +693,18 @@ Status InitCommand::write_files() {
 Status InitCommand::write_password_files() {
     const auto is_missing = [](const std::string &path) { return !path.empty() && access(path.c_str(), F_OK) != 0; };
     if (is_missing(config_.pool_passwd)) {
-        const char *text = "# One user:secret line for each user whose password is not fetched from the servers. To "
-                           "add one: pgbalancer passwd USER\n";
-        if (Status written = write_for_service(config_.pool_passwd, text, owner_, FileAccess::write); !written) {
+        SecretText text("# One user:secret line for each user whose password is not fetched from the servers. To "
+                        "add one: pgbalancer passwd USER\n");
+        if (!login_password_.empty() && config_.auth_user.empty()) {
+            const std::string user = cluster_.primary.user();
+            if (auto with_user = with_password_entry(text.view(), user, PlainSecret{login_password_})) {
+                text = std::move(*with_user);
+                first_client_ = user;
+                add_done("Written",
+                         fmt::format("{}, with the password of {} in clear text", config_.pool_passwd, user));
+            }
+        }
+        if (Status written = write_for_service(config_.pool_passwd, text.view(), owner_, FileAccess::write); !written) {
             return written;
         }
     }

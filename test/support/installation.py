@@ -15,6 +15,7 @@ from .postgres import HOST, USERS
 
 class Installation:
     def __init__(self, directory: Path):
+        self.program = pgbalancer_binary()
         self.directory = directory
         self.conf = directory / "pgbalancer.conf"
         self.port = free_port()
@@ -25,7 +26,7 @@ class Installation:
     def run(
         self, *arguments: str | Path, password: str | None = SUPERUSER_PASSWORD, **environment: str
     ) -> subprocess.CompletedProcess:
-        argv: list[str | Path] = [pgbalancer_binary(), "-f", self.conf, *arguments]
+        argv: list[str | Path] = [self.program, "-f", self.conf, *arguments]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("PG")} | environment
         environment |= {"PGPASSWORD": password} if password else {}
         return subprocess.run(

@@ -5,9 +5,11 @@
 #include "common/unique_fd.h"
 #include "pgclient/connection.h"
 #include "pgclient/logins.h"
+#include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>
+#include <cstdio>
 #include <curl/curl.h>
 #include <filesystem>
 #include <set>
@@ -20,6 +22,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kConfiguredLoginTimeout = 5s;
+constexpr auto kWakeTime = 45s; // Aurora Serverless needs 15 s, and about 30 s after a long pause
 constexpr uint16_t kPostgresPort = 5432;
 constexpr unsigned kPatroniPort = 8008;
 constexpr long kPatroniTimeoutSeconds = 2;
@@ -51,17 +54,24 @@ class ClusterSearch {
     Status inspect_named() {
         std::vector<ServerAddress> addresses = login_.servers();
         for (size_t i = 0; i < addresses.size(); i++) {
+            const auto began = monotonic_now();
             auto link = login_.open(addresses[i]);
+            has_timed_out_ = has_timed_out_ ||
+                             (!link && link.error().sqlstate.empty() && monotonic_now() - began >= kInitLoginTimeout);
             auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
             if (!info) {
                 problems_ += fmt::format("\n  {}: {}", name_of_server(addresses[i]), info.error().message);
                 note_if_unreachable(addresses[i], info.error());
                 continue;
             }
-            if (!inspected_.empty() && inspected_.front().info.cluster != info->cluster) {
+            if (is_of_other_cluster(*info)) {
                 return make_error("{} belongs to a different cluster than {}", name_of_server(addresses[i]),
                                   name_of_server(inspected_.front().info.address));
             }
+            if (info->in_recovery) {
+                problems_ += fmt::format("\n  {}: this server is a standby", name_of_server(addresses[i]));
+            }
+            by_name_.push_back(*info);
             const ServerAddress source = info->source;
             add(std::move(*link), std::move(*info));
             if (i + 1 == addresses.size() && !source.host.empty() && primary() == inspected_.end()) {
@@ -87,7 +97,7 @@ class ClusterSearch {
             const ServerAddress address{.host = backend.hostname, .port = backend.port};
             auto link = is_silent(address) ? Result<BlockingConnection>(Error{}) : open(backend);
             auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
-            if (info && (inspected_.empty() || inspected_.front().info.cluster == info->cluster)) {
+            if (info && !is_of_other_cluster(*info)) {
                 add(std::move(*link), std::move(*info));
             }
         }
@@ -112,15 +122,59 @@ class ClusterSearch {
         }
         cluster.unreachable = std::move(unreachable_);
         cluster.manager = detect_cluster_manager(cluster.primary);
+        cluster.refuses_functions = find_refused_functions(cluster.primary) != 0;
+        cluster.is_hosted = is_hosted(cluster);
+        if (cluster.is_hosted) {
+            cluster.provider_is_assumed = cluster.manager.empty() && !cluster.refuses_functions;
+            cluster.manager = cluster.manager.empty() ? kProviderManager : cluster.manager;
+            cluster.members = members_by_name(cluster.members.front());
+        }
         inspect_passwords(cluster);
         return cluster;
     }
+
+    // Whether a named server has left a login unanswered, as a sleeping server does while it wakes.
+    bool has_timed_out() const { return has_timed_out_; }
 
   private:
     struct InspectedServer {
         ServerInfo info;
         BlockingConnection link;
     };
+
+    bool is_of_other_cluster(const ServerInfo &server) const {
+        const std::string own = inspected_.empty() ? "" : inspected_.front().info.cluster;
+        return !own.empty() && !server.cluster.empty() && server.cluster != own;
+    }
+
+    // A provider without a known role shows by what it allows: it refuses functions, or its administrator is no
+    // superuser. The latter does not count if the configuration already provides for a failover.
+    bool is_hosted(const InspectedCluster &cluster) const {
+        const ServerInfo &server = cluster.members.front();
+        if (cluster.manager.empty()) {
+            return cluster.refuses_functions ||
+                   (!server.login_is_superuser && server.login_may_create_roles && config_.cluster_admin_user.empty() &&
+                    std::ranges::none_of(config_.backends, &BackendConfig::allow_to_failover));
+        }
+        return cluster.manager == kNeonManager || cluster.manager == kCloudNativePgManager ||
+               (cluster.manager == kProviderManager && (cluster.refuses_functions || !server.login_is_superuser));
+    }
+
+    // Returns one member for each name, the primary first. Omits the facts that change when a name moves.
+    std::vector<ServerInfo> members_by_name(const ServerInfo &current) const {
+        std::vector<ServerInfo> members;
+        for (const ServerInfo &named : by_name_.empty() ? std::vector{current} : by_name_) {
+            if (std::ranges::count(members, named.address, &ServerInfo::address) == 0) {
+                ServerInfo &member = members.emplace_back(named);
+                member.application_name.clear();
+                member.source = {};
+            }
+        }
+        std::ranges::stable_sort(members, {}, [](const ServerInfo &member) {
+            return std::pair(member.in_recovery, is_name_of_many_servers(member.address.host));
+        });
+        return members;
+    }
 
     void add(BlockingConnection link, ServerInfo info) {
         if (std::ranges::none_of(inspected_,
@@ -195,7 +249,9 @@ class ClusterSearch {
     std::vector<InspectedServer> inspected_; // one entry per server
     size_t named_ = 0;                       // the first named_ entries of seen_ come from inspect_named()
     std::vector<UnreachableServer> unreachable_;
+    std::vector<ServerInfo> by_name_; // one entry per named address that has answered
     std::string problems_;
+    bool has_timed_out_ = false;
 };
 
 // Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
@@ -251,12 +307,20 @@ bool patroni_answers(const std::string &url) {
 } // namespace
 
 Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config) {
-    ClusterSearch search(login, config);
-    if (Status named = search.inspect_named(); !named) {
-        return named.error();
+    for (bool has_waited = false;; has_waited = true) {
+        ClusterSearch search(login, config);
+        if (Status named = search.inspect_named(); !named) {
+            return named.error();
+        }
+        search.inspect_configured();
+        auto cluster = search.finish();
+        if (has_waited || !search.has_timed_out() || (cluster && !cluster->is_hosted)) {
+            return cluster;
+        }
+        fprintf(stderr, "A server does not answer. Waiting up to %d s, in case it is waking up.\n",
+                static_cast<int>(kWakeTime.count()));
+        login.wait_longer(kWakeTime);
     }
-    search.inspect_configured();
-    return search.finish();
 }
 
 ServerAddress address_for_roles(const ServerInfo &server) {

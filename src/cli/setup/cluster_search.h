@@ -26,12 +26,17 @@ struct InspectedCluster {
     std::vector<ServerInfo> former;  // former primaries that the current primary has replaced
     std::vector<UnreachableServer> unreachable;
     std::string manager; // the other tool that chooses the primary; empty if none was detected
+    // The servers are run by a provider or an operator, behind names that move from one server to another. `members`
+    // then has one entry for each name that the user gave, even if two names lead to the same server at present.
+    bool is_hosted = false;
+    bool provider_is_assumed = false; // only the login's rights point to a provider
+    bool refuses_functions = false;   // see pgclient/optional_functions.h
     ClientPasswords passwords = ClientPasswords::in_pool_passwd;
     std::vector<std::string> without_password; // up to ten roles that may log in but have no password
 };
 
 // Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
-// not, if the configured servers show a later failover.
+// not, if the configured servers show a later failover. Waits for servers that may be waking up.
 Result<InspectedCluster> inspect_cluster(InitLogin &login, const Config &config);
 
 // Returns an address for roles other than the user's login. A socket is replaced by TCP if the server listens on

@@ -133,7 +133,9 @@ ConfigSection draft_nodes(const ExistingConfig &existing, const NodeDraft &draft
         if (is_unique_name(draft.members, member.application_name)) {
             set("backend_application_name", member.application_name);
         }
-        if (!draft.manager.empty()) {
+        if (draft.is_hosted && &member != &draft.members.front() && is_name_of_many_servers(member.address.host)) {
+            set("backend_flag", "DISALLOW_TO_FAILOVER|MANY_SERVERS");
+        } else if (!draft.manager.empty()) {
             set("backend_flag", "DISALLOW_TO_FAILOVER");
         }
     }

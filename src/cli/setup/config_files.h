@@ -39,6 +39,7 @@ struct NodeDraft {
     const std::vector<ServerInfo> &members;
     std::string manager;                     // the other tool that chooses the primary; empty if pgbalancer does
     std::span<const ServerInfo> former = {}; // configured nodes that are former primaries
+    bool is_hosted = false;                  // see InspectedCluster
 };
 ConfigSection draft_nodes(const ExistingConfig &existing, const NodeDraft &draft);
 

@@ -33,6 +33,7 @@ REVOKE ALL ON FUNCTION pgbalancer.login(name) FROM PUBLIC;
 constexpr auto kTestLoginTimeout = 5s;
 constexpr auto kReplayTimeout = 5s;
 constexpr auto kReplayPollInterval = 20ms;
+constexpr auto kLoginRetryInterval = 500ms; // the server logs each refused login
 
 const char *const kRoleUsersQuery =
     "SELECT coalesce(pg_catalog.host(a.client_addr), 'this server''s machine') FROM pg_catalog.pg_stat_activity a "
@@ -127,6 +128,15 @@ void wait_for_standbys(const BlockingConnection &primary) {
             return;
         }
         std::this_thread::sleep_for(kReplayPollInterval);
+    }
+}
+
+void wait_for_logins(const Config &config, std::span<const ServerInfo> servers) {
+    const auto deadline = monotonic_now() + kReplayTimeout;
+    for (const ServerInfo &server : servers) {
+        while (server.in_recovery && !accepts_all_logins(config, server.address) && monotonic_now() < deadline) {
+            std::this_thread::sleep_for(kLoginRetryInterval);
+        }
     }
 }
 

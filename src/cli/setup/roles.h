@@ -41,5 +41,7 @@ Status create_or_alter_roles(const BlockingConnection &primary, const RequiredRo
 
 // Waits until the standbys have replayed the new roles, but at most a few seconds.
 void wait_for_standbys(const BlockingConnection &primary);
+// The same for standbys that the primary does not show: waits until they accept the logins of the configuration.
+void wait_for_logins(const Config &config, std::span<const ServerInfo> servers);
 
 } // namespace pgbalancer

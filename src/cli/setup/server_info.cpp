@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <filesystem>
 #include <netdb.h>
 #include <pg_config_manual.h>
 #include <pwd.h>
@@ -69,34 +70,32 @@ bool is_tcp_host_of_this_machine(const std::string &host) {
     return !host.starts_with('/') && (is_local_host(host) || is_own_name(host) || is_own_address(host));
 }
 
-// Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
-const char *const kServerInfoQuery =
-    "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
-    "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
-    "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
-    "pg_catalog.current_setting('is_superuser') = 'on', "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'data_directory'), "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'listen_addresses'), "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'unix_socket_directories'), "
-    "w.sender_host, w.sender_port, w.conninfo, "
-    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN '' "
-    "ELSE pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 1, 8) END "
-    "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
+// Neon's console offers the name of a pooler, ep-NAME-pooler.DOMAIN, where sessions would lose their state. Returns
+// true after changing such a name to that of the server.
+bool bypass_neon_pooler(std::string &host) {
+    constexpr std::string_view kSuffix = "-pooler";
+    const std::string_view label = std::string_view(host).substr(0, host.find('.'));
+    if (!label.starts_with("ep-") || !label.ends_with(kSuffix) || host.find(".neon.") == std::string::npos) {
+        return false;
+    }
+    host.erase(label.size() - kSuffix.size(), kSuffix.size());
+    return true;
+}
 
-enum ServerInfoColumn : size_t {
-    kInRecovery,
-    kCluster,
-    kInstance,
-    kIsOnThisMachine,
-    kBySuperuser,
-    kDataDirectory,
-    kListenAddresses,
-    kSocketDirectories,
-    kSenderHost,
-    kSenderPort,
-    kReceiverConninfo,
-    kTimeline
-};
+// Returns the value of an SQL expression, or an empty text if it is NULL or the server refuses it.
+std::string value_at(const BlockingConnection &link, const std::string &expression) {
+    const auto answer = link.query("SELECT " + expression);
+    return answer && !answer->empty() ? answer->front().front() : std::string();
+}
+
+// Reads pg_settings, which omits what the user may not see. current_setting() would leave an error in the server's log.
+std::string setting_at(const BlockingConnection &link, const char *name) {
+    return value_at(link, "setting FROM pg_catalog.pg_settings WHERE name = " + sql_literal(name));
+}
+
+const char *const kTimelineExpression =
+    "CASE WHEN NOT pg_catalog.pg_is_in_recovery() "
+    "THEN pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 1, 8) END";
 
 // Lists the standbys, without backup tools and logical subscribers. An unprivileged user gets rows without details.
 const char *const kReplicasQuery =
@@ -111,17 +110,20 @@ const char *const kSocketRulesQuery = "SELECT bool_and(auth_method IN ('scram-sh
                                       "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
                                       "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
 
-const char *const kManagerQuery =
-    "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%') "
-    "THEN 'Patroni' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator') "
-    "THEN 'pg_auto_failover' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'repmgr%') OR "
-    "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries' AND setting LIKE '%repmgr%') "
-    "THEN 'repmgr' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name LIKE 'cnpg.%') THEN 'CloudNativePG' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname IN "
-    "('rds_superuser', 'azure_pg_admin', 'cloudsqlsuperuser', 'alloydbsuperuser')) THEN 'the provider' END";
+// Each manager, and an SQL expression that is true on its servers. The first match counts.
+constexpr std::pair<std::string_view, const char *> kManagers[] = {
+    {"Patroni", "true FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%'"},
+    {"pg_auto_failover", "true FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator'"},
+    {"repmgr", "true FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'repmgr%'"},
+    {"repmgr", "setting LIKE '%repmgr%' FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries'"},
+    // pg_settings does not list this setting, because no library defines it.
+    {kCloudNativePgManager, "pg_catalog.current_setting('cnpg.config_sha256', true) <> ''"},
+    // With a superuser, the role comes from a dump.
+    {kNeonManager, "pg_catalog.current_setting('is_superuser') = 'off' "
+                   "FROM pg_catalog.pg_roles WHERE rolname = 'neon_superuser'"},
+    {kProviderManager, "true FROM pg_catalog.pg_roles WHERE rolname IN "
+                       "('rds_superuser', 'azure_pg_admin', 'cloudsqlsuperuser', 'alloydbsuperuser')"},
+};
 
 // Returns the name that libpq sends: application_name, or else the last fallback_application_name.
 std::string name_in(const std::string &conninfo) {
@@ -186,7 +188,11 @@ InitLogin::InitLogin(std::string conninfo, PasswordPrompter prompt_for_password)
     : conninfo_(std::move(conninfo)), prompt_for_password_(std::move(prompt_for_password)) {
     const Options options = effective_options(conninfo_);
     servers_ = servers_in(options);
+    for (ServerAddress &server : servers_) {
+        bypasses_pooler_ = bypass_neon_pooler(server.host) || bypasses_pooler_;
+    }
     own_database_ = value_of(options, "dbname");
+    requires_channel_binding_ = value_of(options, "channel_binding") == "require";
     const Options given(PQconninfoParse(conninfo_.c_str(), nullptr));
     // Servers rarely have a role named root, so root logs in as postgres unless a user is given.
     if (geteuid() == 0 && value_of(given, "user").empty() && value_of(options, "service").empty() &&
@@ -195,6 +201,11 @@ InitLogin::InitLogin(std::string conninfo, PasswordPrompter prompt_for_password)
     }
     for (const char *keyword : {"sslmode", "sslrootcert", "sslcrl", "sslcert", "sslkey"}) {
         if (std::string value = value_of(given, keyword); !value.empty()) {
+            // In the configuration file, a relative path would start at that file's directory.
+            if (std::error_code error; keyword != std::string_view("sslmode") && value != kSystemAuthorities &&
+                                       std::filesystem::exists(value, error)) {
+                value = std::filesystem::absolute(value, error);
+            }
             tls_.push_back({.keyword = keyword, .value = std::move(value)});
         }
     }
@@ -205,6 +216,7 @@ InitLogin::InitLogin(std::string conninfo, PasswordPrompter prompt_for_password)
 }
 
 LoginAttempt InitLogin::attempt(const ServerAddress &server, const std::string &database) const {
+    const auto left = std::chrono::ceil<std::chrono::seconds>(waits_until_ - monotonic_now());
     return log_in(conninfo_,
                   {{"host", server.host},
                    {"port", std::to_string(server.port)},
@@ -212,7 +224,7 @@ LoginAttempt InitLogin::attempt(const ServerAddress &server, const std::string &
                    {"password", std::string(password_.view())},
                    {"dbname", database},
                    {"application_name", "pgbalancer init"}},
-                  kInitLoginTimeout);
+                  std::max(kInitLoginTimeout, left));
 }
 
 Result<BlockingConnection> InitLogin::open(const ServerAddress &server) {
@@ -253,50 +265,81 @@ Result<BlockingConnection> InitLogin::finish(const ServerAddress &server, LoginA
             }
         }
     }
+    // A user may have no access to the database postgres: by its privileges, by pg_hba.conf, or because it is closed.
+    if (const std::string_view refusal = find_sqlstate(tried.problem);
+        own_database_ != kDefaultDatabase && (refusal == "42501" || refusal == "28000" || refusal == "55000")) {
+        if (LoginAttempt other = attempt(server, own_database_); other.problem.empty()) {
+            tried = std::move(other);
+        }
+    }
     if (!tried.problem.empty()) {
         return Error{.message = tidy_message(tried.problem),
                      .sqlstate = tried.needs_password ? kNoPassword : std::string(find_sqlstate(tried.problem))};
     }
+    if (PQconnectionUsedPassword(tried.connection.get()) != 0) {
+        accepted_password_ = SecretText(PQpass(tried.connection.get()));
+    }
+    was_encrypted_ = was_encrypted_ || PQsslInUse(tried.connection.get()) != 0;
     const char *host = PQhost(tried.connection.get());
     return BlockingConnection(std::move(tried.connection), {.host = host, .port = server.port});
 }
 
+// Each fact has its own query, because a server may refuse any of them.
 Result<ServerInfo> inspect_server(const BlockingConnection &link) {
-    const auto answer = link.query(kServerInfoQuery);
-    const auto replicas = answer ? link.query(kReplicasQuery) : answer;
-    if (!replicas) {
-        return replicas.error();
-    }
-    const std::vector<std::string> &row = answer->front();
-    ServerInfo info{.address = link.address(),
-                    .cluster = row[kCluster],
-                    .instance = row[kCluster] + " " + row[kInstance],
-                    .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
-                    .in_recovery = row[kInRecovery] == "t",
-                    .is_on_this_machine = row[kIsOnThisMachine] == "t",
-                    .login_is_superuser = row[kBySuperuser] == "t",
-                    .data_directory = row[kDataDirectory],
-                    .listen_addresses = row[kListenAddresses],
-                    .socket_directories = {},
-                    .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
-                    .application_name = name_in(row[kReceiverConninfo]),
-                    .replicas = {}};
-    for (std::string_view rest = row[kSocketDirectories]; !rest.empty();) {
+    ServerInfo info;
+    info.address = link.address();
+    info.cluster = value_at(link, "system_identifier FROM pg_catalog.pg_control_system()");
+    info.timeline = number_or_zero<uint32_t>(value_at(link, kTimelineExpression), 16);
+    info.is_on_this_machine =
+        value_at(link, "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr()") == "t";
+    info.login_is_superuser = value_at(link, "pg_catalog.current_setting('is_superuser')") == "on";
+    info.login_may_create_roles =
+        value_at(link, "rolcreaterole FROM pg_catalog.pg_roles WHERE rolname = current_user") == "t";
+    info.data_directory = setting_at(link, "data_directory");
+    info.listen_addresses = setting_at(link, "listen_addresses");
+    const std::string directories = setting_at(link, "unix_socket_directories");
+    for (std::string_view rest = directories; !rest.empty();) {
         info.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
     }
     if (info.is_on_this_machine && info.login_is_superuser) { // only a superuser may read pg_hba_file_rules
         const auto rules = link.query(kSocketRulesQuery);
         info.socket_admits_all_users = rules && rules->front().front() == "t";
     }
-    for (const std::vector<std::string> &replica : *replicas) {
-        info.replicas.push_back({.host = replica[0], .name = replica[1]});
+    const auto receiver = link.query("SELECT sender_host, sender_port, conninfo FROM pg_catalog.pg_stat_wal_receiver");
+    for (const std::vector<std::string> &row : receiver ? *receiver : Rows()) {
+        info.source = {.host = row[0], .port = number_or_zero<uint16_t>(row[1])};
+        info.application_name = name_in(row[2]);
     }
+    const auto replicas = link.query(kReplicasQuery);
+    for (const std::vector<std::string> &row : replicas ? *replicas : Rows()) {
+        info.replicas.push_back({.host = row[0], .name = row[1]});
+    }
+    const std::string started = value_at(link, "extract(epoch FROM pg_catalog.pg_postmaster_start_time())");
+    const std::string port = setting_at(link, "port");
+    // Asked last, so that a lost connection is not taken for refusals.
+    const auto role = link.query("SELECT pg_catalog.pg_is_in_recovery()");
+    if (!role) {
+        return role.error();
+    }
+    info.in_recovery = *role == Rows{{"t"}};
+    info.instance =
+        fmt::format("{} {} {}", info.cluster, started.empty() && info.in_recovery ? "standby" : started, port);
     return info;
 }
 
 std::string detect_cluster_manager(const BlockingConnection &link) {
-    const auto answer = link.query(kManagerQuery);
-    return answer ? answer->front().front() : std::string();
+    for (const auto &[manager, expression] : kManagers) {
+        if (value_at(link, expression) == "t") {
+            return std::string(manager);
+        }
+    }
+    return {};
+}
+
+bool is_name_of_many_servers(std::string_view host) {
+    const std::string_view label = take_until(host, '.');
+    return label.ends_with("-ro") || label.ends_with("-r") || host.starts_with("cluster-ro-") ||
+           host.starts_with("cluster-custom-");
 }
 
 bool is_same_server(const ServerAddress &one, const ServerAddress &other) {

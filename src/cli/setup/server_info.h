@@ -2,6 +2,7 @@
 // if the login is refused. Everything here blocks.
 #pragma once
 
+#include "common/clock.h"
 #include "common/passwords.h"
 #include "common/result.h"
 #include "pgclient/connection.h"
@@ -51,6 +52,19 @@ class InitLogin {
     // The TLS options in the connection string itself, not from the environment: sslmode, sslrootcert and others.
     const std::vector<ConninfoOption> &tls() const { return tls_; }
 
+    // The password that a server has accepted, wherever it came from. Empty if no server has asked for one.
+    const SecretText &accepted_password() const { return accepted_password_; }
+    // The database that the login names, or libpq's default.
+    const std::string &database() const { return own_database_; }
+    // Whether a successful login has used TLS.
+    bool was_encrypted() const { return was_encrypted_; }
+    bool requires_channel_binding() const { return requires_channel_binding_; }
+    // Whether servers() names Neon's servers instead of the poolers that the connection string names.
+    bool bypasses_pooler() const { return bypasses_pooler_; }
+
+    // Lets logins wait for a server that is waking up, for this time in total.
+    void wait_longer(std::chrono::seconds time) { waits_until_ = monotonic_now() + time; }
+
     // Logs in, and prompts for a password if needed. An error has the SQLSTATE if the server sent one.
     Result<BlockingConnection> open(const ServerAddress &server);
     // Like open(), but never prompts for a password. Used for servers that the user has not named.
@@ -67,6 +81,11 @@ class InitLogin {
     std::string user_; // empty means libpq's default
     std::string own_database_;
     SecretText password_;
+    SecretText accepted_password_;
+    std::chrono::nanoseconds waits_until_{0};
+    bool was_encrypted_ = false;
+    bool requires_channel_binding_ = false;
+    bool bypasses_pooler_ = false;
 };
 
 // A standby that receives WAL from the server, as pg_stat_replication shows it.
@@ -75,7 +94,8 @@ struct ReplicaRow {
     std::string name; // the standby's application_name
 };
 
-// The facts that `pgbalancer init` collects about a server.
+// The facts that `pgbalancer init` collects about a server. A fact that the server refuses to tell is empty, 0 or
+// false.
 struct ServerInfo {
     ServerAddress address; // as reached from this machine
     std::string cluster;   // system identifier
@@ -84,6 +104,7 @@ struct ServerInfo {
     bool in_recovery = false;
     bool is_on_this_machine = false; // the server runs on this machine
     bool login_is_superuser = false;
+    bool login_may_create_roles = false;
     std::string data_directory; // empty if the login may not see it
     std::string listen_addresses;
     std::vector<std::string> socket_directories;
@@ -93,9 +114,18 @@ struct ServerInfo {
     std::vector<ReplicaRow> replicas;
 };
 
+// Fails only if the server does not tell its role.
 Result<ServerInfo> inspect_server(const BlockingConnection &link);
+
+// The managers whose servers are known only by the names that the user gives.
+inline constexpr std::string_view kProviderManager = "the provider";
+inline constexpr std::string_view kNeonManager = "Neon";
+inline constexpr std::string_view kCloudNativePgManager = "CloudNativePG";
 // Returns the name of the tool that chooses the primary, such as "Patroni", or an empty string if none is detected.
 std::string detect_cluster_manager(const BlockingConnection &link);
+
+// Returns true for the names that AWS and CloudNativePG give to all standbys of a cluster together.
+bool is_name_of_many_servers(std::string_view host);
 
 // Decides whether two addresses lead to the same server. Resolves host names, but does not connect.
 bool is_same_server(const ServerAddress &one, const ServerAddress &other);
