@@ -124,6 +124,10 @@ void DnsClient::on_addresses(int result, addrinfo *list, void *lookup) noexcept 
     }
 }
 
+bool DnsClient::means_no_such_name(const Error &error) {
+    return error.message == evutil_gai_strerror(EVUTIL_EAI_NONAME);
+}
+
 void ResolverTicket::cancel() {
     if (DnsClient::Lookup *lookup = std::exchange(lookup_, nullptr)) {
         lookup->ticket = nullptr;

@@ -150,6 +150,12 @@ Config config_after_reload(const Config &running, const Config &next) {
     if (slots_suffice(running, next)) {
         merged.backends = assign_slots(running, next);
     }
+    for (BackendConfig &backend : merged.backends) {
+        const BackendConfig *reloaded = find_backend(next, backend.id);
+        if (reloaded != nullptr && is_same_node(backend, *reloaded)) {
+            backend.dns_name = reloaded->dns_name;
+        }
+    }
     merged.peers = merge_peers(running, next);
     for (const ParameterRef &ref : parameters_of({&merged})) {
         const auto to = find_part(merged, ref);

@@ -79,7 +79,13 @@ void check_backends(const ConfigCheck &check) {
 }
 
 void check_discovery(const ConfigCheck &check) {
-    if (const auto urls = discovery_urls(check.config.backend_discovery); uses_discovery(check) && !urls) {
+    if (discovers_by_dns(check.config)) {
+        if (const auto names = discovery_names(check.config.backend_discovery); !names) {
+            check.error("backend_discovery", "backend_discovery: {}", names.error().message);
+        } else if (check.config.use_watchdog) { // the pgbalancers might get different answers
+            check.error("backend_discovery", "backend_discovery: \"dns:\" cannot be used with use_watchdog");
+        }
+    } else if (const auto urls = discovery_urls(check.config.backend_discovery); uses_discovery(check) && !urls) {
         check.error("backend_discovery", "backend_discovery: {}", urls.error().message);
     }
 }

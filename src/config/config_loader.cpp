@@ -145,9 +145,12 @@ class ConfigBuilder {
             return;
         }
         config_.members = parse_members(text);
+        drop_foreign_members(config_.members, config_.backend_discovery);
         number_members(config_.members, config_.backends);
         for (const DiscoveredNode &member : config_.members) {
-            if (!member.host.empty()) {
+            if (!member.host.empty() && discovers_by_dns(config_)) {
+                add_dns_member(member);
+            } else if (!member.host.empty()) {
                 BackendConfig &backend = with_id(config_.backends, member.number);
                 backend.hostname = member.host;
                 backend.port = member.port;
@@ -226,6 +229,16 @@ class ConfigBuilder {
     }
 
   private:
+    // Adds the node for an address. A node that is configured with this address stays as it is.
+    void add_dns_member(const DiscoveredNode &member) {
+        BackendConfig &backend = with_id(config_.backends, member.number);
+        if (backend.hostname != server_of(member) || backend.port != member.port) {
+            backend.hostname = backend.application_name = server_of(member);
+            backend.port = member.port;
+            backend.dns_name = member.host.substr(0, member.host.find_last_not_of('.') + 1);
+        }
+    }
+
     ConfigCheck checker() { return {config_, origins_, complete_, problems_}; }
 
     static std::string foreign_file_message(ForeignProgram program) {

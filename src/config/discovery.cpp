@@ -12,6 +12,41 @@ namespace pgbalancer {
 namespace {
 
 constexpr std::string_view kPatroni = "patroni:";
+constexpr std::string_view kDns = "dns:";
+
+bool is_from_dns(const DiscoveredNode &member) { return member.name.starts_with(kDns); }
+
+bool is_dns_name(std::string_view name) {
+    constexpr size_t kMaxName = 253, kMaxLabel = 63; // RFC 1035, section 2.3.4
+    const auto is_allowed = [](char c) {
+        return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' || c == '_';
+    };
+    bool valid = !name.empty() && name.size() <= kMaxName;
+    while (valid && !name.empty()) {
+        const std::string_view label = take_until(name, '.');
+        valid = !label.empty() && label.size() <= kMaxLabel && std::ranges::all_of(label, is_allowed);
+    }
+    return valid;
+}
+
+Result<DiscoveryName> parse_discovery_name(std::string_view item) {
+    if (item.find_first_of("/@") != std::string_view::npos) { // not quoted, because a URL may contain a password
+        return Error{"\"dns:\" takes NAME or NAME:PORT, not a URL"};
+    }
+    const size_t colon = item.find(':');
+    const std::string_view host = item.substr(0, colon);
+    if (!is_dns_name(host)) {
+        return make_error("\"{}\" is not a host name", printable(colon == 0 ? item : host));
+    }
+    DiscoveryName name{.host = std::string(host)};
+    if (colon != std::string_view::npos) {
+        name.port = number_or_zero<uint16_t>(item.substr(colon + 1));
+    }
+    if (name.port == 0) {
+        return make_error("the port in \"{}\" must be a number from 1 to 65535", printable(item));
+    }
+    return name;
+}
 
 // Checks only the basic form. Other faults of the URL appear when a request is made.
 Status check_url(std::string_view url) {
@@ -31,9 +66,16 @@ Status check_url(std::string_view url) {
 
 } // namespace
 
+bool discovers_by_dns(const Config &config) { return config.backend_discovery.starts_with(kDns); }
+
+std::string managed_elsewhere(const Config &config) {
+    return discovers_by_dns(config) ? "the nodes come from DNS, so another tool manages the primary and the standbys"
+                                    : "Patroni manages the primary and the standbys: use patronictl";
+}
+
 Result<std::vector<std::string>> discovery_urls(std::string_view text) {
     if (!text.starts_with(kPatroni)) {
-        return Error{"the value must begin with \"patroni:\""};
+        return Error{"the value must begin with \"patroni:\" or \"dns:\""};
     }
     auto urls = parse_list(text.substr(kPatroni.size()));
     if (!urls || urls->empty()) {
@@ -48,6 +90,51 @@ Result<std::vector<std::string>> discovery_urls(std::string_view text) {
         }
     }
     return std::move(*urls);
+}
+
+Result<std::vector<DiscoveryName>> discovery_names(std::string_view text) {
+    const auto items = text.starts_with(kDns) ? parse_list(text.substr(kDns.size())) : std::nullopt;
+    if (!items || items->empty()) {
+        return Error{"a list of host names must follow \"dns:\""};
+    }
+    std::vector<DiscoveryName> names;
+    for (const std::string_view item : *items) {
+        auto name = parse_discovery_name(item.substr(item.starts_with(kDns) ? kDns.size() : 0));
+        if (!name) {
+            return name.error();
+        }
+        names.push_back(std::move(*name));
+    }
+    return names;
+}
+
+DiscoveredNode DiscoveryName::member_at(std::string_view address) const {
+    return {.name = fmt::format("{}{}/{}", kDns, address, port), .host = host, .port = port, .tags = {}};
+}
+
+std::string server_of(const DiscoveredNode &member) {
+    return is_from_dns(member) ? member.name.substr(kDns.size(), member.name.find('/') - kDns.size()) : member.host;
+}
+
+void drop_foreign_members(std::vector<DiscoveredNode> &members, std::string_view backend_discovery) {
+    const auto names = discovery_names(backend_discovery);
+    std::erase_if(members, [&names](const DiscoveredNode &member) {
+        if (!names || !is_from_dns(member)) {
+            return static_cast<bool>(names) != is_from_dns(member);
+        }
+        return !member.host.empty() &&
+               std::ranges::none_of(*names, [&member](const DiscoveryName &name) { return name.supplied(member); });
+    });
+}
+
+bool are_same_members(std::span<const DiscoveredNode> some, std::span<const DiscoveredNode> others) {
+    const auto includes = [](std::span<const DiscoveredNode> all, std::span<const DiscoveredNode> part) {
+        return std::ranges::all_of(part, [all](const DiscoveredNode &member) {
+            const auto found = std::ranges::find(all, member.name, &DiscoveredNode::name);
+            return member.host.empty() || (found != all.end() && found->host == member.host);
+        });
+    };
+    return includes(some, others) && includes(others, some);
 }
 
 namespace {
@@ -180,13 +267,32 @@ std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, st
     return known;
 }
 
+std::vector<DiscoveredNode> update_dns_members(std::vector<DiscoveredNode> known,
+                                               std::span<const DiscoveredNode> listed, size_t room) {
+    std::vector<DiscoveredNode> members;
+    for (DiscoveredNode &member : known) {
+        const auto found = std::ranges::find(listed, member.name, &DiscoveredNode::name);
+        if (!member.host.empty()) {
+            member.host = found == listed.end() ? "" : found->host;
+            members.push_back(std::move(member));
+        }
+    }
+    for (const DiscoveredNode &member : listed) {
+        if (room > 0 && std::ranges::find(members, member.name, &DiscoveredNode::name) == members.end()) {
+            members.push_back(member);
+            room--;
+        }
+    }
+    return members;
+}
+
 void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> configured) {
     Numbering numbering(members, configured);
     numbering.match(configured, [](const BackendConfig &backend, const DiscoveredNode &member) {
-        return name_of_node(backend) == member.name;
+        return name_of_node(backend) == (is_from_dns(member) ? server_of(member) : member.name);
     });
     numbering.match(configured, [](const BackendConfig &backend, const DiscoveredNode &member) {
-        return !backend.hostname.empty() && backend.hostname == member.host && backend.port == member.port;
+        return !backend.hostname.empty() && backend.hostname == server_of(member) && backend.port == member.port;
     });
     numbering.keep();
     numbering.number_the_rest();

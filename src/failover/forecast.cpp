@@ -138,7 +138,7 @@ class Forecaster {
     // Returns why a failover would not even be started, or an empty text if it would be.
     std::string why_not_started() const {
         if (!config_.backend_discovery.empty()) {
-            return std::string(kManagedByPatroni);
+            return managed_elsewhere(config_);
         }
         std::vector<NodeSnapshot> snapshots(nodes_.size());
         for (size_t i = 0; i < nodes_.size(); i++) {

@@ -77,11 +77,13 @@ std::optional<DiscoveredNode> read_member(const Json &object) {
     return member;
 }
 
-MembersBody body_of(const PatroniCluster &answer) {
+static_assert(kMaxDnsMembers <= kMaxMembers);
+
+MembersBody body_of(std::span<const DiscoveredNode> members, bool complete, int leader) {
     MembersBody body{};
-    body.complete = answer.complete ? 1 : 0;
-    body.leader = answer.leader;
-    for (const DiscoveredNode &member : answer.members) {
+    body.complete = complete ? 1 : 0;
+    body.leader = leader;
+    for (const DiscoveredNode &member : members) {
         MemberBody &to = body.members[body.count++];
         member.name.copy(to.name, sizeof to.name - 1);
         member.host.copy(to.host, sizeof to.host - 1);
@@ -298,10 +300,13 @@ class ParallelHttp {
 // ---- Discovery ----
 
 Discovery::Discovery(EventLoop &loop, const SharedState &shared, SendMembers send_members)
-    : loop_(loop), shared_(shared), send_members_(std::move(send_members)) {}
+    : loop_(loop), shared_(shared), send_members_(std::move(send_members)),
+      dns_(loop, shared,
+           [this](std::span<const DiscoveredNode> members) { return send_members_(body_of(members, true, -1)); }) {}
 Discovery::~Discovery() = default;
 
 void Discovery::configure(const Config &config) {
+    dns_.configure(config);
     const auto parsed = discovery_urls(config.backend_discovery);
     std::vector<std::string> urls = parsed ? *parsed : std::vector<std::string>();
     for (std::string &url : urls) {
@@ -383,7 +388,7 @@ void Discovery::conclude() {
         if (std::exchange(outage_logged_, false)) {
             log_at(LogLevel::notice, "backend_discovery: Patroni answers again");
         }
-        send_if_changed(body_of(*best_));
+        send_if_changed(body_of(best_->members, best_->complete, best_->leader));
     } else {
         if (!std::exchange(outage_logged_, true)) {
             log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: {}",

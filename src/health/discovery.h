@@ -2,11 +2,13 @@
 //
 // All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
 // answer of each round is sent to the supervisor if it differs from the previous one.
+// If backend_discovery has DNS names instead, DnsDiscovery does the work.
 #pragma once
 
 #include "common/event_loop.h"
 #include "common/result.h"
 #include "config/config.h"
+#include "health/dns_discovery.h"
 #include "ipc/control_channel.h"
 #include "shm/shared_state.h"
 
@@ -64,6 +66,7 @@ class Discovery {
     EventLoop &loop_;
     const SharedState &shared_;
     SendMembers send_members_;
+    DnsDiscovery dns_;
     std::vector<std::string> urls_;
     HttpAccess access_;
     std::chrono::milliseconds period_{0};

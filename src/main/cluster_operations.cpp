@@ -269,7 +269,7 @@ NextCheck ClusterOperations::failover_due() {
 std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {
     const Config &config = parts_.config;
     if (!config.backend_discovery.empty() && kind != OperationKind::restart) {
-        return std::string(kManagedByPatroni);
+        return managed_elsewhere(config);
     }
     switch (kind) {
     case OperationKind::failover: return {};

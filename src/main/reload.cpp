@@ -302,6 +302,23 @@ std::vector<DiscoveredNode> listed_in(const MembersBody &body) {
 
 } // namespace
 
+// Returns the members after a list from DNS. An address without a free slot is left out; health offers it again.
+std::vector<DiscoveredNode> Supervisor::dns_members_that_fit(const std::vector<DiscoveredNode> &listed) {
+    if (are_same_members(listed, config_.members)) {
+        return config_.members;
+    }
+    free_node_slots();
+    const auto taken = static_cast<size_t>(std::ranges::count(config_.backends, false, &BackendConfig::vacant));
+    std::vector<DiscoveredNode> members = update_dns_members(config_.members, listed, config_.backend_slots - taken);
+    const bool lacks_slots = !are_same_members(listed, members);
+    if (!std::exchange(lacks_slots_, lacks_slots) && lacks_slots) {
+        log_at(LogLevel::warning,
+               "backend_discovery: there is no room for another node; the remaining addresses become "
+               "nodes when others have gone, or after a restart");
+    }
+    return members;
+}
+
 // Applies a member list from the health process. Returns false if the message is invalid.
 bool Supervisor::take_members(const ControlMessage &message) {
     const auto body = message.body_as<MembersBody>();
@@ -312,7 +329,9 @@ bool Supervisor::take_members(const ControlMessage &message) {
         return true; // a late message: discovery has been turned off, or a shutdown has begun
     }
     const std::vector<DiscoveredNode> listed = listed_in(*body);
-    const std::vector<DiscoveredNode> members = update_members(config_.members, listed, body->complete != 0);
+    const std::vector<DiscoveredNode> members = discovers_by_dns(config_)
+                                                    ? dns_members_that_fit(listed)
+                                                    : update_members(config_.members, listed, body->complete != 0);
     if (members != config_.members) {
         free_node_slots();
         if (auto reloaded = reload_members(config_, parts_.config_text, members)) {

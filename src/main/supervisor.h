@@ -102,6 +102,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void report_reload();
     void free_node_slots();
     bool take_members(const ControlMessage &message);
+    std::vector<DiscoveredNode> dns_members_that_fit(const std::vector<DiscoveredNode> &listed);
     static void store_members(const Config &config);
     void wake_workers();
 
@@ -176,6 +177,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     std::string missing_;         // see RequestHandler::ReloadProblems
     std::string unusable_;        // for this field and the next, see Reloaded
     std::vector<std::string> pending_;
+    bool lacks_slots_ = false; // some addresses from backend_discovery are waiting for a slot
     uint64_t saved_event_ = 0;
     uint64_t saved_epoch_ = 0;
     bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet

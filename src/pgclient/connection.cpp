@@ -77,7 +77,8 @@ ServerTls server_tls_of(const BackendConfig &server) {
             .ca_cert = server.ssl_ca_cert == kSystemAuthorities ? system_ca_file() : server.ssl_ca_cert,
             .crl_file = server.ssl_crl_file,
             .cert = server.ssl_cert,
-            .key = server.ssl_key};
+            .key = server.ssl_key,
+            .dns_name = server.dns_name};
 }
 
 std::string SessionOptions::text() const {
@@ -126,18 +127,19 @@ NodeTarget node_target(const BackendConfig &server, const ServerLogin &login) {
 }
 
 PasswordRequest NodeTarget::password_request(uint64_t refused) const {
-    return {.user = login_name(user), .host = host, .port = port, .database = database, .refused = refused};
+    return {
+        .user = login_name(user), .host = tls.name_of(host), .port = port, .database = database, .refused = refused};
 }
 
 std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::string_view password,
                                             const char *application_name, const std::string &settings) {
     // libpq needs one host name for each address in hostaddr.
-    std::string hosts = target.host;
+    std::string hosts = target.tls.name_of(target.host);
     for (auto more = std::ranges::count(target.addresses, ','); more > 0; more--) {
         hosts += "," + target.host;
     }
     return {{"host", hosts},
-            {"hostaddr", target.addresses},
+            {"hostaddr", target.tls.dns_name.empty() ? target.addresses : target.host},
             {"port", std::to_string(target.port)},
             {"user", login_name(target.user)},
             {"password", std::string(password)},

@@ -320,7 +320,7 @@ bool certificate_names_host(const X509 &certificate, const std::string &host) {
 
 TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                      std::vector<std::string> &errors) {
-    const std::shared_ptr<TlsConnector> made(new TlsConnector(how, host));
+    const std::shared_ptr<TlsConnector> made(new TlsConnector(how, how.name_of(host)));
     if (how.mode == SslMode::disable) {
         return made;
     }

@@ -250,8 +250,8 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
     node_host_ = node.where();
     node_port_ = node.port;
     opening_ = make_opening(std::move(startup_packet));
-    opening_->host = node.hostname.view();
     opening_->connector = worker_.connectors().to(node_);
+    opening_->host = opening_->connector != nullptr ? opening_->connector->host() : node.hostname.view();
     opening_->encrypts = opening_->connector != nullptr && opening_->connector->begins_encrypted();
     publish_info(pinned_reason);
     publish_lease();

@@ -53,6 +53,8 @@ class DnsClient {
     // returns. Returns false, without the call, if out of memory.
     [[nodiscard]] bool resolve(const std::string &host, uint16_t port, int family,
                                std::function<void(const Addresses &)> done, ResolverTicket *ticket = nullptr);
+    // Returns true if this error of resolve() says that the name does not exist, and not that the lookup has failed.
+    static bool means_no_such_name(const Error &error);
     // Asks the name servers for an address's name. Calls `done` once, with an empty string if there is no name.
     void resolve_reverse(const PeerAddress &address, std::function<void(std::string)> done);
 

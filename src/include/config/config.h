@@ -102,6 +102,8 @@ struct BackendConfig {
     bool removed = false; // removed since the start; the entry stays so that its index remains valid
     bool vacant = false;  // removed and no longer in use, so another node may take this index
     std::string hostname; // host name, address, or the directory of the server's Unix-domain socket
+    // For an address from backend_discovery: its DNS name, which certificates and password_command use; else empty.
+    std::string dns_name;
     uint16_t port = 5432;
     double weight = 1.0;
     std::string replication_hostname; // the host at which other servers reach this node; empty = hostname

@@ -44,6 +44,9 @@ struct ServerTls {
     std::string crl_file = {};
     std::string cert = {};
     std::string key = {};
+    std::string dns_name = {}; // see BackendConfig
+    // Returns the name by which certificates and password_command know the server at `host`.
+    const std::string &name_of(const std::string &host) const { return dns_name.empty() ? host : dns_name; }
     bool operator==(const ServerTls &) const = default;
 };
 ServerTls server_tls_of(const BackendConfig &server);

@@ -128,12 +128,73 @@ TEST(stored_members_are_read_back) {
     assert_true(flawed == std::vector{member("a", "h", 1)});
 }
 
+DiscoveredNode address(const char *text, const char *name = "db.test") {
+    return DiscoveryName{.host = name}.member_at(text);
+}
+
+ConfigLoad load_dns(std::string_view file, const std::vector<DiscoveredNode> &members) {
+    return load("backend_discovery = 'dns:db.test'\n" + std::string(file), members);
+}
+
+TEST(addresses_are_matched_with_configured_nodes) {
+    const std::vector members{address("10.0.0.1"), address("fd00::2"), address("10.0.0.3", "other"), member("a", "h")};
+    const std::pair<const char *, const char *> cases[] = {
+        {"", "0:10.0.0.1=10.0.0.1:5432/1 1:fd00::2=fd00::2:5432/1"},
+        {"backend_application_name4 = '10.0.0.1'\nbackend_weight4 = 7\n",
+         "0:fd00::2=fd00::2:5432/1 4:10.0.0.1=10.0.0.1:5432/7"},
+        {"backend_hostname4 = '10.0.0.1'\nbackend_application_name4 = db1\n",
+         "0:fd00::2=fd00::2:5432/1 4:db1=10.0.0.1:5432/1"},
+    };
+    for (const auto &[file, expected] : cases) {
+        const std::string nodes = nodes_of(load_dns(file, members));
+        assert_string_equal(nodes.c_str(), expected);
+    }
+    const std::string with_patroni = nodes_of(load("", members));
+    assert_string_equal(with_patroni.c_str(), "0:a=h:5432/1");
+}
+
+TEST(the_number_of_an_address_is_reused_but_not_at_once) {
+    std::vector<DiscoveredNode> members;
+    std::string numbers;
+    for (const char *text : {"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"}) {
+        members = update_dns_members(members, std::vector{address(text)}, 1);
+        number_members(members, {});
+        numbers += std::to_string(members.back().number);
+    }
+    assert_string_equal(numbers.c_str(), "0101");
+    assert_int_equal(members.size(), 2);
+}
+
+TEST(discovery_names_are_parsed) {
+    // names: or the complaint
+    const std::pair<const char *, const char *> cases[] = {
+        {"dns:db", "db:5432 "},
+        {"dns:a.example.:5433, b_1,dns:c", "a.example.:5433 b_1:5432 c:5432 "},
+        {"dns:", "a list of host names must follow \"dns:\""},
+        {"dns:a,,b", "a list of host names must follow \"dns:\""},
+        {"dns:a b", "\"a b\" is not a host name"},
+        {"dns:a..b", "\"a..b\" is not a host name"},
+        {"dns::5432", "\":5432\" is not a host name"},
+        {"dns:a:", "the port in \"a:\" must be a number from 1 to 65535"},
+        {"dns:a:65536", "the port in \"a:65536\" must be a number from 1 to 65535"},
+        {"dns:postgres://u:secret@a", "\"dns:\" takes NAME or NAME:PORT, not a URL"},
+    };
+    for (const auto &[input, expected] : cases) {
+        const auto names = discovery_names(input);
+        std::string text = names ? "" : names.error().message;
+        for (size_t i = 0; names && i < names->size(); i++) {
+            text += (*names)[i].host + ":" + std::to_string((*names)[i].port) + " ";
+        }
+        assert_string_equal(text.c_str(), expected);
+    }
+}
+
 TEST(discovery_urls_are_parsed) {
     // urls: or the complaint
     const std::pair<const char *, const char *> cases[] = {
         {"patroni:http://db1:8008", "http://db1:8008 "},
         {"patroni:http://db1:8008/, https://[::1]:8008/a/", "http://db1:8008 https://[::1]:8008/a "},
-        {"consul:http://db1", "the value must begin with \"patroni:\""},
+        {"consul:http://db1", "the value must begin with \"patroni:\" or \"dns:\""},
         {"patroni:", "a list of URLs must follow \"patroni:\""},
         {"patroni:http://a,,http://b", "a list of URLs must follow \"patroni:\""},
         {"patroni:db1:8008", "\"db1:8008\" is not a valid URL: it must begin with http:// or https:// and a host name"},
