@@ -225,6 +225,7 @@ def test_answers_that_vary_change_no_node(discovering, pods, dns):
     assert nodes(balancer) == ALL
 
 
+@pytest.mark.long
 def test_many_addresses_come_and_go(discovering, pods, dns):
     """No server listens at these addresses."""
     port = pods.primary.port
