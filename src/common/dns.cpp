@@ -8,6 +8,7 @@
 #include <cstring>
 #include <event2/dns.h>
 #include <event2/util.h>
+#include <iterator>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <sys/stat.h>
@@ -162,6 +163,27 @@ void DnsClient::on_name(int result, char type, int count, int, void *names, void
     remove_lookup(lookup).on_name(found ? *static_cast<char **>(names) : "");
 }
 
+// ---- PolledLookup ----
+
+PolledLookup::PolledLookup(const std::string &host) {
+    const auto done = [this](const DnsClient::Addresses &found) {
+        if (found) {
+            std::ranges::transform(*found, std::back_inserter(found_), &ResolvedAddress::host);
+        }
+        ended_ = true;
+    };
+    if (!dns_.resolve(host, 0, AF_UNSPEC, done)) {
+        ended_ = true;
+    }
+}
+
+const std::vector<PeerAddress> *PolledLookup::addresses() {
+    if (!ended_) {
+        loop_.turn_without_waiting();
+    }
+    return ended_ ? &found_ : nullptr;
+}
+
 // ---- HostNames ----
 
 namespace {
@@ -226,11 +248,7 @@ void HostNames::look_up(Entry &entry) {
 void HostNames::confirm(Entry &entry, std::string name) {
     entry.name = std::move(name);
     const auto done = [this, &entry](const DnsClient::Addresses &found) {
-        const auto is_same = [&entry](const ResolvedAddress &one) {
-            return PeerAddress::from_sockaddr(reinterpret_cast<const sockaddr *>(&one.storage), one.size) ==
-                   entry.address;
-        };
-        answer(entry, found && std::ranges::any_of(*found, is_same));
+        answer(entry, found && std::ranges::count(*found, entry.address, &ResolvedAddress::host) > 0);
     };
     if (!dns_.resolve(entry.name, 0, entry.address.family == PeerAddress::Family::ipv4 ? AF_INET : AF_INET6, done)) {
         answer(entry, false);

@@ -165,6 +165,9 @@ Config config_after_reload(const Config &running, const Config &next) {
             copy_parameter(*ref.parameter, *from, *to);
         }
     }
+    for (BackendConfig &backend : merged.backends) {
+        backend.tcp = merged.tcp_timeouts();
+    }
     return merged;
 }
 

@@ -322,6 +322,9 @@ class ConfigBuilder {
                 }
             }
         }
+        for (BackendConfig &backend : config_.backends) {
+            backend.tcp = config_.tcp_timeouts();
+        }
     }
 
     ConfigPart part_for(const ParameterRef &ref) {

@@ -18,6 +18,8 @@ using enum Section;
 
 constexpr std::chrono::milliseconds kLongest = 720h; // fits libevent's and poll's timeouts on every platform
 
+constexpr std::chrono::milliseconds kLongestKeepalive = 32767s; // Linux refuses more
+
 template <auto Member> constexpr ChoiceType choice(std::span<const EnumWord> words) {
     const auto get = [](const ConstConfigPart &part) { return static_cast<int>(Field(Member).get(part)); };
     const auto set = [](const ConfigPart &part, int value) {
@@ -326,6 +328,20 @@ constexpr Parameter kTable[] = {
      "Stops all checks and closes unused server connections when no client has needed a server for this time.",
      "Use it for servers that sleep when unused. The next client waits while the primary wakes, which may take startup_grace. "
      "0 means never."},
+    {"tcp_keepalives_idle", timeouts, seconds(&Config::tcp_keepalives_idle, 0ms, kLongestKeepalive), kReload,
+     "Time without traffic after which a TCP keepalive is sent to a client or a server.",
+     "Keep it below the time after which a firewall or NAT forgets an idle connection. The value is rounded up to whole seconds. "
+     "0 means the operating system's default."},
+    {"tcp_keepalives_interval", timeouts, seconds(&Config::tcp_keepalives_interval, 0ms, kLongestKeepalive), kReload,
+     "Time after which an unanswered TCP keepalive is sent again.",
+     "The value is rounded up to whole seconds. 0 means the operating system's default."},
+    {"tcp_keepalives_count", timeouts, IntType{&Config::tcp_keepalives_count, 0, 127}, kReload,
+     "Number of unanswered TCP keepalives after which an idle connection is closed.",
+     "0 means the operating system's default."},
+    {"tcp_user_timeout", timeouts, milliseconds(&Config::tcp_user_timeout, 0ms, kLongest), kReload,
+     "Closes the connection to a client or a server whose machine leaves data unacknowledged for this time.",
+     "Unlike in PostgreSQL, a client or server that is alive but does not read is never disconnected. 0 means the operating "
+     "system's default, which is about 15 minutes."},
 
     // --- Authentication ---
     {"enable_pool_hba", authentication, BoolType{&Config::enable_pool_hba}, kGuardedReload,

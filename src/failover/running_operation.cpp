@@ -38,37 +38,27 @@ void ServerSession::query_in_parallel(std::span<Query> queries, std::chrono::mil
     for (Query &query : queries) {
         query.server->begin(query);
     }
-    std::vector<pollfd> watched;
+    const auto is_running = [](const Query &query) { return query.server->query_ != nullptr; };
     for (;;) {
-        watched.clear();
-        for (const Query &query : queries) {
-            const ServerSession &server = *query.server;
-            if (server.query_ != nullptr) {
-                watched.push_back(server.awaited());
-            }
-        }
-        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-        if (watched.empty() || left <= 0ms) {
+        auto wait =
+            std::min(std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now()), kHeartbeatPeriod);
+        if (std::ranges::none_of(queries, is_running) || wait <= 0ms) {
             break;
         }
-        // Do not block if a descriptor is -1. libpq has then closed its socket without reporting it yet, or the
-        // password request has failed.
-        const bool closed = std::ranges::any_of(watched, [](const pollfd &one) { return one.fd < 0; });
+        std::vector<pollfd> watched;
+        for (const Query &query : queries) {
+            wait = is_running(query) ? std::min(wait, query.server->add_awaited(watched)) : wait;
+        }
         heartbeat();
-        poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(std::min(left, kHeartbeatPeriod).count()));
-        size_t at = 0;
+        poll(watched.data(), watched.size(), static_cast<int>(wait.count()));
         for (Query &query : queries) {
-            if (query.server->query_ == nullptr) {
-                continue;
-            }
-            const pollfd &one = watched[at++];
-            if (one.fd < 0 || one.revents != 0) {
-                query.server->advance();
+            if (is_running(query)) {
+                query.server->advance(); // harmless if nothing has arrived
             }
         }
     }
     for (Query &query : queries) {
-        if (query.server->query_ != nullptr) {
+        if (is_running(query)) {
             query.server->close();
             query.answer = Error{"the server did not answer in time"};
             query.server->finish();
@@ -76,12 +66,15 @@ void ServerSession::query_in_parallel(std::span<Query> queries, std::chrono::mil
     }
 }
 
-pollfd ServerSession::awaited() const {
-    if (stage_ == Stage::awaiting_password) {
-        return {.fd = password_.fd(), .events = POLLIN, .revents = 0};
+std::chrono::milliseconds ServerSession::add_awaited(std::vector<pollfd> &watched) const {
+    if (stage_ == Stage::connecting) {
+        login_.add_sockets(watched);
+        return LoginRace::kPeriod;
     }
-    const short events = connection_.state() == PgConnection::State::wants_write ? POLLOUT : POLLIN;
-    return {.fd = connection_.socket(), .events = events, .revents = 0};
+    const int fd = stage_ == Stage::awaiting_password ? password_.fd() : connection_.socket();
+    watched.push_back({.fd = fd, .events = POLLIN, .revents = 0});
+    // Without a descriptor, libpq has closed its socket without reporting it yet, or the password request has failed.
+    return fd < 0 ? 0ms : kHeartbeatPeriod;
 }
 
 void ServerSession::begin(Query &query) {
@@ -116,12 +109,8 @@ void ServerSession::read_password() {
 
 void ServerSession::log_in(std::string_view password) {
     const BlockingCall lookup; // without an address, libpq looks the name up
-    connection_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {},
-                      PQERRORS_DEFAULT);
+    login_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {}, PQERRORS_DEFAULT);
     stage_ = Stage::connecting;
-    if (!connection_.is_connecting()) {
-        fail();
-    }
 }
 
 void ServerSession::advance() {
@@ -135,11 +124,15 @@ void ServerSession::advance() {
 }
 
 void ServerSession::continue_login() {
-    connection_.continue_login();
-    if (connection_.is_connecting()) {
+    std::optional<PgConnection> ended = login_.advance();
+    if (!ended) {
         return;
     }
+    connection_ = std::move(*ended);
     const bool is_open = connection_.state() == PgConnection::State::open;
+    if (is_open && !target_.addresses.empty()) {
+        target_.addresses = PQhostaddr(connection_.get()); // the next login begins there
+    }
     if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
                 : options_.note_refusal(connection_.error())) {
         close(); // reconnect with the session options that suit this server

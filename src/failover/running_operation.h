@@ -32,7 +32,7 @@ namespace pgbalancer {
 // A blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a deadline.
 class ServerSession {
   public:
-    // `address` is the resolved address of the server's host name, which saves a lookup; empty if unknown.
+    // `address` is the resolved address of the server's host name, which is tried first; empty if unknown.
     // `server_version` is the version seen last, which saves a second login; 0 if unknown.
     ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login, int server_version = 0);
 
@@ -52,7 +52,10 @@ class ServerSession {
     // Runs all statements in parallel. A statement that is not answered within `timeout` gets an error as its answer.
     static void query_in_parallel(std::span<Query> queries, std::chrono::milliseconds timeout);
 
-    void close() { connection_.close(); }
+    void close() {
+        login_.close();
+        connection_.close();
+    }
 
   private:
     enum class Stage { idle, awaiting_password, connecting, asking };
@@ -61,8 +64,8 @@ class ServerSession {
     void read_password();
     void log_in(std::string_view password);
     void advance();
-    // Returns what to wait for. The descriptor is -1 if there is none.
-    pollfd awaited() const;
+    // Appends the descriptors to wait for. Returns the longest time to wait before advance() is called.
+    std::chrono::milliseconds add_awaited(std::vector<pollfd> &watched) const;
     void continue_login();
     void send();
     void read_answer();
@@ -72,6 +75,7 @@ class ServerSession {
     NodeTarget target_;
     PendingPassword password_;
     SessionOptions options_;
+    LoginRace login_;
     PgConnection connection_;
     Stage stage_ = Stage::idle;
     Query *query_ = nullptr;

@@ -7,7 +7,6 @@
 #include <algorithm>
 #include <cstdlib>
 #include <openssl/x509.h>
-#include <poll.h>
 #include <pwd.h>
 #include <unistd.h>
 
@@ -123,7 +122,8 @@ NodeTarget node_target(const BackendConfig &server, const ServerLogin &login) {
             .password = login.password,
             .database = login.database,
             .tls = server_tls_of(server),
-            .password_socket = login.password_socket};
+            .password_socket = login.password_socket,
+            .tcp = server.tcp};
 }
 
 PasswordRequest NodeTarget::password_request(uint64_t refused) const {
@@ -138,6 +138,8 @@ std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::strin
     for (auto more = std::ranges::count(target.addresses, ','); more > 0; more--) {
         hosts += "," + target.host;
     }
+    // An empty value leaves the system's default; 0 would be an error.
+    const auto number = [](int64_t value) { return value == 0 ? std::string() : std::to_string(value); };
     return {{"host", hosts},
             {"hostaddr", target.tls.dns_name.empty() ? target.addresses : target.host},
             {"port", std::to_string(target.port)},
@@ -146,6 +148,11 @@ std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::strin
             {"dbname", target.database},
             {"application_name", application_name},
             {"options", settings},
+            {"keepalives_idle", number(target.tcp.idle.count())},
+            {"keepalives_interval", number(target.tcp.interval.count())},
+            {"keepalives_count", number(target.tcp.count)},
+            // The kernel's timeout is safe here, because pgbalancer's own queries never fill the server's window.
+            {"tcp_user_timeout", number(std::min<int64_t>(target.tcp.user_timeout.count(), INT32_MAX))},
             {"gssencmode", "disable"},
             {"sslmode", sslmode_name(target.tls.mode)},
             {"sslrootcert", target.tls.ca_cert},
@@ -230,24 +237,130 @@ std::string_view PgConnection::parameter(const char *name) const {
     return value != nullptr ? value : "";
 }
 
+// ---- LoginRace ----
+
+namespace {
+
+// How long the first attempt runs alone: before its connection is accepted, and altogether.
+constexpr std::chrono::milliseconds kHeadStart{200};
+constexpr std::chrono::milliseconds kAcceptedHeadStart{1000};
+
+} // namespace
+
+pollfd LoginRace::Attempt::awaited() const {
+    const short events = connection.state() == PgConnection::State::wants_read ? POLLIN : POLLOUT;
+    return {.fd = connection.is_connecting() ? connection.socket() : -1, .events = events, .revents = 0};
+}
+
+void LoginRace::Attempt::advance() {
+    if (pollfd watched = awaited(); poll(&watched, 1, 0) == 1) {
+        connection.continue_login();
+        const ConnStatusType status = PQstatus(connection.get());
+        accepted = status == CONNECTION_BAD ? accepted : status != CONNECTION_STARTED && status != CONNECTION_NEEDED;
+    }
+}
+
+void LoginRace::start(std::vector<ConninfoOption> options, std::string conninfo, PGVerbosity verbosity) {
+    options_ = std::move(options);
+    conninfo_ = std::move(conninfo);
+    verbosity_ = verbosity;
+    attempts_.clear();
+    others_begun_ = false;
+    begin_attempt(options_);
+}
+
+void LoginRace::begin_attempt(const std::vector<ConninfoOption> &options) {
+    Attempt &attempt = attempts_.emplace_back();
+    attempt.connection.start(options, conninfo_, verbosity_);
+    attempt.began = monotonic_now();
+}
+
+void LoginRace::add_sockets(std::vector<pollfd> &watched) const {
+    for (const Attempt &attempt : attempts_) {
+        watched.push_back(attempt.awaited());
+    }
+}
+
+std::optional<PgConnection> LoginRace::advance() {
+    for (Attempt &attempt : attempts_) {
+        attempt.advance();
+        const PgConnection &connection = attempt.connection;
+        // As in libpq, a failure after the first attempt was accepted is final. At another address, a server must have
+        // refused the login.
+        if (connection.state() == PgConnection::State::open ||
+            (!connection.is_connecting() && attempt.accepted &&
+             (&attempt == &attempts_.front() || connection.needs_password() ||
+              !find_sqlstate(connection.error()).empty()))) {
+            return end_with(attempt);
+        }
+    }
+    const Attempt &first = attempts_.front();
+    const bool failed = !first.connection.is_connecting();
+    if (!others_begun_ &&
+        (failed || monotonic_now() - first.began >= (first.accepted ? kAcceptedHeadStart : kHeadStart))) {
+        begin_others();
+    }
+    return failed && !may_get_answer() ? std::optional(end_with(attempts_.front())) : std::nullopt;
+}
+
+void LoginRace::begin_others() {
+    const PGconn *first = attempts_.front().connection.get();
+    const auto tried = first != nullptr ? PeerAddress::from_text(PQhostaddr(first)) : std::nullopt;
+    if (!tried || PeerAddress::from_text(PQhost(first))) { // there is no name, or libpq could not resolve it
+        others_begun_ = true;
+        return;
+    }
+    if (lookup_ == nullptr) {
+        lookup_ = std::make_unique<PolledLookup>(PQhost(first));
+        lookup_began_ = monotonic_now();
+    }
+    const std::vector<PeerAddress> *addresses = lookup_->addresses();
+    others_begun_ = addresses != nullptr;
+    if (addresses == nullptr || std::ranges::count(*addresses, *tried) == 0) {
+        return;
+    }
+    for (const PeerAddress &address : *addresses) {
+        if (address != *tried) {
+            std::vector<ConninfoOption> options = options_;
+            options.push_back({.keyword = "hostaddr", .value = address.text()}); // the last value counts
+            begin_attempt(options);
+        }
+    }
+}
+
+// Whether waiting is worth while after the first attempt has failed. A stopped server must be reported soon, even if
+// the name server or another address is silent.
+bool LoginRace::may_get_answer() const {
+    const auto recently = monotonic_now() - kHeadStart;
+    return !others_begun_ ? lookup_began_ > recently : std::ranges::any_of(attempts_, [recently](const Attempt &one) {
+        return one.connection.is_connecting() && (one.accepted || one.began > recently);
+    });
+}
+
+PgConnection LoginRace::end_with(Attempt &attempt) {
+    PgConnection connection = std::move(attempt.connection);
+    close();
+    return connection;
+}
+
 // ---- Blocking use ----
 
 LoginAttempt log_in(const std::string &conninfo, const std::vector<ConninfoOption> &options,
                     std::chrono::milliseconds timeout) {
     const auto deadline = monotonic_now() + timeout;
-    LoginAttempt attempt;
-    PgConnection &connection = attempt.connection;
-    connection.start(options, conninfo);
-    while (connection.is_connecting()) {
-        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-        const short events = connection.state() == PgConnection::State::wants_read ? POLLIN : POLLOUT;
-        pollfd watched{.fd = connection.socket(), .events = events, .revents = 0};
-        if (left.count() <= 0 || poll(&watched, 1, static_cast<int>(left.count())) != 1) {
-            attempt.problem = fmt::format("no answer within {} s", timeout / std::chrono::seconds(1));
-            return attempt;
+    LoginRace race;
+    race.start(options, conninfo);
+    std::optional<PgConnection> ended;
+    while (!(ended = race.advance())) {
+        if (monotonic_now() >= deadline) {
+            return {.problem = fmt::format("no answer within {} s", timeout / std::chrono::seconds(1))};
         }
-        connection.continue_login();
+        std::vector<pollfd> watched;
+        race.add_sockets(watched);
+        poll(watched.data(), watched.size(), static_cast<int>(LoginRace::kPeriod.count()));
     }
+    LoginAttempt attempt{.connection = std::move(*ended)};
+    const PgConnection &connection = attempt.connection;
     if (connection.state() == PgConnection::State::failed) {
         attempt.problem = connection.error().empty() ? "out of memory" : connection.error();
         attempt.needs_password = connection.needs_password();

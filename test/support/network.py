@@ -8,6 +8,7 @@ import socket
 import subprocess
 import threading
 import time
+from collections.abc import Iterable
 
 
 def _ip(*arguments: str) -> None:
@@ -65,6 +66,66 @@ class Cables:
         _ip("netns", "delete", self.name)
 
 
+class Firewall:
+    """Drops TCP packets on the cables, in both directions, and tells neither end. Its rules are in the cables' namespace."""
+
+    def __init__(self, cables: Cables, count: int = 2):
+        self._there = cables.run_there()
+        # A packet that is dropped on its way out would be reported to its sender. So it gets a wrong hardware address instead.
+        chains = "".join(
+            f"""chain out{number} {{
+                type filter hook egress device cable{number} priority 0
+                tcp sport . tcp dport @lost ether daddr set 02:00:00:00:00:01
+            }}
+            chain in{number} {{
+                type filter hook ingress device cable{number} priority 0
+                tcp dport . tcp sport @lost drop
+                meta l4proto tcp jump idle
+            }}
+            """
+            for number in range(count)
+        )
+        self._nft(f"""flush ruleset
+            table netdev firewall {{
+                set lost {{ type inet_service . inet_service; }}
+                set known {{ type inet_service . inet_service; flags dynamic, timeout; }}
+                chain idle {{ }}
+                {chains}
+            }}""")
+
+    def _nft(self, commands: str) -> None:
+        subprocess.run([*self._there, "nft", "-f", "-"], input=commands + "\n", check=True, text=True)
+
+    def forget(self, connections: Iterable[tuple[int, int]]) -> None:
+        """Each connection is given by its port in the namespace and its port here."""
+        self._nft("".join(f"add element netdev firewall lost {{ {there} . {here} }}\n" for there, here in connections))
+
+    def forget_idle_connections(self, seconds: int) -> None:
+        """Forgets each connection without traffic for that time, and the connections that are open now."""
+        remember = f"update @known {{ tcp dport . tcp sport timeout {seconds}s }} accept"
+        rules = [f"tcp flags syn {remember}", f"tcp dport . tcp sport @known {remember}", "drop"]
+        self._nft("".join(f"add rule netdev firewall idle {rule}\n" for rule in rules))
+
+    def connections(self) -> dict[tuple[int, int], str]:
+        """The namespace's TCP connections that a process has open, with what `ss` knows of each."""
+        lines = subprocess.run([*self._there, "ss", "-HOtnoip"], check=True, capture_output=True, text=True).stdout.splitlines()
+        ports = [[int(end.rpartition(":")[2]) for end in line.split()[3:5]] for line in lines]
+        return {(there, here): line for (there, here), line in zip(ports, lines) if "users:" in line}
+
+
+def _listener(at: tuple[str, int], backlog: int = 128) -> socket.socket:
+    return socket.create_server(at, family=socket.AF_INET6 if ":" in at[0] else socket.AF_INET, backlog=backlog)
+
+
+@contextlib.contextmanager
+def unanswered(at: tuple[str, int]):
+    """Attempts to connect to this address of this machine get no answer at all, because its listener's queue is full."""
+    with _listener(at, backlog=0), contextlib.ExitStack() as stack:
+        with contextlib.suppress(TimeoutError):  # another connection has filled the queue
+            stack.enter_context(socket.create_connection(at, timeout=0.5))
+        yield
+
+
 @contextlib.contextmanager
 def forwarded(host: str, port: int, at: tuple[str, int] = ("127.0.0.1", 0), delay: float = 0,
               silent: threading.Event | None = None):  # fmt: skip
@@ -101,7 +162,7 @@ def forwarded(host: str, port: int, at: tuple[str, int] = ("127.0.0.1", 0), dela
             for pair in (client, server), (server, client):
                 threading.Thread(target=copy, args=pair, daemon=True).start()
 
-    with socket.create_server(at) as listener:
+    with _listener(at) as listener:
         threading.Thread(target=serve, daemon=True).start()
         yield listener.getsockname()
         with contextlib.suppress(OSError):

@@ -155,6 +155,14 @@ def test_pgbouncer(tmp_path):
     assert "query_timeout = 5" in report and "nobody" in report
 
 
+@pytest.mark.parametrize("keepalive, becomes", [(1, ["2min", "7s", "9", "12500ms"]), (0, ["0", "0", "0", "12500ms"])])
+def test_pgbouncers_tcp_parameters(tmp_path, keepalive, becomes):
+    lines = f"tcp_keepalive = {keepalive}\ntcp_keepidle = 120\ntcp_keepintvl = 7\ntcp_keepcnt = 9\ntcp_user_timeout = 12500\n"
+    write(tmp_path, pgbouncer__ini=PGBOUNCER + lines, userlist__txt='"reporter" "it\'s"\n')
+    made, _ = imported(tmp_path, "pgbouncer.ini")
+    assert [made[f"tcp_{name}"] for name in ("keepalives_idle", "keepalives_interval", "keepalives_count", "user_timeout")] == becomes
+
+
 def test_places_that_may_not_be_written_are_left(session_directory, tmp_path):
     """As PostgreSQL's own are, where Debian's pgbouncer.ini has them."""
     open_to_all = session_directory.make("places", for_server=True)

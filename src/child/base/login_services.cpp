@@ -30,6 +30,8 @@ constexpr const char *kFixedSettings = "-c search_path=pg_catalog,pg_temp -c cli
 constexpr std::chrono::milliseconds kNodeTimeout = 2s;
 constexpr std::chrono::milliseconds kPauseBetweenRounds = 200ms;
 constexpr std::chrono::milliseconds kIdleTime = 10s;
+// How often a query that is still waiting looks at its node's address.
+constexpr std::chrono::milliseconds kAddressWatchTime = 250ms;
 constexpr int64_t kAvoidMs = 10'000;
 constexpr int64_t kRefusalMs = 1000;
 constexpr std::chrono::milliseconds kMembersPeriod = 50ms;
@@ -148,7 +150,8 @@ void AuthQuery::open(int node, bool others) {
                       .database = query_database(requests_.front()),
                       .tls = server_tls_of(backend),
                       .password_socket = login_for(LoginPurpose::passwords, worker_.config(), backend).password_socket,
-                      .password_timeout = {kNodeTimeout / 2}};
+                      .password_timeout = {kNodeTimeout / 2},
+                      .tcp = backend.tcp};
     if (!snapshot.address.view().empty()) { // otherwise the host is already an address
         target.lookup = NodeTarget::Lookup::done;
         target.addresses = snapshot.address.view();
@@ -157,6 +160,7 @@ void AuthQuery::open(int node, bool others) {
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
     const bool kept = connection_.is_idle() && target == target_;
     limit_.arm<&AuthQuery::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
+    address_watch_.arm<&AuthQuery::watch_address>(loop_, kAddressWatchTime, this);
     if (kept) {
         send();
         return;
@@ -166,6 +170,20 @@ void AuthQuery::open(int node, bool others) {
     target_ = std::move(target);
     has_answered_ = false;
     connection_.open(target_, NodeConnection::kNoDeadline, [this] { send(); });
+}
+
+// Starts over when the health process has found that another address of the node's host name answers.
+void AuthQuery::watch_address() {
+    NodeSnapshot snapshot;
+    if (!connection_.is_busy() || !worker_.shared().read_node(node_, snapshot)) {
+        return;
+    }
+    if (snapshot.address.view() == target_.addresses) {
+        address_watch_.arm<&AuthQuery::watch_address>(loop_, kAddressWatchTime, this);
+    } else {
+        connection_.close();
+        resume();
+    }
 }
 
 void AuthQuery::stop_sharing(Requests::iterator request) {

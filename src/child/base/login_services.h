@@ -84,6 +84,7 @@ class AuthQuery {
     void send();
     void end_round(bool any_node);
     void on_timeout();
+    void watch_address();
     void attempt_failed(const std::string &why, std::string_view sqlstate);
     void answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer);
     void notify(const Requests &answered, const FetchedSecret &answer);
@@ -110,6 +111,7 @@ class AuthQuery {
     std::unordered_map<int, int64_t> avoided_until_ms_; // by node: until when it is avoided after a failure
     TimerEvent next_;
     TimerEvent limit_; // the time limit for the connection's current stage
+    TimerEvent address_watch_;
 };
 
 // Logins that wait for information which a pool_hba rule needs: the client's host name, or the members of roles. The

@@ -4,11 +4,13 @@
 #include "child/pool/pool.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"
+#include "child/session/serving_worker.h"
 #include "child/session/session.h"
 #include "common/log.h"
 
 #include <algorithm>
 #include <cerrno>
+#include <cstring>
 #include <sys/socket.h>
 #include <utility>
 
@@ -29,7 +31,7 @@ constexpr size_t kMaxErrorBytes = 4096;
 
 bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) {
     const TlsConnectorRef connector = server.encrypted() ? worker_.connectors().to(server.node()) : nullptr;
-    if (!start(server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
+    if (!start(server.node(), server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
         return false;
     }
     requests_.back().sender = sender;
@@ -37,35 +39,70 @@ bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) 
     return true;
 }
 
-bool CancelRequests::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
+bool CancelRequests::start(int node, int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
                            ServerConnection *server) {
-    sockaddr_storage storage{};
-    socklen_t size = sizeof storage;
-    if (getpeername(peer, reinterpret_cast<sockaddr *>(&storage), &size) != 0) {
+    ResolvedAddress address{.size = sizeof(sockaddr_storage)};
+    if (getpeername(peer, reinterpret_cast<sockaddr *>(&address.storage), &address.size) != 0) {
         return false; // the connection is already broken
-    }
-    UniqueFd fd(socket(storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-    if (!fd) {
-        log_at(LogLevel::warning, "could not forward a cancel request: could not create a socket");
-        return false;
-    }
-    if (connect(fd.get(), reinterpret_cast<const sockaddr *>(&storage), size) != 0 && errno != EINPROGRESS) {
-        log_at(LogLevel::warning, "could not forward a cancel request: could not connect to the server");
-        return false;
     }
     Request &request = requests_.emplace_back();
     request.owner = this;
     request.server = server;
     request.pid = pid;
     request.secret = secret;
-    request.fd = std::move(fd);
-    if (connector != nullptr) {
-        request.connector = std::move(connector);
-        request.encryption = std::make_unique<TlsNegotiation>(*request.connector, request.fd.get());
-    }
+    request.node = node;
+    request.connector = std::move(connector);
     request.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
-    request.wait_for(EV_WRITE);
+    if (!request.connect_to(address)) {
+        log_at(LogLevel::warning, "could not forward a cancel request: {}", strerror(errno));
+        requests_.pop_back();
+        return false;
+    }
     return true;
+}
+
+// Replaces the current connection attempt. On failure, returns false with errno set, and leaves that attempt alone.
+bool CancelRequests::Request::connect_to(const ResolvedAddress &to) {
+    UniqueFd next(socket(to.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (!next || (connect(next.get(), to.get(), to.size) != 0 && errno != EINPROGRESS)) {
+        return false;
+    }
+    set_tcp_options(next.get(), owner->worker_.config().tcp_timeouts());
+    io.disarm();
+    fd = std::move(next);
+    address = to;
+    next_address_ms = owner->worker_.now_ms() + kAddressPatience.count();
+    wait_for(EV_WRITE);
+    return true;
+}
+
+// Called when the address has refused the connection (`fd` is closed), or has left it unanswered for too long.
+void CancelRequests::Request::try_other_address() {
+    NodeSnapshot snapshot;
+    if (lookup == Lookup::none && owner->worker_.shared().read_node(node, snapshot)) {
+        lookup = Lookup::pending;
+        owner->worker_.pools().resolver().resolve(std::string(snapshot.hostname.view()), snapshot.port, resolving,
+                                                  [this](const DnsClient::Addresses &found) { on_addresses(found); });
+        return;
+    }
+    for (bool connects = false; !connects && !other_addresses.empty();) {
+        connects = connect_to(other_addresses.front());
+        other_addresses.erase(other_addresses.begin());
+    }
+    if (!fd && lookup != Lookup::pending) {
+        owner->finish(*this);
+    }
+}
+
+void CancelRequests::Request::on_addresses(const DnsClient::Addresses &found) {
+    lookup = Lookup::done;
+    other_addresses = found ? *found : std::vector<ResolvedAddress>();
+    if (std::erase_if(other_addresses, [this](const auto &one) { return one.host() == address.host(); }) == 0) {
+        other_addresses.clear(); // the name has moved to another server
+    }
+    if (!accepted) {
+        try_other_address();
+    }
 }
 
 void CancelRequests::Request::wait_for(short what) {
@@ -75,6 +112,19 @@ void CancelRequests::Request::wait_for(short what) {
 void CancelRequests::Request::on_io(short) {
     if (done) {
         return;
+    }
+    if (!accepted) {
+        int error = 0;
+        socklen_t size = sizeof error;
+        getsockopt(fd.get(), SOL_SOCKET, SO_ERROR, &error, &size);
+        if (error != 0) {
+            io.disarm();
+            fd.reset();
+            try_other_address();
+            return;
+        }
+        accepted = true;
+        encryption = connector != nullptr ? std::make_unique<TlsNegotiation>(*connector, fd.get()) : nullptr;
     }
     if (encryption != nullptr) {
         encrypt();
@@ -125,6 +175,7 @@ void CancelRequests::Request::write() {
 
 void CancelRequests::finish(Request &request) {
     request.done = true;
+    request.resolving.cancel();
     request.io.disarm();
     request.tls.reset();
     request.fd.reset();
@@ -154,6 +205,8 @@ void CancelRequests::tick(int64_t now_ms) {
                 request.server->mark_stale();
             }
             finish(request);
+        } else if (!request.done && !request.accepted && now_ms >= request.next_address_ms) {
+            request.try_other_address();
         }
     }
 }
@@ -191,7 +244,7 @@ void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, bool f
 
 void ClosingConnections::cancel(ClosingConnection &connection) {
     connection.cancelled_ms = pools_.worker().now_ms();
-    pools_.cancels().send(connection.fd.get(), connection.pid, connection.secret,
+    pools_.cancels().send(connection.node, connection.fd.get(), connection.pid, connection.secret,
                           connection.encrypted ? pools_.worker().connectors().to(connection.node) : nullptr);
 }
 
@@ -215,6 +268,15 @@ void ClosingConnections::forget_node(int node) {
     for (size_t slot = 0; slot < slots_.size(); slot++) {
         if (slots_[slot] != nullptr && slots_[slot]->node == node) {
             finish(static_cast<int>(slot));
+        }
+    }
+}
+
+void ClosingConnections::drop_silent(SilenceWatch &silence) {
+    for (const auto &entry : slots_) {
+        if (entry != nullptr && silence.is_silent(entry->fd.get())) {
+            discard_on_close(entry->fd.get());
+            finish(entry->slot);
         }
     }
 }
@@ -249,9 +311,7 @@ void ShutdownCheck::begin(std::vector<ServerConnection *> waiting) {
     attempt.waiting = std::move(waiting);
     attempt.deadline_ms = worker_.now_ms() + kTimeoutMs;
     attempt.fd.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-    if (attempt.fd &&
-        connect(attempt.fd.get(), reinterpret_cast<const sockaddr *>(&address.storage), address.size) != 0 &&
-        errno != EINPROGRESS) {
+    if (attempt.fd && connect(attempt.fd.get(), address.get(), address.size) != 0 && errno != EINPROGRESS) {
         attempt.fd.reset();
     }
     if (!attempt.fd) {

@@ -6,6 +6,7 @@
 #include "child/protocol/tls_stream.h"
 #include "child/server/server_login.h"
 #include "common/event_loop.h"
+#include "common/tcp_timeouts.h"
 #include "common/unique_fd.h"
 #include "ipc/control_channel.h"
 
@@ -20,6 +21,7 @@ namespace pgbalancer {
 
 class Pools;
 class ServerConnection;
+class ServingWorker;
 class Worker;
 
 // CancelRequests sends cancel requests to servers (manual: Message Flow, Cancelling Requests in Progress).
@@ -28,9 +30,12 @@ class Worker;
 // connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
 // are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
 // each request may take connect_timeout, or one second if that setting is lower.
+//
+// A request goes to the address of the target connection. If that address accepts no connection, the other addresses
+// of the node's host name are tried. Another server that gets the request ignores it, because the key is not its own.
 class CancelRequests {
   public:
-    explicit CancelRequests(Worker &worker) : worker_(worker) {}
+    explicit CancelRequests(ServingWorker &worker) : worker_(worker) {}
     CancelRequests(const CancelRequests &) = delete;
     CancelRequests &operator=(const CancelRequests &) = delete;
 
@@ -38,8 +43,8 @@ class CancelRequests {
     bool send(ServerConnection &server, const CancelSender &sender = {});
     // Cancels a server process that no longer has a session. The request goes to the remote address of socket `peer`.
     // `connector` encrypts the request; it is null if the process's own connection is not encrypted.
-    void send(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector) {
-        (void)start(peer, pid, secret, std::move(connector), nullptr);
+    void send(int node, int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector) {
+        (void)start(node, peer, pid, secret, std::move(connector), nullptr);
     }
     // Detaches pending requests from a server connection that is being closed.
     void forget(const ServerConnection &server);
@@ -54,24 +59,34 @@ class CancelRequests {
         ServerConnection *server;
         uint32_t pid;
         uint32_t secret;
+        int node;
+        ResolvedAddress address;
+        std::vector<ResolvedAddress> other_addresses;
+        ResolverTicket resolving;
         UniqueFd fd;
+        int64_t next_address_ms = 0;
         int64_t deadline_ms = 0;
         TlsConnectorRef connector;
         CancelSender sender;
         IoEvent io;
         std::unique_ptr<TlsNegotiation> encryption; // set during the TLS negotiation
         std::unique_ptr<TlsStream> tls;             // null if the request is not encrypted
+        enum class Lookup : uint8_t { none, pending, done } lookup = Lookup::none; // of other_addresses
+        bool accepted = false;
         bool sent = false;
         bool done = false;
+        bool connect_to(const ResolvedAddress &to);
+        void try_other_address();
+        void on_addresses(const DnsClient::Addresses &found);
         void wait_for(short what);
         void on_io(short what);
         void encrypt();
         void write();
     };
-    bool start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector, ServerConnection *server);
+    bool start(int node, int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector, ServerConnection *server);
     void finish(Request &request);
 
-    Worker &worker_;
+    ServingWorker &worker_;
     std::list<Request> requests_;
 };
 
@@ -93,6 +108,8 @@ class ClosingConnections {
     int count() const { return count_; }
     // Frees the slots of a lost node, whose processes may never be seen to exit.
     void forget_node(int node);
+    // Frees the slots of the connections whose packets the server's machine no longer answers.
+    void drop_silent(SilenceWatch &silence);
     void tick(int64_t now_ms);
 
   private:

@@ -7,6 +7,7 @@
 #include "common/clock.h"
 #include "common/descriptors.h"
 #include "common/log.h"
+#include "common/tcp_timeouts.h"
 #include "common/text.h"
 
 #include <algorithm>
@@ -55,7 +56,7 @@ void ServerConnection::on_io(short what) {
         socklen_t size = sizeof error;
         getsockopt(fd_.get(), SOL_SOCKET, SO_ERROR, &error, &size);
         if (error != 0) {
-            fail_login(fmt::format("could not connect to server: {}", strerror(error)), "08001");
+            on_connect_failed(error);
             return;
         }
         on_connected();
@@ -155,7 +156,23 @@ void ServerConnection::on_nothing_read(ssize_t n) {
     if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK || errno == EINTR)) {
         return;
     }
+    // The kernel has given up. It reports the last error of the network, if there was one.
+    if (n < 0 && (errno == ETIMEDOUT || errno == EHOSTUNREACH || errno == ENETUNREACH) && !is_opening()) {
+        time_out();
+        return;
+    }
     broken_ = broken_ || n < 0;
+    on_broken();
+}
+
+void ServerConnection::time_out() {
+    if (!stale()) {
+        // A firewall that has forgotten this connection has probably forgotten the others too, in every worker.
+        log_at(LogLevel::warning, "node {}: server connection (process {}) timed out; replacing the node's connections",
+               node_number(), server_pid_);
+        worker_.shared().renew(Renewal::node, SharedState::node_key(node_));
+    }
+    broken_ = true;
     on_broken();
 }
 
@@ -299,8 +316,7 @@ void ServerConnection::lose() {
     end_ = std::max(end_, End::lost);
     // Make the kernel discard undelivered bytes. Otherwise a primary that was cut off and replaced would execute them
     // when the network recovers.
-    constexpr linger kAtOnce{.l_onoff = 1, .l_linger = 0};
-    setsockopt(fd_.get(), SOL_SOCKET, SO_LINGER, &kAtOnce, sizeof kAtOnce);
+    discard_on_close(fd_.get());
     close();
 }
 
@@ -336,6 +352,7 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     state_ = State::closed;
     if (opening_ != nullptr) {
         opening_->resolving.cancel();
+        opening_->patience.disarm();
     }
     if (sends_terminate) {
         static constexpr char kTerminate[] = {'X', 0, 0, 0, 4};

@@ -79,6 +79,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
         end_ = End::given_up;
         lose();
     }
+    // Like lose(), because the server's machine no longer answers this connection's packets.
+    void time_out();
     bool given_up() const { return end_ == End::given_up; }
     bool lost() const { return end_ >= End::lost; }
     // Whether the server process was terminated, and whether its server is still running (server_closing.h).
@@ -287,6 +289,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool try_another_password(std::string_view sqlstate, std::string_view refusal);
     void resolve_host();
     void start_connect(const ResolvedAddress &address);
+    void on_connect_failed(int error);
+    bool try_next_address();
+    void on_slow_address();
     void on_connected();
     void encrypt();
     void log_in();

@@ -8,13 +8,12 @@
 #include "child/session/session.h"
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/tcp_timeouts.h"
 
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <netdb.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 #include <utility>
@@ -33,7 +32,7 @@ enum AuthenticationRequest : uint32_t {
     kAuthSaslFinal = 12,
 };
 
-Result<ResolvedAddress> unix_socket_address(const std::string &directory, uint16_t port) {
+DnsClient::Addresses unix_socket_address(const std::string &directory, uint16_t port) {
     ResolvedAddress out{.size = sizeof(sockaddr_un)};
     auto &address = reinterpret_cast<sockaddr_un &>(out.storage);
     const std::string path = fmt::format("{}/.s.PGSQL.{}", directory, port);
@@ -42,7 +41,7 @@ Result<ResolvedAddress> unix_socket_address(const std::string &directory, uint16
     }
     address.sun_family = AF_UNIX;
     memcpy(address.sun_path, path.c_str(), path.size() + 1);
-    return out;
+    return std::vector{out};
 }
 
 std::optional<ResolvedAddress> numeric_address(const std::string &host, uint16_t port) {
@@ -191,12 +190,14 @@ LoginToServer::Outcome LoginToServer::on_sasl(uint32_t code, std::string_view da
 }
 
 void Resolver::resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
-                       const std::function<void(const Result<ResolvedAddress> &)> &done) {
+                       const std::function<void(const DnsClient::Addresses &)> &done) {
     const std::string key = fmt::format("{}:{}", host, port);
     const auto on_addresses = [this, done, key](const DnsClient::Addresses &found) {
         if (found) {
-            known_[key] = {found->front(), monotonic_now() + kCacheTime};
-            done(found->front());
+            Known &known = known_[key];
+            known.addresses = *found;
+            known.until = monotonic_now() + kCacheTime;
+            done(known.in_order());
         } else {
             done(make_error("could not translate host name: {}", found.error().message));
         }
@@ -204,12 +205,24 @@ void Resolver::resolve(const std::string &host, uint16_t port, ResolverTicket &t
     if (host.starts_with('/')) {
         done(unix_socket_address(host, port));
     } else if (const auto address = numeric_address(host, port)) {
-        done(*address);
+        done(std::vector{*address});
     } else if (const auto known = known_.find(key); known != known_.end() && known->second.until > monotonic_now()) {
-        done(known->second.address);
+        done(known->second.in_order());
     } else if (!names_.resolve(host, port, AF_UNSPEC, on_addresses, &ticket)) {
         done(make_error("no DNS resolver is available for host name {}", host));
     }
+}
+
+void Resolver::note_accepted(const std::string &host, uint16_t port, const ResolvedAddress &address) {
+    if (const auto known = known_.find(fmt::format("{}:{}", host, port)); known != known_.end()) {
+        known->second.accepted = address.host();
+    }
+}
+
+std::vector<ResolvedAddress> Resolver::Known::in_order() const {
+    std::vector<ResolvedAddress> ordered = addresses;
+    std::rotate(ordered.begin(), std::ranges::find(ordered, accepted, &ResolvedAddress::host), ordered.end());
+    return ordered;
 }
 
 std::string make_startup_packet(const Pool &pool, const ParameterSet &settings) {
@@ -331,11 +344,12 @@ bool ServerConnection::try_another_password(std::string_view sqlstate, std::stri
 }
 
 void ServerConnection::resolve_host() {
-    const auto on_resolved = [this](const Result<ResolvedAddress> &address) {
-        if (state_ == State::resolving && address) {
-            start_connect(*address);
+    const auto on_resolved = [this](const DnsClient::Addresses &found) {
+        if (state_ == State::resolving && found) {
+            opening_->other_addresses = *found;
+            try_next_address();
         } else if (state_ == State::resolving) {
-            fail_login(address.error().message, "08001");
+            fail_login(found.error().message, "08001");
         }
     };
     pools_.resolver().resolve(node_host_, node_port_, opening_->resolving, on_resolved);
@@ -345,28 +359,65 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
     address_ = address;
     state_ = State::connecting;
     fd_.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+    if (!fd_ && errno == EAFNOSUPPORT) { // such as IPv6 on a machine without it
+        on_connect_failed(errno);
+        return;
+    }
     if (!fd_) {
         fail_login(fmt::format("could not create socket: {}", strerror(errno)), "53000");
         return;
     }
     if (address.family() != AF_UNIX) {
-        const int on = 1;
-        setsockopt(fd_.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-        setsockopt(fd_.get(), SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+        set_tcp_options(fd_.get(), worker_.config().tcp_timeouts());
+        opening_->patience.arm<&ServerConnection::on_slow_address>(worker_.loop(), kAddressPatience, this);
     }
-    if (connect(fd_.get(), reinterpret_cast<const sockaddr *>(&address.storage), address.size) == 0) {
+    if (connect(fd_.get(), address.get(), address.size) == 0) {
         on_connected();
         return;
     }
     // A Unix-domain socket with a full listen queue returns EAGAIN, which counts as an unreachable server.
     if (errno != EINPROGRESS) {
-        fail_login(fmt::format("could not connect to server: {}", strerror(errno)), "08001");
+        on_connect_failed(errno);
         return;
     }
     wait_for(EV_WRITE);
 }
 
+void ServerConnection::on_connect_failed(int error) {
+    if (!try_next_address()) {
+        fail_login(fmt::format("could not connect to server: {}", strerror(error)), "08001");
+    }
+}
+
+// Connects to the next address of the host name. Returns false if none is left.
+bool ServerConnection::try_next_address() {
+    std::vector<ResolvedAddress> &others = opening_->other_addresses;
+    if (others.empty()) {
+        return false;
+    }
+    const ResolvedAddress next = others.front();
+    others.erase(others.begin());
+    io_.disarm();
+    start_connect(next);
+    return true;
+}
+
+// Called every kAddressPatience until the login has ended.
+void ServerConnection::on_slow_address() {
+    NodeSnapshot node;
+    if (worker_.shared().read_node(node_, node) && node.where() != node_host_ &&
+        node.where() != address_.host().text()) {
+        give_up_login("connection attempt canceled because the node has another address");
+    } else if (state_ == State::connecting && !opening_->other_addresses.empty()) {
+        opening_->other_addresses.push_back(address_); // a silent address gets another turn
+        try_next_address();
+    } else {
+        opening_->patience.arm<&ServerConnection::on_slow_address>(worker_.loop(), kAddressPatience, this);
+    }
+}
+
 void ServerConnection::on_connected() {
+    pools_.resolver().note_accepted(node_host_, node_port_, address_);
     const bool network = address_.family() != AF_UNIX;
     if (network && opening_->connector == nullptr) {
         fail_login("could not set up SSL for the server connection", "F0000",

@@ -73,7 +73,11 @@ class LoginToServer {
     Error failure_;
 };
 
-// Resolves a node's host name to an address without blocking the event loop.
+// How long an address may leave a connection attempt unanswered before the name's next address is tried. The kernel
+// repeats a lost first packet after one second.
+inline constexpr std::chrono::milliseconds kAddressPatience{1500};
+
+// Resolves a node's host name to its addresses without blocking the event loop.
 //
 // Numeric addresses and socket directories are answered at once; names go to libevent's resolver, which reads
 // /etc/hosts and /etc/resolv.conf. Answers are kept for kCacheTime, so a burst of connections asks once or a few times.
@@ -82,15 +86,18 @@ class Resolver {
   public:
     explicit Resolver(EventLoop &loop) : names_(loop) {}
 
-    // Calls `done`, perhaps before it returns.
+    // Calls `done`, perhaps before it returns. The address that last accepted a connection comes first.
     void resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
-                 const std::function<void(const Result<ResolvedAddress> &)> &done);
+                 const std::function<void(const DnsClient::Addresses &)> &done);
+    void note_accepted(const std::string &host, uint16_t port, const ResolvedAddress &address);
 
   private:
     static constexpr std::chrono::seconds kCacheTime{10};
     struct Known {
-        ResolvedAddress address;
-        std::chrono::nanoseconds until;
+        std::vector<ResolvedAddress> addresses;
+        std::chrono::nanoseconds until{0};
+        PeerAddress accepted;
+        std::vector<ResolvedAddress> in_order() const;
     };
 
     DnsClient names_;
@@ -110,7 +117,11 @@ struct Opening {
     bool renewed = false; // the server has already refused one password in this login
     IoEvent asking;       // armed while the connection waits for the password
 
+    // -- The address. A connection chooses among a name's addresses only until the health process has published one.
     ResolverTicket resolving;
+    std::vector<ResolvedAddress> other_addresses; // to be tried in this order
+    TimerEvent patience;
+
     std::string startup_packet;
     LoginToServer login;
 

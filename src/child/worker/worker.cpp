@@ -10,10 +10,9 @@
 #include "config/config_loader.h"
 #include "pgclient/connection.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <csignal>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <sched.h>
 #include <sys/socket.h>
 #include <utility>
@@ -61,6 +60,7 @@ void WorkerProcess::start() {
     tick_.arm<&WorkerProcess::on_tick>(loop(), kTick, this);
     start_serving();
     configure_io_uring();
+    apply_tcp_timeouts();
     renewals_ = shared().renewals();
     connections_wanted_ = shared().connections_wanted().load(std::memory_order_acquire);
     handover_.start();
@@ -129,6 +129,7 @@ void WorkerProcess::on_tick() {
     heartbeat();
     tick_cancels();
     pools().tick(now_ms());
+    drop_silent_peers();
     uint32_t active = 0;
     for_each_session([this, &active](Session &session) {
         if (is_active_since(session, last_tick_ms_)) {
@@ -154,6 +155,37 @@ void WorkerProcess::on_tick() {
     if (draining() && exit_deadline_ms_ == 0) {
         drain();
     }
+}
+
+// Enforces tcp_user_timeout, in ten rounds per timeout, or one round per second if that is more.
+void WorkerProcess::drop_silent_peers() {
+    const int64_t limit_ms = config().tcp_user_timeout.count();
+    if (limit_ms == 0 || now_ms() - silence_round_ms_ < std::min<int64_t>(limit_ms / 10, 1000)) {
+        return;
+    }
+    const int64_t last_round_ms = std::exchange(silence_round_ms_, now_ms());
+    silence_.begin_round(now_ms(), config().tcp_user_timeout);
+    for_each_session([&](Session &session) {
+        // A client without a server connection is examined once, some time after its last traffic. It is examined again
+        // only while it has not acknowledged everything.
+        const int64_t due_ms = session.activity_ms() + limit_ms / 4;
+        const int fd = session.descriptor();
+        if ((session.server() != nullptr || (due_ms >= last_round_ms && due_ms < now_ms()) ||
+             silence_.is_watched(fd)) &&
+            silence_.is_silent(fd)) {
+            log_at(LogLevel::notice, "session {}: client {} did not respond within tcp_user_timeout", session.index(),
+                   session.client_address());
+            discard_on_close(fd);
+            session.close();
+        }
+    });
+    for (int slot = 0; slot < config().max_pool; slot++) {
+        ServerConnection *server = pools().at(slot);
+        if (server != nullptr && !server->is_opening() && silence_.is_silent(server->descriptor())) {
+            server->time_out();
+        }
+    }
+    pools().closing().drop_silent(silence_);
 }
 
 void WorkerProcess::publish_statistics() {
@@ -199,7 +231,11 @@ void WorkerProcess::on_reload(ConfigLoad load) {
     if (load.config->stateless_function_list != config().stateless_function_list) {
         pools().outdate_facts();
     }
+    const TcpTimeouts before = config().tcp_timeouts();
     apply_configuration(*load.config);
+    if (config().tcp_timeouts() != before) {
+        apply_tcp_timeouts();
+    }
     const LogOptions log = log_options(config());
     if (!log_configure(log)) {
         log_at(LogLevel::error, "reload: could not open the log destination");
@@ -208,6 +244,20 @@ void WorkerProcess::on_reload(ConfigLoad load) {
     configure_io_uring();
     refresh_nodes();
     (void)control().send(ControlType::reload_done);
+}
+
+// Sets the options of the listeners, from which new clients inherit them, and of all open connections.
+void WorkerProcess::apply_tcp_timeouts() {
+    const TcpTimeouts timeouts = config().tcp_timeouts();
+    for (const int listener : context().listeners) {
+        set_tcp_options(listener, timeouts);
+    }
+    for_each_session([&timeouts](const Session &session) { set_tcp_options(session.descriptor(), timeouts); });
+    for (int slot = 0; slot < config().max_pool; slot++) {
+        if (const ServerConnection *server = pools().at(slot)) {
+            set_tcp_options(server->descriptor(), timeouts);
+        }
+    }
 }
 
 void WorkerProcess::configure_io_uring() {
@@ -263,10 +313,6 @@ Acceptor::Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &d
                    const std::vector<int> &listeners)
     : worker_(worker), handover_(handover), descriptors_(descriptors) {
     for (const int fd : listeners) {
-        // Accepted sockets inherit both options. Neither has any effect on a Unix-domain socket.
-        const int on = 1;
-        (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-        (void)setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
         listeners_.push_back(std::make_unique<Listener>());
         listeners_.back()->acceptor = this;
         listeners_.back()->fd = fd;

@@ -6,6 +6,7 @@
 #include "child/worker/handover.h"
 #include "child/worker/workload_policy.h"
 #include "common/event_loop.h"
+#include "common/tcp_timeouts.h"
 #include "ipc/control_loop.h"
 #include "sql/statement_cache.h"
 
@@ -74,6 +75,8 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     void between_turns();
     void send_all();
     void configure_io_uring();
+    void apply_tcp_timeouts();
+    void drop_silent_peers();
     void drain();
     void publish_statistics();
     void update_scheduling(const ProcessorTime &passed, uint64_t wall_ns);
@@ -91,6 +94,8 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     const bool may_use_batch_ = sched_getscheduler(0) == SCHED_OTHER; // keep any other policy that was set
     bool uses_batch_ = false;                                         // the worker currently uses SCHED_BATCH
     int64_t last_tick_ms_ = 0;
+    SilenceWatch silence_;
+    int64_t silence_round_ms_ = 0; // when drop_silent_peers() last examined the sockets
     DescriptorWatch descriptors_;
     Handover handover_;
     Acceptor acceptor_;

@@ -626,6 +626,21 @@ void convert_connect_timeout(Translation &translation) {
     }
 }
 
+// The tcp_* parameters have the same units in both programs, and 0 means the system's default in both.
+void convert_keepalives(Translation &translation) {
+    const bool is_on = translation.in.is_on("tcp_keepalive", true);
+    for (const char *name : {"tcp_keepidle", "tcp_keepintvl", "tcp_keepcnt"}) {
+        const ForeignSetting *setting = translation.in.find(name);
+        if (!is_on) {
+            translation.out.set(std::string(find_foreign_parameter(name)->local_name), "0",
+                                "keepalives cannot be turned off; the system's defaults send the first after two hours",
+                                translation.in.find("tcp_keepalive"));
+        } else if (setting != nullptr) {
+            translate_by_table(translation, *setting);
+        }
+    }
+}
+
 constexpr Conversion kConversions[] = {
     {"listen_addr", convert_listeners},
     {"listen_port", nullptr},
@@ -647,6 +662,7 @@ constexpr Conversion kConversions[] = {
     {"server_tls_cert_file", nullptr},
     {"server_tls_key_file", nullptr},
     {"server_connect_timeout", convert_connect_timeout},
+    {"tcp_keep*", convert_keepalives},
     {"logfile", convert_log},
     {"syslog*", nullptr},
     {"verbose", nullptr},

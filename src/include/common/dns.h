@@ -30,6 +30,9 @@ struct ResolvedAddress {
     sockaddr_storage storage{};
     socklen_t size = 0;
     int family() const { return storage.ss_family; }
+    const sockaddr *get() const { return reinterpret_cast<const sockaddr *>(&storage); }
+    // Returns the address without its port.
+    PeerAddress host() const { return PeerAddress::from_sockaddr(get(), size).value_or(PeerAddress{}); }
 };
 
 class ResolverTicket;
@@ -103,6 +106,20 @@ class ResolverTicket {
   private:
     friend class DnsClient;
     DnsClient::Lookup *lookup_ = nullptr;
+};
+
+// One lookup of a name's addresses, for a caller without an event loop. It begins at construction, and never blocks.
+class PolledLookup {
+  public:
+    explicit PolledLookup(const std::string &host);
+    // Continues the lookup. Returns null until it has ended, and an empty list if it has failed.
+    const std::vector<PeerAddress> *addresses();
+
+  private:
+    EventLoop loop_;
+    DnsClient dns_{loop_};
+    std::vector<PeerAddress> found_;
+    bool ended_ = false;
 };
 
 // Finds the verified host name of an address, like PostgreSQL's lookup for pg_hba.conf: the address is looked up in

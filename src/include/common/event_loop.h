@@ -49,6 +49,8 @@ class EventLoop {
 
     // Runs one turn: waits for events and runs their callbacks. Returns false if no event is registered, or on failure.
     [[nodiscard]] bool turn() { return event_base_loop(base_, EVLOOP_ONCE) == 0; }
+    // Runs the callbacks of the events that are ready now.
+    void turn_without_waiting() { event_base_loop(base_, EVLOOP_NONBLOCK); }
     event_base *raw() { return base_; }
 
   private:

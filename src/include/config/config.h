@@ -9,6 +9,7 @@
 
 #include "common/log.h"
 #include "common/result.h"
+#include "common/tcp_timeouts.h"
 
 #include <chrono>
 #include <cstddef>
@@ -127,6 +128,7 @@ struct BackendConfig {
     std::string health_check_user;
     std::string health_check_password;
     std::string health_check_database = "postgres";
+    TcpTimeouts tcp; // a copy of Config::tcp_timeouts()
 };
 
 // This value of backend_ssl_ca_cert selects the certificate authorities that the operating system trusts.
@@ -197,6 +199,18 @@ struct Config {
     std::chrono::milliseconds connection_life_time{0};       // idle time after which a server connection is closed
     std::chrono::milliseconds connection_max_age{0};         // age after which an unused server connection is closed
     std::chrono::milliseconds sleep_after_idle{0};           // time without clients' work after which checks stop
+
+    // Silent peers; 0 = the operating system's default
+    std::chrono::milliseconds tcp_keepalives_idle{20000};
+    std::chrono::milliseconds tcp_keepalives_interval{5000};
+    int tcp_keepalives_count = 4;
+    std::chrono::milliseconds tcp_user_timeout{30000};
+    TcpTimeouts tcp_timeouts() const {
+        return {.idle = std::chrono::ceil<std::chrono::seconds>(tcp_keepalives_idle),
+                .interval = std::chrono::ceil<std::chrono::seconds>(tcp_keepalives_interval),
+                .count = tcp_keepalives_count,
+                .user_timeout = tcp_user_timeout};
+    }
 
     // Authentication
     bool enable_pool_hba = false;

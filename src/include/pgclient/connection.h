@@ -5,6 +5,7 @@
 // connect_options() is the list of libpq keywords for all logins that the configuration describes.
 #pragma once
 
+#include "common/dns.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
@@ -14,6 +15,9 @@
 #include <chrono>
 #include <cstdint>
 #include <libpq-fe.h>
+#include <memory>
+#include <optional>
+#include <poll.h>
 #include <span>
 #include <string>
 #include <string_view>
@@ -72,6 +76,7 @@ struct NodeTarget {
     // NodeConnection tries the login without a password, so that a faulty command does not look like a failed server.
     std::string password_socket = {};
     PasswordTimeout password_timeout = {};
+    TcpTimeouts tcp = {};
     bool operator==(const NodeTarget &) const = default;
 
     // Returns the request for this login's password, to be sent to password_socket.
@@ -163,6 +168,48 @@ class PgConnection {
   private:
     CHandle<PGconn, PQfinish> connection_;
     State state_ = State::closed;
+};
+
+// A login that tries all addresses of its host name, for a caller that waits with poll().
+//
+// libpq leaves an address only if that address refuses the connection. So if the first attempt is slow or refused, the
+// name's other addresses are tried at the same time, and the first login wins. With `hostaddr`, that address is the
+// first attempt; the others are tried only if the name still has that address. Use one object for successive logins to
+// one host, because it looks the name up only once.
+class LoginRace {
+  public:
+    // Call advance() at least this often.
+    static constexpr std::chrono::milliseconds kPeriod{10};
+
+    // As PgConnection::start().
+    void start(std::vector<ConninfoOption> options, std::string conninfo = {},
+               PGVerbosity verbosity = PQERRORS_VERBOSE);
+    // Appends the sockets to wait for.
+    void add_sockets(std::vector<pollfd> &watched) const;
+    // Continues the attempts without blocking. Returns the connection, open or failed, when the race has ended.
+    std::optional<PgConnection> advance();
+    void close() { attempts_.clear(); }
+
+  private:
+    struct Attempt {
+        PgConnection connection = {};
+        std::chrono::nanoseconds began{0};
+        bool accepted = false; // the other end has accepted the connection
+        pollfd awaited() const;
+        void advance();
+    };
+    void begin_attempt(const std::vector<ConninfoOption> &options);
+    void begin_others();
+    bool may_get_answer() const;
+    PgConnection end_with(Attempt &attempt);
+
+    std::vector<ConninfoOption> options_;
+    std::string conninfo_;
+    PGVerbosity verbosity_ = PQERRORS_VERBOSE;
+    std::vector<Attempt> attempts_;
+    bool others_begun_ = false;
+    std::unique_ptr<PolledLookup> lookup_; // null until other addresses are needed
+    std::chrono::nanoseconds lookup_began_{0};
 };
 
 struct LoginAttempt {

@@ -66,6 +66,9 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
             return opened.error();
         }
     }
+    for (const Socket &socket : listeners.sockets_) { // clients may connect before a worker runs
+        set_tcp_options(socket.fd.get(), config.tcp_timeouts());
+    }
     for (const std::string &directory : config.unix_socket_directories) {
         const Status opened = listeners.open_unix(config, Service::sql, directory, deadline);
         if (!opened && may_skip_socket_directory(config, directory)) {
