@@ -549,9 +549,9 @@ void InitCommand::find_standbys() {
 
 void InitCommand::report_members() {
     for (const ServerInfo &member : cluster_.members) {
-        const bool is_second_name = !member.in_recovery && &member != &cluster_.members.front();
-        add_done(member.in_recovery || is_second_name ? "Standby" : "Primary",
-                 name_of(member.address) + (is_second_name ? " (leads to the primary at present)" : ""));
+        const bool is_first = &member == &cluster_.members.front();
+        add_done(is_first ? "Primary" : "Standby",
+                 name_of(member.address) + (is_first || member.in_recovery ? "" : " (leads to a primary at present)"));
     }
     if (!new_roles_.empty()) {
         add_done("Roles", new_roles_);

@@ -103,11 +103,9 @@ bool LoginChecker::check_result(const PGresult &result) {
 }
 
 void LoginChecker::on_status(const PGresult &result) {
-    const LoginVerdict verdict =
-        classify_query_error(config_, attempts_[current_], result_primary_error(&result)).verdict;
-    if (verdict != LoginVerdict::unknown) {
+    if (is_lasting_refusal(result_primary_error(&result))) {
         result_.status_monotonic_us = 0; // a failover could not read the server's position either
-        skips_status_ = verdict == LoginVerdict::accepted;
+        skips_status_ = !promotes_standbys(config_);
     }
     if (!check_result(result)) {
         return;

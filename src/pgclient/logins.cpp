@@ -112,13 +112,16 @@ LoginTestResult classify_login_failure(std::string_view message, bool needs_pass
             .accepts_no_logins = !answers};
 }
 
+bool is_lasting_refusal(const Error &error) {
+    return error.sqlstate.starts_with("42") || error.sqlstate.starts_with("0A");
+}
+
 LoginTestResult classify_query_error(const Config &config, const RequiredLogin &needed, const Error &error) {
     if (needed.is_for_operations() && !promotes_standbys(config) && !error.sqlstate.empty()) {
         return {.verdict = LoginVerdict::accepted};
     }
-    // These errors do not pass by themselves: a missing privilege or object, and a function that is not supported.
-    const bool forbidden = error.sqlstate.starts_with("42") || error.sqlstate.starts_with("0A");
-    return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown, .reason = error.message};
+    return {.verdict = is_lasting_refusal(error) ? LoginVerdict::powerless : LoginVerdict::unknown,
+            .reason = error.message};
 }
 
 LoginTestResult check_failover_privileges(const Config &config, bool may_configure, bool may_promote) {

@@ -146,8 +146,9 @@ def test_names_that_share_an_address_are_two_nodes(installation, rent):
     assert settings(installation, "backend_sslmode") == ["require"]
     await_read_on_standby(installation)
     written = installation.conf.read_text()
-    init(installation, stand_in.uri())
-    assert installation.conf.read_text() == written
+    for names in (stand_in.servers, [providers.NEON.reader]):
+        assert f"Primary    {providers.NEON.writer}" in init(installation, stand_in.uri(*names))
+        assert installation.conf.read_text() == written
     (installation.directory / "pool_passwd").write_text("")
     follow(BLOCKS["What is common"][1], installation, stand_in, typed=PASSWORD + "\n")
     assert ask(installation, "SELECT 1") == [(1,)]
@@ -161,7 +162,7 @@ def test_a_reader_name_that_leads_to_the_writer_is_a_node(installation, rent):
     assert refused.returncode == 1 and "this server is a standby" in refused.stderr
     stand_in.servers[provider.reader] = stand_in.cluster.primary
     said = init(installation, stand_in.uri(provider.reader, provider.writer))
-    assert settings(installation, "backend_hostname") == [provider.writer, provider.reader] and "leads to the primary" in said
+    assert settings(installation, "backend_hostname") == [provider.writer, provider.reader] and "leads to a primary" in said
     assert ask(installation, "SELECT txid_current() > 0") == [(True,)]
     assert installation.run("check", "--online").returncode == 0
 

@@ -56,13 +56,19 @@ class ClusterSearch {
         for (size_t i = 0; i < addresses.size(); i++) {
             const auto began = monotonic_now();
             auto link = login_.open(addresses[i]);
-            has_timed_out_ = has_timed_out_ ||
-                             (!link && link.error().sqlstate.empty() && monotonic_now() - began >= kInitLoginTimeout);
+            const bool is_named = i < login_.servers().size();
+            if (is_named && !link && link.error().sqlstate.empty() && monotonic_now() - began >= kInitLoginTimeout) {
+                has_timed_out_ = true;
+            }
             auto info = link ? inspect_server(*link) : Result<ServerInfo>(link.error());
             if (!info) {
                 problems_ += fmt::format("\n  {}: {}", name_of_server(addresses[i]), info.error().message);
                 note_if_unreachable(addresses[i], info.error());
                 continue;
+            }
+            if (!is_named && !info->in_recovery &&
+                is_hosted(*info, detect_cluster_manager(*link), find_refused_functions(*link) != 0)) {
+                continue; // a provider's standby knows the primary by an address that may change
             }
             if (is_of_other_cluster(*info)) {
                 return make_error("{} belongs to a different cluster than {}", name_of_server(addresses[i]),
@@ -71,7 +77,9 @@ class ClusterSearch {
             if (info->in_recovery) {
                 problems_ += fmt::format("\n  {}: this server is a standby", name_of_server(addresses[i]));
             }
-            by_name_.push_back(*info);
+            if (is_named) {
+                by_name_.push_back(*info);
+            }
             const ServerAddress source = info->source;
             add(std::move(*link), std::move(*info));
             if (i + 1 == addresses.size() && !source.host.empty() && primary() == inspected_.end()) {
@@ -123,10 +131,12 @@ class ClusterSearch {
         cluster.unreachable = std::move(unreachable_);
         cluster.manager = detect_cluster_manager(cluster.primary);
         cluster.refuses_functions = find_refused_functions(cluster.primary) != 0;
-        cluster.is_hosted = is_hosted(cluster);
+        cluster.is_hosted = is_hosted(current->info, cluster.manager, cluster.refuses_functions);
         if (cluster.is_hosted) {
             cluster.provider_is_assumed = cluster.manager.empty() && !cluster.refuses_functions;
-            cluster.manager = cluster.manager.empty() ? kProviderManager : cluster.manager;
+            if (cluster.manager.empty()) {
+                cluster.manager = kProviderManager;
+            }
             cluster.members = members_by_name(cluster.members.front());
         }
         inspect_passwords(cluster);
@@ -149,29 +159,30 @@ class ClusterSearch {
 
     // A provider without a known role shows by what it allows: it refuses functions, or its administrator is no
     // superuser. The latter does not count if the configuration already provides for a failover.
-    bool is_hosted(const InspectedCluster &cluster) const {
-        const ServerInfo &server = cluster.members.front();
-        if (cluster.manager.empty()) {
-            return cluster.refuses_functions ||
+    bool is_hosted(const ServerInfo &server, const std::string &manager, bool refuses_functions) const {
+        if (manager.empty()) {
+            return refuses_functions ||
                    (!server.login_is_superuser && server.login_may_create_roles && config_.cluster_admin_user.empty() &&
                     std::ranges::none_of(config_.backends, &BackendConfig::allow_to_failover));
         }
-        return cluster.manager == kNeonManager || cluster.manager == kCloudNativePgManager ||
-               (cluster.manager == kProviderManager && (cluster.refuses_functions || !server.login_is_superuser));
+        return manager == kNeonManager || manager == kCloudNativePgManager ||
+               (manager == kProviderManager && (refuses_functions || !server.login_is_superuser));
     }
 
     // Returns one member for each name, the primary first. Omits the facts that change when a name moves.
     std::vector<ServerInfo> members_by_name(const ServerInfo &current) const {
+        std::vector<ServerInfo> servers = by_name_;
+        servers.push_back(current); // it may be a configured node that the user has not named
         std::vector<ServerInfo> members;
-        for (const ServerInfo &named : by_name_.empty() ? std::vector{current} : by_name_) {
+        for (const ServerInfo &named : servers) {
             if (std::ranges::count(members, named.address, &ServerInfo::address) == 0) {
                 ServerInfo &member = members.emplace_back(named);
                 member.application_name.clear();
                 member.source = {};
             }
         }
-        std::ranges::stable_sort(members, {}, [](const ServerInfo &member) {
-            return std::pair(member.in_recovery, is_name_of_many_servers(member.address.host));
+        std::ranges::stable_sort(members, {}, [&](const ServerInfo &member) {
+            return std::pair(member.instance != current.instance, is_name_of_many_servers(member.address.host));
         });
         return members;
     }

@@ -58,6 +58,8 @@ struct LoginTestResult {
 };
 // Classifies a failed login by libpq's error text.
 LoginTestResult classify_login_failure(std::string_view message, bool needs_password);
+// Returns true if the error would occur again: a privilege or an object is missing, or a function is not supported.
+bool is_lasting_refusal(const Error &error);
 // Classifies the error of a test query that ran after a successful login.
 LoginTestResult classify_query_error(const Config &config, const RequiredLogin &needed, const Error &error);
 // Decides whether the login for operations has the privileges that a failover needs.
