@@ -18,8 +18,10 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kPeriod = 10s;
-constexpr auto kSpacing = 1s; // least time between lookups; also the retry interval for an unresolved name
+// Each name is resolved this often, because a provider fails over by changing its names.
+constexpr auto kLookupPeriod = 1s;
+constexpr auto kLookupSpacing = 100ms; // least time between two lookups of one name
+constexpr auto kChangeLogSpacing = 1min;
 
 bool needs_lookup(const std::string &host) {
     unsigned char address[sizeof(in6_addr)];
@@ -65,13 +67,13 @@ void AddressBook::configure(const Config &config) {
         }
     }
     if (std::ranges::any_of(entries_, &Entry::is_name) && !period_.pending()) {
-        period_.arm<&AddressBook::on_period>(loop_, kSpacing, this, true);
+        period_.arm<&AddressBook::on_period>(loop_, kLookupPeriod, this, true);
     }
 }
 
 void AddressBook::resolve_again(int node) {
     Entry &entry = *entries_[static_cast<size_t>(node)];
-    if (entry.is_name && monotonic_now() - entry.resolve_started_at >= kSpacing) {
+    if (entry.is_name && monotonic_now() - entry.resolve_started_at >= kLookupSpacing) {
         resolve(entry);
     }
 }
@@ -93,7 +95,7 @@ void AddressBook::prefer(int node, const std::string &address) {
 
 void AddressBook::on_period() {
     for (const auto &entry : entries_) {
-        if (entry->is_name && (entry->addresses.empty() || monotonic_now() - entry->resolve_started_at >= kPeriod)) {
+        if (entry->is_name) {
             resolve(*entry);
         }
     }
@@ -131,7 +133,11 @@ void AddressBook::on_answer(Entry &entry, const std::string &host, const DnsClie
     entry.answered = true;
     if (first || (!addresses.empty() && addresses != entry.addresses)) {
         if (!first) {
-            log_at(LogLevel::notice, "host name {} now resolves to {}", entry.host, addresses);
+            // Some names rotate through their addresses all the time.
+            const auto now = monotonic_now();
+            const auto before = std::exchange(entry.changed_at, now);
+            log_at(before == 0ns || now - before >= kChangeLogSpacing ? LogLevel::notice : LogLevel::debug,
+                   "host name {} now resolves to {}", entry.host, addresses);
         }
         entry.addresses = addresses;
         on_change_(entry.node);

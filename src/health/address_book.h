@@ -28,7 +28,7 @@ class AddressBook {
 
     // Takes the host names from `config.backends`, whose indexes identify the nodes. Starts lookups for new names.
     void configure(const Config &config);
-    // Resolves a failed node's name again, at most once per second, because the name may have moved to another server.
+    // Resolves a suspect node's name at once, because the name may have moved to another server.
     void resolve_again(int node);
     // Puts `address`, at which the server has answered, first in the node's address list from now on.
     void prefer(int node, const std::string &address);
@@ -58,6 +58,7 @@ class AddressBook {
         bool answered = false;
         bool resolving = false;
         std::chrono::nanoseconds resolve_started_at{0};
+        std::chrono::nanoseconds changed_at{0};
     };
     const Entry &entry(int node) const { return *entries_[static_cast<size_t>(node)]; }
     void on_period();

@@ -69,9 +69,9 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
 
   private:
     bool report(int node) override {
-        NodeObservation seen;
-        if (shared_.read_observation(node, seen) && seen.outcome == ProbeOutcome::failed) {
-            addresses_.resolve_again(node);
+        // When one name moves, the others often move with it.
+        for (const auto &[index, monitors] : nodes_) {
+            addresses_.resolve_again(index);
         }
         discovery_.check_soon();
         for (const auto &[index, monitors] : nodes_) {
@@ -101,6 +101,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         }
         // Ignore a node without a checker. It was removed, or it is new and gets checked after this process reloads.
         if (nodes_.contains(body->node)) {
+            addresses_.resolve_again(body->node);
             nodes_.at(body->node)->checker.suspect();
         }
         return true;
@@ -147,7 +148,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         if (nodes_.contains(index)) {
             NodeMonitors &monitors = *nodes_.at(index);
             monitors.checker.configure(config_);
-            monitors.checker.suspect();
+            monitors.checker.check_new_address();
             monitors.logins.configure(config_);
             monitors.conditions.query_again();
         }

@@ -24,15 +24,17 @@ constexpr int kMaxDoublings = 16;
 constexpr auto kFailureReportSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
 constexpr auto kLookupInterval = 10ms;
+constexpr std::chrono::milliseconds kOtherAddressesDelay = 2s; // a probe's head start before the other addresses
+constexpr auto kManyServersMemory = 10min; // how long a name counts as leading to many servers after it last rotated
 
 // A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
 // being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
-// that has left recovery does not return to it, so the CASE cannot fail.
-constexpr const char *kProbeQuery =
+// that has left recovery does not return to it, so the CASE cannot fail. {} stands for kServerId.
+constexpr std::string_view kProbeQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
     "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
     "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
-    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status "
+    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status, {} "
     "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
     "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
 
@@ -43,6 +45,7 @@ enum ProbeColumn {
     kProbedTimeline,
     kProbedReceiverPid,
     kProbedReceiverStatus,
+    kProbedServer,
     kProbedColumns
 };
 
@@ -52,6 +55,7 @@ void read_history(const PGresult &answer, NodeProbeResult &result) {
     result.timeline = result.in_recovery
                           ? number_or_zero<uint32_t>(result_value(answer, 0, kProbedTimeline))
                           : number_or_zero<uint32_t>(result_value(answer, 0, kProbedWalFile).substr(0, 8), 16);
+    result.server = number_or_zero<uint64_t>(result_value(answer, 0, kProbedServer));
     result.receiver_pid = number_or_zero<int>(result_value(answer, 0, kProbedReceiverPid));
     if (const std::string_view status = result_value(answer, 0, kProbedReceiverStatus); !status.empty()) {
         result.streaming = status == "streaming";
@@ -75,6 +79,7 @@ std::string no_new_connections_text(std::string_view reason) {
 // Converts a failed login into a probe result.
 NodeProbeResult refused(const NodeConnection::Failure &failure) {
     NodeProbeResult result{.outcome = classify_refusal(find_sqlstate(failure.message)),
+                           .address = failure.address,
                            .error = tidy_message(failure.message)};
     // The server asked for a password that pgbalancer lacks. libpq then fails without a SQLSTATE, but the server lives.
     if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
@@ -163,6 +168,12 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
     first_turn_.arm<&NodeProbe::on_first_turn>(loop_, 0us, this);
 }
 
+void NodeProbe::stop() {
+    first_turn_.disarm();
+    connection_.close();
+    running_ = false;
+}
+
 void NodeProbe::on_first_turn() {
     if (connection_.is_idle()) {
         reused_connection_ = true;
@@ -182,7 +193,7 @@ void NodeProbe::send_query() {
         search_refused_functions();
         return;
     }
-    connection_.query(without_functions(kProbeQuery, refused_.set()), deadline_,
+    connection_.query(without_functions(fmt::format(kProbeQuery, kServerId), refused_.set()), deadline_,
                       [this](const PGresult &answer) { on_query_result(answer); });
 }
 
@@ -272,6 +283,7 @@ void NodeChecker::configure(const Config &config) {
                  .retry_delay = backend.health_check_retry_delay};
     timeout_ = backend.health_check_timeout;
     node_number_ = backend.id;
+    is_flagged_many_ = backend.many_servers;
     const std::vector<NodeTarget> before = std::exchange(targets_, {});
     for (const LoginPurpose purpose : kLoginPurposes) {
         if (purpose != LoginPurpose::health && !needs_login(purpose, config, backend)) {
@@ -325,6 +337,17 @@ void NodeChecker::suspect() {
     }
 }
 
+// A probe is restarted only once, so that a check ends even if the addresses keep changing.
+void NodeChecker::check_new_address() {
+    if (probe_.running() && !std::exchange(other_address_, true)) {
+        probe_.stop();
+        suspected_ = true;
+        begin_probe();
+    } else {
+        suspect();
+    }
+}
+
 void NodeChecker::begin_probe() {
     next_.disarm();
     if (targets_[target_].lookup == NodeTarget::Lookup::pending) {
@@ -338,10 +361,10 @@ void NodeChecker::begin_probe() {
     reload_probe_pending_ = tries_new_settings();
     reload_probe_started_ = reload_probe_pending_;
     answers_before_ = shared_.answers(index_);
-    try_login(must_report_);
+    try_login(must_report_ || names_may_be_moving());
     refused_.reset();
     refusals_ = 0;
-    search_.start(targets_[target_], timeout_ / 2);
+    search_.start(targets_[target_], std::min(timeout_ / 2, kOtherAddressesDelay));
     probe_.start(targets_[target_], timeout_);
 }
 
@@ -377,9 +400,9 @@ bool NodeChecker::try_another_address(const NodeProbeResult &result) {
     return false;
 }
 
-// Switches to the found address, but not while a probe is running: that probe may still get an answer.
+// Switches to the found address, but not while a probe waits on a connection that has worked: it may only be slow.
 void NodeChecker::use_found_address() {
-    if (!probe_.running() && !search_.found().empty()) {
+    if ((!probe_.running() || probe_.is_logging_in()) && !search_.found().empty()) {
         addresses_.prefer(index_, search_.found());
     }
 }
@@ -397,8 +420,69 @@ void NodeChecker::try_login(bool suspected) {
         login_tried_ = now;
         // Retest a full server with the first login. A superuser's login could get a reserved connection, and hide that
         // the server is still full.
-        login_.open(targets_[observation_.is_full ? 0 : target_], now + timeout_, [this] { on_login_tried({}); });
+        login_.open(targets_[observation_.is_full ? 0 : target_], now + timeout_, [this] { identify_server(); });
     }
+}
+
+// ---- Other servers ----
+//
+// A proxy or a Kubernetes service can lead to another server while its address stays the same, and while the probe's
+// persistent connection still reaches the former server. So each test login asks which server it has reached.
+
+// Returns true while there is no primary, or while two nodes are primaries.
+bool NodeChecker::names_may_be_moving() const {
+    bool is_unsettled = shared_.primary_node() < 0;
+    NodeSnapshot node;
+    for (int i = 0; i < shared_.node_count() && !is_unsettled; i++) {
+        is_unsettled = shared_.read_node(i, node) &&
+                       (node.fault == NodeFault::second_primary || node.fault == NodeFault::older_timeline);
+    }
+    return is_unsettled && observation_.server != 0;
+}
+
+void NodeChecker::identify_server() {
+    if (observation_.server == 0) {
+        on_login_tried({});
+        return;
+    }
+    const auto on_result = [this](const PGresult &result) {
+        const std::vector<std::string> row = result_single_row(result);
+        on_login_tried({});
+        if (row.size() == 2 && number_or_zero<uint64_t>(row[0]) != observation_.server) {
+            on_other_server(number_or_zero<uint64_t>(row[0]), row[1] == "t");
+        }
+    };
+    login_.query(fmt::format("SELECT {}, pg_catalog.pg_is_in_recovery()", kServerId), monotonic_now() + timeout_,
+                 on_result);
+}
+
+// The check follows the address to the other server. But the address may also lead to several standbys. So the check
+// stays with a standby until NodeServers has given it up, unless the other server is a primary that is needed.
+void NodeChecker::on_other_server(uint64_t server, bool in_recovery) {
+    NodePosition position;
+    const bool is_covered = shared_.read_position(index_, position) && position.servers.contains(observation_.server);
+    const bool is_needed = !in_recovery && !is_flagged_many_ && shared_.primary_node() < 0;
+    if (observation_.in_recovery && (is_covered || observation_.many_servers) && !is_needed) {
+        shared_.note_uncovered_server(index_, server);
+        return;
+    }
+    probe_.stop();
+    suspected_ = true;
+    begin_probe();
+}
+
+// Stores which server has answered. A host name that returns to a standby which it has left rotates between standbys.
+void NodeChecker::note_server(const NodeProbeResult &result) {
+    const auto now = monotonic_now();
+    if (!result.in_recovery) {
+        returned_at_ = 0ns;
+    } else if (observation_.in_recovery && result.server != observation_.server) {
+        returned_at_ = former_standbys_.contains(result.server) ? now : returned_at_;
+        former_standbys_.add(observation_.server);
+    }
+    observation_.many_servers = is_flagged_many_ || (returned_at_ != 0ns && now - returned_at_ < kManyServersMemory);
+    observation_.server = result.server;
+    observation_.address.set(result.address);
 }
 
 void NodeChecker::on_login_failure(const NodeConnection::Failure &failure) {
@@ -513,25 +597,32 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
         observation_.silent_since_monotonic_us =
             std::chrono::duration_cast<std::chrono::microseconds>(check_began_).count();
     }
-    // A server that answers over a new connection may have been restarted with other data.
-    if (result.outcome == ProbeOutcome::answered && (result.new_connection || !result.in_recovery)) {
+    // A server that answers over a new connection may have been restarted with other data. With many servers, new
+    // connections are normal, and PositionTable checks the timeline of each server.
+    const bool may_be_restarted = result.new_connection && !observation_.many_servers;
+    if (result.outcome == ProbeOutcome::answered && (may_be_restarted || !result.in_recovery)) {
         observation_.history = {};
     }
     observation_.outcome = result.outcome;
     if (result.outcome == ProbeOutcome::answered) {
+        note_server(result);
         observation_.in_recovery = result.in_recovery;
         observation_.server_version = result.server_version;
-        observation_.address.set(result.address);
         observation_.system_identifier = result.system_identifier;
         observation_.timeline = result.timeline;
         // If the WAL receiver's status is hidden, it counts as working once it survives a check. A rejected one exits.
-        const bool same = !checked_ || result.receiver_pid == receiver_pid_;
+        const bool same = !checked_ || result.receiver_pid == receiver_pid_ || observation_.many_servers;
         const bool assumed = result.in_recovery && (result.refused & ServerFunction::wal_receiver) != 0;
         observation_.receiving = assumed || (result.receiver_pid != 0 && result.streaming.value_or(same));
         observation_.refused = result.refused;
         receiver_pid_ = result.receiver_pid;
     } else {
         observation_.last_error.set(shortened(result.error, observation_.last_error.kMaxBytes));
+    }
+    if (result.outcome == ProbeOutcome::alive && !result.address.empty() &&
+        result.address != observation_.address.view()) {
+        observation_.address.set(result.address);
+        observation_.server = 0;
     }
     publish();
     checked_ = true;
@@ -546,7 +637,8 @@ void NodeChecker::publish() {
         observation_.in_recovery != reported_.in_recovery || !(observation_.address == reported_.address) ||
         observation_.system_identifier != reported_.system_identifier || observation_.timeline != reported_.timeline ||
         observation_.receiving != reported_.receiving || observation_.last_error != reported_.last_error ||
-        observation_.refuses_logins != reported_.refuses_logins || observation_.history != reported_.history;
+        observation_.refuses_logins != reported_.refuses_logins || observation_.history != reported_.history ||
+        observation_.server != reported_.server || observation_.many_servers != reported_.many_servers;
     if (changed && owner_.report(index_)) {
         reported_ = observation_;
     }

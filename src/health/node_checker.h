@@ -58,10 +58,11 @@ struct NodeProbeResult {
     ProbeOutcome outcome = ProbeOutcome::none;
     bool in_recovery = false; // valid if the outcome is `answered`
     int server_version = 0;   // PQserverVersion(); 0 = not known
-    std::string address = {}; // valid if the outcome is `answered`; see NodeObservation
-    // The next two are set if the outcome is `answered` and the user may read them. See NodeObservation.
+    std::string address = {}; // valid if the outcome is `answered` or `alive`; see NodeObservation
+    // The next three are set if the outcome is `answered` and the user may read them. See NodeObservation.
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
+    uint64_t server = 0;
     FunctionSet refused = 0;
     int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
     std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
@@ -87,6 +88,9 @@ class NodeProbe {
     bool running() const { return running_; }
     // Returns true if a connection from an earlier probe is still open.
     bool keeps_connection() const { return !connection_.is_closed(); }
+    bool is_logging_in() const { return running_ && !reused_connection_; }
+    // Closes the connection. A running probe ends without a result.
+    void stop();
     void retry_refused_functions() { refused_.search_soon(); }
     // Starts a probe; no other may be running. The result comes through the event loop, never before start() returns.
     void start(const NodeTarget &target, std::chrono::milliseconds timeout);
@@ -138,6 +142,8 @@ class NodeChecker {
     void configure(const Config &config);
     // Checks the node soon, without waiting for the period. Called when a connection to the node has failed.
     void suspect();
+    // Like suspect(), but does not wait for a running probe, which may hang at the former address.
+    void check_new_address();
     // Returns true if at least one check has ended.
     bool concluded() const { return observation_.outcome != ProbeOutcome::none && checked_; }
     const NodeObservation &observation() const { return observation_; }
@@ -155,8 +161,12 @@ class NodeChecker {
     bool try_next_login(const NodeProbeResult &result);
     void on_probe_result(const NodeProbeResult &result);
     void try_login(bool suspected);
+    void identify_server();
+    void on_other_server(uint64_t server, bool in_recovery);
+    void note_server(const NodeProbeResult &result);
     void on_login_failure(const NodeConnection::Failure &failure);
     void on_login_tried(const std::string &refusal, bool is_full = false);
+    bool names_may_be_moving() const;
     bool try_another_address(const NodeProbeResult &result);
     void use_found_address();
     bool answers_other_connections() const;
@@ -171,6 +181,7 @@ class NodeChecker {
     Owner &owner_;
     int index_;
     int node_number_ = 0;
+    bool is_flagged_many_ = false; // backend_flag MANY_SERVERS
     CheckSettings settings_;
     std::chrono::milliseconds timeout_{0};
     // One target for each distinct login. If a login is refused, the next is tried. A login that works stays in use.
@@ -181,6 +192,8 @@ class NodeChecker {
 
     NodeObservation observation_;
     NodeObservation reported_;
+    ServerIds former_standbys_;               // standbys that the host name has led to before
+    std::chrono::nanoseconds returned_at_{0}; // when the host name last returned to one of them
     bool checked_ = false;
     int receiver_pid_ = 0;         // process ID of the standby's WAL receiver at the last answer
     int retries_ = 0;              // retries so far in the current check

@@ -27,10 +27,11 @@ constexpr auto kSettingsSpacing = 1s;
 
 // ---- The query for the details that monitoring shows ----
 
+// In both queries, {} stands for kServerId, which is also the start time.
+//
 // This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
-const char *const kDetailsQuery =
-    "SELECT (1000000 OPERATOR(pg_catalog.*) "
-    "pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))::pg_catalog.int8, "
+constexpr std::string_view kDetailsQuery =
+    "SELECT {}, "
     "(SELECT pg_catalog.bool_or(s.pending_restart) FROM pg_catalog.pg_settings s), "
     "(1000000 OPERATOR(pg_catalog.*) "
     "pg_catalog.date_part('epoch', pg_catalog.pg_last_xact_replay_timestamp()))::pg_catalog.int8, "
@@ -92,12 +93,12 @@ NodeDetails parse_details(const PGresult &answer) {
 //
 // A server that has left recovery does not return to it, so no branch of these CASEs can fail. The primary's flush
 // position is read last. So a standby missing from the senders has confirmed no commit beyond that position.
-const char *const kPreparePositionQuery =
+constexpr std::string_view kPreparePositionQuery =
     "PREPARE pgbalancer_positions AS "
     "SELECT p.in_recovery, p.inserted, p.wal_file, p.replayed, p.received, p.replay_age, p.page, p.segment, "
     "w.pid, w.status, w.received_tli, r.application_name, r.state, r.sync_state, p.synchronous, "
     "r.flush_lsn, r.pid IS NOT NULL AND r.state IS NULL, "
-    "CASE WHEN p.in_recovery THEN NULL ELSE pg_catalog.pg_current_wal_flush_lsn() END "
+    "CASE WHEN p.in_recovery THEN NULL ELSE pg_catalog.pg_current_wal_flush_lsn() END, {} "
     "FROM (SELECT pg_catalog.pg_is_in_recovery() AS in_recovery, "
     "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
     "ELSE pg_catalog.pg_current_wal_insert_lsn() END AS inserted, "
@@ -133,6 +134,7 @@ enum Column {
     kSenderFlushed,
     kSenderHidden,
     kFlushed,
+    kServer,
     kColumns,
 };
 
@@ -180,6 +182,7 @@ std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet
     }
     PositionSample sample;
     sample.in_recovery = in_recovery == "t";
+    sample.servers.add(row.number<uint64_t>(kServer));
     if (sample.in_recovery) {
         sample.lsn = row.lsn(kReplayed);
         sample.received_lsn = without_page_header(row.lsn(kReceived), wal);
@@ -254,8 +257,8 @@ void PositionConnection::sample_position() {
 
 void PositionConnection::prepare() {
     details_due_ = settings_due_ = 0ns;
-    connection_.query(without_functions(kPreparePositionQuery, refused_.set()), NodeConnection::kNoDeadline,
-                      [this](const PGresult &answer) {
+    connection_.query(without_functions(fmt::format(kPreparePositionQuery, kServerId), refused_.set()),
+                      NodeConnection::kNoDeadline, [this](const PGresult &answer) {
                           if (PQresultStatus(&answer) == PGRES_COMMAND_OK && connection_.is_idle()) {
                               send_query();
                           } else {
@@ -326,7 +329,8 @@ void PositionConnection::query_details() {
             owner_.on_details(node_, parse_details(answer));
             (void)search_after_error(answer, [] {});
         };
-        connection_.query(without_functions(kDetailsQuery, refused_.set()), NodeConnection::kNoDeadline, on_result);
+        connection_.query(without_functions(fmt::format(kDetailsQuery, kServerId), refused_.set()),
+                          NodeConnection::kNoDeadline, on_result);
     }
 }
 

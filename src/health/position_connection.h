@@ -55,6 +55,9 @@ class PositionConnection {
     void sample_position();
     FunctionSet refused_functions() const { return refused_.set(); }
     void retry_refused_functions() { refused_.search_soon(); }
+    void assume_refusals_of(const PositionConnection &other) { refused_ = other.refused_; }
+    // Closes the connection, and calls on_position_lost(). A later sample_position() connects again.
+    void close();
 
   private:
     void on_failure(const NodeConnection::Failure &failure);
@@ -65,7 +68,6 @@ class PositionConnection {
     void on_position_answer(const PGresult &answer);
     void query_details();
     void on_settings_answer(const PGresult &answer);
-    void close();
     void log_error_once(std::string why);
 
     int node_;

@@ -42,8 +42,8 @@ PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const Add
     for (int i = 0; i < static_cast<int>(config.backends.size()); i++) {
         shared_.publish_position(i, published_[static_cast<size_t>(i)]);
         shared_.publish_details(i, {});
-        links_.push_back(std::make_unique<PositionConnection>(loop_, i, config.backends[static_cast<size_t>(i)].id,
-                                                              static_cast<PositionConnection::Owner &>(*this)));
+        servers_.push_back(std::make_unique<NodeServers>(loop_, shared_, i, config.backends[static_cast<size_t>(i)].id,
+                                                         static_cast<PositionConnection::Owner &>(*this)));
     }
     configure(config);
 }
@@ -54,13 +54,13 @@ void PositionSampler::configure(const Config &config) {
     for (const BackendConfig &backend : config.backends) {
         nosync_.push_back(backend.tags.nosync());
     }
-    for (size_t i = 0; i < links_.size(); i++) {
+    for (size_t i = 0; i < servers_.size(); i++) {
         if (settings_.has_hidden_settings(static_cast<int>(i))) {
-            links_[i]->configure(std::nullopt, 0ms); // only a new login shows that a role's setting was reset
+            servers_[i]->configure(std::nullopt, 0ms, false); // only a new login shows that a role's setting was reset
         }
-        links_[i]->configure(config.sr_check_period == 0ms ? std::nullopt
-                                                           : addresses_.monitoring_target(static_cast<int>(i), config),
-                             config.backends[i].health_check_timeout);
+        servers_[i]->configure(
+            config.sr_check_period == 0ms ? std::nullopt : addresses_.monitoring_target(static_cast<int>(i), config),
+            config.backends[i].health_check_timeout, config.backends[i].many_servers);
     }
     period_.disarm();
     if (config.sr_check_period != 0ms) {
@@ -70,15 +70,15 @@ void PositionSampler::configure(const Config &config) {
 }
 
 void PositionSampler::retry_refused_functions() {
-    for (const auto &link : links_) {
-        link->retry_refused_functions();
+    for (const auto &servers : servers_) {
+        servers->retry_refused_functions();
     }
 }
 
 void PositionSampler::on_period() {
     note_primary();
-    for (const auto &link : links_) {
-        link->sample_position();
+    for (const auto &servers : servers_) {
+        servers->sample_positions();
     }
 }
 
@@ -164,7 +164,7 @@ void PositionSampler::publish() {
             now.replication_sync_state.set("async");
         }
         settings_.describe(static_cast<int>(i), now);
-        now.refused = links_[i]->refused_functions();
+        now.refused = servers_[i]->refused_functions();
         if (!(now == published_[i])) {
             published_[i] = now;
             shared_.publish_position(static_cast<int>(i), published_[i]);

@@ -1,14 +1,14 @@
 // position_sampler.h: samples every node's WAL position once per sr_check_period, and publishes the positions in shared
 // memory.
 //
-// All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
-// PositionTable interprets the answers.
+// All servers are queried at the same moment, each over its own connection (NodeServers). Each answer is published when
+// it arrives. PositionTable interprets the answers.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/position_connection.h"
+#include "health/node_servers.h"
 #include "health/position_table.h"
 #include "health/settings_comparison.h"
 #include "shm/node_layout.h"
@@ -53,8 +53,8 @@ class PositionSampler final : private PositionConnection::Owner {
     SettingsComparison settings_;
     SynchronousWarning logged_doubt_ = SynchronousWarning::none; // the last warning logged about the synchronous set
     std::vector<NodePosition> published_;
-    std::vector<bool> nosync_; // by node index: whether backend_tagsN has nosync
-    std::vector<std::unique_ptr<PositionConnection>> links_;
+    std::vector<bool> nosync_;                          // by node index: whether backend_tagsN has nosync
+    std::vector<std::unique_ptr<NodeServers>> servers_; // by node index
     TimerEvent period_;
 };
 

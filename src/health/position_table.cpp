@@ -91,10 +91,13 @@ void PositionTable::take_primary(const PositionSample &sample) {
 
 void PositionTable::take_standby(int node, const PositionSample &sample) {
     NodePosition &now = position(node);
-    if (sample.lsn < now.lsn) {
+    if (sample.servers != now.servers) {
+        forget(node); // what was known holds only for the former servers
+    } else if (sample.lsn < now.lsn) {
         forget(node);
         return;
     }
+    now.servers = sample.servers;
     now.lsn = sample.lsn;
     now.received_lsn = sample.received_lsn;
     now.sampled_monotonic_us = sample.queried_us;

@@ -34,6 +34,7 @@ struct PositionSample {
     uint64_t lsn = 0;
     // The timeline that a primary writes, or that a standby receives. 0 if unknown.
     uint32_t timeline = 0;
+    ServerIds servers = {}; // the server that has answered, if its id is known; several after combine_samples()
 
     // Set only for a standby:
     uint64_t received_lsn = 0;

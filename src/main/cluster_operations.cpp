@@ -203,7 +203,8 @@ std::vector<RecoveryCandidate> ClusterOperations::recovery_candidates() const {
         if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == ProbeOutcome::answered) {
             node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
             node.of_this_cluster = seen.system_identifier != 0 && seen.system_identifier == lineage.system_identifier;
-            node.may_be_changed = backends[index].allow_to_failover && backends[primary].allow_to_failover;
+            node.may_be_changed = backends[index].allow_to_failover && backends[primary].allow_to_failover &&
+                                  published.fault != NodeFault::same_server;
             node.newer_timeline = seen.timeline > lineage.timeline;
             node.has_diverged = published.fault == NodeFault::diverged;
         }
@@ -360,6 +361,11 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     }
     if (running()) {
         return refuse(fmt::format("a {} is in progress", name_of(operation_.kind)));
+    }
+    if (const NodeSnapshot target = node >= 0 ? snapshots()[node] : NodeSnapshot();
+        target.many_servers || target.fault == NodeFault::same_server) {
+        return refuse(fmt::format("the host name of node {} leads to {}", target.id,
+                                  target.many_servers ? "several servers" : "the primary"));
     }
     Operation operation;
     operation.id = std::max(operation_.id, shared_.last_operation()) + 1;

@@ -235,7 +235,8 @@ void NodeConnection::fail() {
                     .message = connection_.error(),
                     .needs_password = connection_.needs_password(),
                     .accepted = accepted_,
-                    .answered = stage_ == Stage::connecting && answered_};
+                    .answered = stage_ == Stage::connecting && answered_,
+                    .address = looked_up_ && connection_.get() != nullptr ? PQhostaddr(connection_.get()) : ""};
     if (stage_ == Stage::connecting) {
         default_options_.note_refusal(failure.message);
     }

@@ -3,6 +3,7 @@
 #include "common/clock.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <numeric>
 
 namespace pgbalancer {
@@ -112,6 +113,12 @@ NodeTotals &NodeTotals::operator+=(const NodeTotals &other) {
 }
 
 uint64_t NodeTotals::timed() const { return std::accumulate(durations.begin(), durations.end(), uint64_t{0}); }
+
+std::string NodeReport::servers_remark() const {
+    return position.servers.has_several()
+               ? fmt::format("{} standbys answer at this address, and the highest lag counts", position.servers.size())
+               : std::string();
+}
 
 NodeReport read_node_report(const SharedState &shared, int index) {
     return report_of_node(shared, index, shared.primary_node());

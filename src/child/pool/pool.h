@@ -355,6 +355,10 @@ class Pools {
     void on_opened(ServerConnection &server);
     // `report_body` is an ErrorResponse body. `unreachable` means that the server was not reached; a retry may succeed.
     void on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable);
+    // Receives the answer to a Purpose::server_id query.
+    void on_server_identified(ServerConnection &server);
+    // Called for the error 25006. If it comes from the primary, that server may have become a standby.
+    void on_read_only_error(ServerConnection &server);
     // Called when the connection becomes idle, or when the last cancel request for an idle connection has ended.
     void give_back(ServerConnection &server);
     void on_closed(ServerConnection &server);
@@ -488,13 +492,16 @@ class Pools {
     void expire(ServerConnection &server);
     void expire_aged(int64_t now_ms);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
+    bool can_ask_server_id(int node) const;
     bool lacks_defaults(const Subpool &subpool) const;
     void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
 
     // pool_pause.cpp
     bool serves(int node) const;
-    bool has_moved(const ServerConnection &server) const;
+    void follow_primary_server(int former);
+    void check_server_of(ServerConnection &server);
     void lose(int node);
+    static void give_up(ServerConnection &server);
     void resume_connecting();
     void release();
     void close_idle_on_primary();
@@ -528,7 +535,7 @@ class Pools {
     void want_outdated_facts();
     bool inspect(ServerConnection &server);
     [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
-    void begin_inspection(ServerConnection &server, const std::string &sql);
+    void begin_inspection(ServerConnection &server, const std::string &sql, Purpose purpose = Purpose::inspection);
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);
     void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
@@ -572,6 +579,7 @@ class Pools {
     int64_t unavailable_since_ms_ = 0;     // since when the primary is missing or barred; 0 if it is available
     int64_t available_since_ms_ = 0;
     int64_t slow_login_ms_ = 0;           // when a node was last reported for a slow login
+    int64_t read_only_error_ms_ = 0;      // when the primary was last reported for the error 25006
     int64_t refused_ms_ = 0;              // when the primary last refused a connection temporarily; 0 if never
     int64_t configured_ms_ = 0;           // when a server last reloaded its configuration; 0 if no reload is known
     bool any_awaits_replacement_ = false; // some connection may be ServerConnection::awaits_replacement()

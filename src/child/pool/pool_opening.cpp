@@ -6,6 +6,7 @@
 #include "child/server/server_connection.h"
 #include "child/session/session.h"
 #include "common/log.h"
+#include "pgclient/optional_functions.h"
 
 #include <algorithm>
 
@@ -235,9 +236,37 @@ void Pools::on_opened(ServerConnection &server) {
         return;
     }
     subpool.check.note(LoginCheck::Result::accepted, server.opened_ms());
-    give_back(server);
+    const Topology &nodes = worker_.topology();
+    if (subpool.node != primary_ && nodes.is_measured(nodes[subpool.node]) && can_ask_server_id(subpool.node)) {
+        begin_inspection(server, fmt::format("SELECT {}", kServerId), Purpose::server_id);
+    } else {
+        give_back(server);
+    }
     open_for(subpool);
     publish_counts();
+}
+
+// A server that refuses its id to the health process would also refuse it here, and log the error each time.
+bool Pools::can_ask_server_id(int node) const {
+    NodePosition position;
+    return !worker_.shared().read_position(node, position) || (position.refused & ServerFunction::start_time) == 0;
+}
+
+// Several standbys may answer at one address. A connection is used only if the health process measures its server.
+void Pools::on_server_identified(ServerConnection &server) {
+    Subpool &subpool = subpool_of(server);
+    end_inspection(server);
+    server.end_inspection();
+    if (subpool.node == primary_ || worker_.topology()[subpool.node].covers(server.reached_server())) {
+        give_back(server);
+        open_for(subpool);
+        return;
+    }
+    worker_.shared().note_uncovered_server(subpool.node, server.reached_server());
+    server.close();
+    subpool.failing_since_ms = worker_.now_ms();
+    subpool.retry_ms = worker_.now_ms() + kRetryStandbyMs;
+    reroute_waiters([&subpool](const Subpool &other) { return &other == &subpool; });
 }
 
 void Pools::on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable) {

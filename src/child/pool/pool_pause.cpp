@@ -26,6 +26,9 @@ constexpr std::chrono::milliseconds kCrashNoticeTime{30};
 // How long a silent node is avoided. By then the health process has usually decided whether the node is down.
 constexpr int64_t kAvoidedMs = 10'000;
 
+// The error 25006 causes a health check at most this often, because a read-only transaction can get it too.
+constexpr int64_t kReadOnlySpacingMs = 1000;
+
 } // namespace
 
 // -- Holds.
@@ -226,31 +229,87 @@ void Pools::on_nodes_changed() {
     const Topology &nodes = worker_.topology();
     const int before = std::exchange(primary_, nodes.primary());
     const int former = before == primary_ ? -1 : before;
+    // Free connections come first, because a session that loses its connection asks for another at once.
+    for_each_connection([this](ServerConnection &server) {
+        if (server.is_free()) {
+            check_server_of(server);
+        }
+    });
+    if (former >= 0) {
+        follow_primary_server(former);
+        lose(former);
+    }
+    for_each_connection([this](ServerConnection &server) { check_server_of(server); });
     for (int node = 0; node < nodes.size(); node++) {
-        if (nodes[node].out || node == former) {
-            lose(node);
+        if (nodes[node].out) {
+            closing_.forget_node(node);
         }
     }
-    for (const auto &server : slots_) {
-        if (server != nullptr && (!serves(server->node()) || has_moved(*server))) {
-            server->mark_stale();
-            if (server->is_free() || (nodes[server->node()].leaving && server->runs_dispensable_query())) {
-                server->close();
-            }
-        }
-    }
-    // Sessions that wait for the former primary, or for a node that is out of use, must choose a node again.
-    const auto has_ended = [&](const Subpool &subpool) {
-        return subpool.node != primary_ && (subpool.node == former || !serves(subpool.node));
-    };
-    for_each_subpool([&](Subpool &subpool) {
+    for_each_subpool([this](Subpool &subpool) {
         subpool.retry_ms = subpool.failing_since_ms = 0;
-        if (!has_ended(subpool)) {
+        if (subpool.node == primary_) {
             open_for(subpool);
         }
     });
-    reroute_waiters(has_ended);
+    // The other sessions choose a node again. Their standby may be out of use, or may now be other servers.
+    reroute_waiters([this](const Subpool &subpool) { return subpool.node != primary_; });
     abort_reads_on_unused_nodes();
+}
+
+// When two names change places, the primary may be the same server as before, but another node. Its sessions continue.
+void Pools::follow_primary_server(int former) {
+    NodeSnapshot primary;
+    if (!worker_.shared().read_node(primary_, primary) || primary.server == 0) {
+        return;
+    }
+    for_each_connection_to(former, [&](ServerConnection &server) {
+        if (server.state() == ServerConnection::State::leased && server.expected_server() == primary.server) {
+            subpool_of(server).open--;
+            server.change_node(primary_, primary.moves);
+            subpool_of(server).open++;
+        }
+    });
+}
+
+// Ends a connection if its node is out of use, or if the node's name no longer leads to the connection's server.
+void Pools::check_server_of(ServerConnection &server) {
+    const Topology &nodes = worker_.topology();
+    const RoutingNode &node = nodes[server.node()];
+    NodeSnapshot now;
+    const bool is_known = worker_.shared().read_node(server.node(), now);
+    const bool is_primary = server.node() == primary_;
+    const bool has_moved = is_known && server.node_moves() != now.moves;
+    // No transaction may commit on a replaced primary. Without a primary, the connection's server may yet become it.
+    if (is_primary && has_moved ? nodes.has_primary() : node.out) {
+        give_up(server);
+        return;
+    }
+    const bool has_other_address = is_known && !now.many_servers && server.host() != now.where();
+    const bool has_other_server = is_primary ? is_known && server.expected_server() != now.server
+                                             : !server.is_opening() && !server.expected().owes(Purpose::server_id) &&
+                                                   !node.covers(server.reached_server());
+    if (has_other_address && server.state() == ServerConnection::State::connecting) {
+        give_up(server); // the former address may be silent
+    } else if (!serves(server.node()) || has_moved || has_other_address || has_other_server) {
+        server.mark_stale();
+        if (server.is_free() || (node.leaving && server.runs_dispensable_query())) {
+            server.close();
+        }
+    }
+}
+
+void Pools::on_read_only_error(ServerConnection &server) {
+    if (server.node() != primary_) {
+        return;
+    }
+    const std::string *in_hot_standby = server.reported()->find("in_hot_standby"); // since PostgreSQL 14
+    if (in_hot_standby == nullptr || *in_hot_standby != "off") {
+        server.mark_stale();
+    }
+    if (worker_.now_ms() - read_only_error_ms_ >= kReadOnlySpacingMs) {
+        read_only_error_ms_ = worker_.now_ms();
+        worker_.report_suspect(primary_);
+    }
 }
 
 // Closes connections whose read runs on a node that no longer serves reads, and may never answer. The read is repeated.
@@ -264,12 +323,6 @@ void Pools::abort_reads_on_unused_nodes() {
     flush_output();
 }
 
-// Whether the node's host name now resolves to another server than the one this connection goes to.
-bool Pools::has_moved(const ServerConnection &server) const {
-    NodeSnapshot node;
-    return worker_.shared().read_node(server.node(), node) && server.host() != node.where();
-}
-
 // Whether the node is the primary, or a standby that may serve reads. The last known primary counts as the primary
 // until there is a new one.
 bool Pools::serves(int node) const {
@@ -281,14 +334,16 @@ bool Pools::serves(int node) const {
 // Closes all connections to the node, including those in use. Their sessions handle that as a lost connection.
 void Pools::lose(int node) {
     closing_.forget_node(node);
-    for_each_connection_to(node, [](ServerConnection &server) {
-        if (server.is_opening()) {
-            server.give_up_login("connection attempt canceled because the node is no longer in use");
-        } else {
-            server.give_up();
-        }
-    });
+    for_each_connection_to(node, give_up);
     flush_output();
+}
+
+void Pools::give_up(ServerConnection &server) {
+    if (server.is_opening()) {
+        server.give_up_login("connection attempt canceled because the server is no longer in use");
+    } else {
+        server.give_up();
+    }
 }
 
 void Pools::suspect_primary_connections() {

@@ -183,11 +183,11 @@ bool Pools::inspect_after_ddl(ServerConnection &server) {
     return inspection.under_way;
 }
 
-void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
+void Pools::begin_inspection(ServerConnection &server, const std::string &sql, Purpose purpose) {
     server.inspection().under_way = true;
     subpool_of(server).inspecting++;
     saving_++; // makes a session wait for this connection if its sequence values are there
-    run_query(server, sql, Purpose::inspection);
+    run_query(server, sql, purpose);
 }
 
 void Pools::end_inspection(ServerConnection &server) {

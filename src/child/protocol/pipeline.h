@@ -54,6 +54,7 @@ enum class Purpose : uint8_t {
     facts,           // reading catalog facts
     defaults,        // reading the defaults that the pool's sessions start with
     login_right,     // reading whether the pool's role may still log in
+    server_id,       // asking which server a new connection to a standby has reached
     sequence_values, // reading or restoring what currval() and lastval() would answer
     ticket,          // reading the primary's WAL position
     inspection,      // the pool's function check, or its probe of a new connection

@@ -59,6 +59,7 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         node.up = snapshot.status == NodeStatus::up;
         node.silent = node.silent && node.up;
         node.refuses_logins = snapshot.refuses_logins;
+        node.many_servers = snapshot.many_servers;
         node.standby = node.up && snapshot.role == NodeRole::standby && !snapshot.unconfirmed && i != primary_ &&
                        (!isolated_ || config.no_quorum_reads);
         // On a node that only refuses new connections, running work may finish, as on a draining node.
@@ -91,6 +92,10 @@ void Topology::read_positions(const SharedState &shared) {
                               (position.refused & ServerFunction::replay_position) != 0;
         node.lag_known = known && primary_known && position.lsn != 0;
         node.lag_bytes = node.lag_known ? position.lag_bytes : 0;
+        if (const ServerIds servers = known ? position.servers : ServerIds(); servers != node.servers) {
+            node.servers = servers;
+            version_++;
+        }
         compare_settings(node, position, of_primary, shared.server_reload_us());
     }
 }

@@ -5,6 +5,8 @@
 // monotonic clock.
 #pragma once
 
+#include "shm/node_layout.h"
+
 #include <cstddef>
 #include <cstdint>
 #include <vector>
@@ -13,7 +15,6 @@ namespace pgbalancer {
 
 class SharedState;
 struct Config;
-struct NodePosition;
 
 struct RoutingNode {
     int32_t id = 0; // N of backend_*N
@@ -38,6 +39,14 @@ struct RoutingNode {
     bool settings_unknown = false;
     // This worker's leased server connections to the node. Leases update the count, and refresh() keeps it.
     uint32_t active = 0;
+    bool many_servers = false; // see NodeObservation
+    ServerIds servers = {};    // the standbys for which the position holds; see NodePosition
+
+    // Whether the position holds for the server with this id. A single server is assumed if the id is not known (0).
+    bool covers(uint64_t server) const {
+        return servers.size() == 0 || servers.contains(server) ||
+               (server == 0 && !many_servers && !servers.has_several());
+    }
 };
 
 class Topology {
@@ -58,7 +67,7 @@ class Topology {
     int standbys() const { return standbys_; }
     // Whether the standby's replay position is being measured. If so, it is not considered fresh without a position.
     bool is_measured(const RoutingNode &node) const { return positions_expected_ && !node.lacks_position; }
-    // Increases when a node's role, state or weight has changed. Sessions then choose their node again.
+    // Increases when a node's role, state, weight or servers have changed. Sessions then choose their node again.
     uint32_t version() const { return version_; }
     // The value of SharedState::nodes_generation() at the last refresh().
     uint64_t nodes_generation() const { return nodes_generation_; }

@@ -90,7 +90,7 @@ void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &k
     uint16_t columns = fields.u16();
     if (purpose == Purpose::sequence_values || purpose == Purpose::ticket || purpose == Purpose::check) {
         append_columns(body, value_);
-    } else if (purpose == Purpose::defaults || purpose == Purpose::login_right) {
+    } else if (purpose == Purpose::defaults || purpose == Purpose::login_right || purpose == Purpose::server_id) {
         value_ = fields.bytes(fields.u32());
     } else if (purpose == Purpose::facts) {
         CatalogRow row;

@@ -253,6 +253,15 @@ int ServerConnection::node_number() const {
     return index < nodes.size() ? nodes[index].id : node_;
 }
 
+void ServerConnection::change_node(int node, uint32_t moves) {
+    bump(worker_.shared().node_counters(worker_.index(), node_).closings);
+    bump(worker_.shared().node_counters(worker_.index(), node).openings);
+    worker_.topology().lease_ends(std::exchange(node_, node));
+    worker_.topology().lease_begins(node);
+    node_moves_ = moves;
+    publish_info(pin_reason_text(session_->pins()));
+}
+
 bool ServerConnection::has_undelivered() const {
     int bytes = 0;
     return address_.family() != AF_UNIX && ioctl(fd_.get(), SIOCOUTQ, &bytes) == 0 && bytes > 0;

@@ -116,6 +116,13 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Returns this connection's age limit, 75 to 100 % of `max_age`, so that connections do not all expire together.
     int64_t age_limit(int64_t max_age) const { return max_age - max_age / 4 * age_share_ / 256; }
     const std::string &host() const { return node_host_; }
+    // NodeSnapshot::server and NodeSnapshot::moves when the connection was opened.
+    uint64_t expected_server() const { return expected_server_; }
+    uint32_t node_moves() const { return node_moves_; }
+    // The id that the server itself has given. Only standbys are asked. 0 = not known.
+    uint64_t reached_server() const { return reached_server_; }
+    // Makes this a connection of another node, which leads to the same server. The pool adjusts its own counts.
+    void change_node(int node, uint32_t moves);
     bool encrypted() const { return tls_ != nullptr; }
     bool cancel_in_flight() const { return cancels_in_flight_ > 0; }
     void cancel_started() { cancels_in_flight_++; }
@@ -302,6 +309,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
                     std::string_view hint = {});
     void login_refused(std::string_view report);
     void logged_in();
+    bool has_reached_demoted_primary(const ParameterSet::Entries &reported) const;
 
     // Replies (server_replies.cpp). These run for every message, so they are marked inline despite their length.
     inline size_t take_message(std::string_view data);
@@ -360,6 +368,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint16_t node_port_ = 0;
     std::string node_host_;
     ResolvedAddress address_;
+    uint64_t expected_server_ = 0;
+    uint64_t reached_server_ = 0;
+    uint32_t node_moves_ = 0;
     uint32_t server_pid_ = 0;
     uint32_t server_secret_ = 0;
 

@@ -262,6 +262,8 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
                                      std::string_view pinned_reason) {
     node_host_ = node.where();
     node_port_ = node.port;
+    expected_server_ = node.server;
+    node_moves_ = node.moves;
     opening_ = make_opening(std::move(startup_packet));
     opening_->connector = worker_.connectors().to(node_);
     opening_->host = opening_->connector != nullptr ? opening_->connector->host() : node.hostname.view();
@@ -548,9 +550,23 @@ size_t ServerConnection::process_login(std::string_view data) {
     return pos;
 }
 
+// Whether the primary's address has led to a standby before the supervisor has noticed. PostgreSQL 13 does not tell.
+// A standby may be used as the primary if it is flagged so, or if the health check cannot ask for its role.
+bool ServerConnection::has_reached_demoted_primary(const ParameterSet::Entries &reported) const {
+    const auto is_standby = [](const auto &entry) { return entry.name == "in_hot_standby" && entry.value == "on"; };
+    NodeObservation seen;
+    return node_ == pools_.primary() && std::ranges::any_of(reported, is_standby) &&
+           std::ranges::none_of(worker_.config().backends, &BackendConfig::always_primary) &&
+           worker_.shared().read_observation(node_, seen) && seen.outcome != ProbeOutcome::alive;
+}
+
 void ServerConnection::logged_in() {
     server_secret_ = opening_->login.cancel_secret();
     ParameterSet::Entries reported = opening_->login.take_reported();
+    if (has_reached_demoted_primary(reported)) {
+        fail_login("the address of the primary leads to a standby", "08001");
+        return;
+    }
     for (auto &entry : reported) {
         entry.value = client_visible_value(entry.name, entry.value);
     }

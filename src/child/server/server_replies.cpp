@@ -537,6 +537,10 @@ void ServerConnection::on_own_query_end(Purpose purpose) {
         pools_.on_login_rights(*this, own_result_.take_value() != "f");
         return_to_pool();
         return;
+    case Purpose::server_id:
+        reached_server_ = number_or_zero<uint64_t>(own_result_.take_value());
+        pools_.on_server_identified(*this);
+        return;
     case Purpose::facts: on_facts(failed); return;
     case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_result_.error() : nullptr); return;
     case Purpose::sequence_values: on_sequence_values(failed); return;

@@ -73,7 +73,8 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
         route = {.node = nodes.primary(), .reason = RouteReason::session};
     } else {
         RouteSession &memory = update_route_state(session);
-        if (memory.read_from >= 0 && nodes.standbys() > 1 && how.fresh) {
+        if (memory.read_from >= 0 && how.fresh &&
+            (nodes.standbys() > 1 || nodes[memory.read_from].servers.has_several())) {
             memory.changed_us = session.worker.last_change_us();
         }
         route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.rng().next());

@@ -31,7 +31,8 @@ constexpr uint32_t kLeavesNoState =
 // Records which standby the session read from, and when. The standby can only have shown data written before now.
 void note_standby_read(Session &session, const ServerConnection &server) {
     session.node_choice.memory().read_from = static_cast<int16_t>(server.node());
-    if (session.worker.topology().size() > 2) {
+    const Topology &nodes = session.worker.topology();
+    if (nodes.size() > 2 || nodes.is_measured(nodes[server.node()])) { // otherwise there is no other standby to compare
         using std::chrono::microseconds;
         constexpr microseconds kLongestTick{10000};
         session.node_choice.memory().read_us =

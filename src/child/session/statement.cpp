@@ -431,6 +431,9 @@ void Session::on_error(const ServerReport &report) {
         report.message.find(kNoStatement) == std::string_view::npos) {
         server_->mark_stale(); // pgbalancer's prepared statements were removed unnoticed
     }
+    if (report.sqlstate == "25006") {
+        worker.pools().on_read_only_error(*server_);
+    }
     if (report.routine == "GetUserNameFromId") {
         // "invalid role OID": the role was dropped, and perhaps created again. Pooled connections have the old OID.
         worker.shared().renew(Renewal::role, SharedState::name_key(pool_->user()));

@@ -31,6 +31,7 @@ class NodeConnection {
         // The login failed because of something that a PostgreSQL server sent, such as its certificate or a refusal
         // of TLS. False if the other end only closed the connection, as a proxy without a server does.
         bool answered = false;
+        std::string address = {}; // the last address that was tried; empty if no lookup was needed
 
         // Returns true if a running server has refused this user or this query, or has too many connections.
         bool is_refusal() const;

@@ -16,7 +16,7 @@
 namespace pgbalancer {
 
 // An SQL expression for the server's id (NodeObservation::server).
-inline constexpr const char *kServerIdExpression =
+inline constexpr std::string_view kServerId =
     "(1000000 OPERATOR(pg_catalog.*) "
     "pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))::pg_catalog.int8";
 

@@ -3,6 +3,7 @@
 
 #include "shm/primitives.h"
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <cstdint>
@@ -39,6 +40,7 @@ enum class NodeFault : uint8_t {
     diverged,      // a standby that has replayed WAL which the primary has not written; it needs recovery
     once_diverged, // a standby that had diverged earlier, and has not been seen following the primary since
     wal_gone,      // a standby that needs WAL which the primary has removed; it needs recovery
+    same_server,   // the host name leads to the primary, which another node stands for; this is not an error
 };
 
 // The functions and views that a server may refuse (pgclient/optional_functions.h).
@@ -79,8 +81,12 @@ struct NodeSnapshot {
     NodeFault fault = NodeFault::none;
     // A standby that has not been seen on the primary's history. It gets no reads, even while it is up.
     bool unconfirmed = false;
+    bool many_servers = false; // see NodeObservation
+    // Identifies the running server: its id (NodeObservation::server), or else a hash of its address. 0 = not known.
+    uint64_t server = 0;
+    uint32_t moves = 0; // grows when the host name leads to another server, but not when a server only restarts
 
-    // Returns the address to connect to. A connection made to another address counts as one to another server.
+    // Returns the address to connect to.
     std::string_view where() const { return address.view().empty() ? hostname.view() : address.view(); }
     // Whether statements may be routed to the node, which requires a known role. If not, last_error says why, unless an
     // operator has taken the node out.
@@ -122,10 +128,14 @@ struct NodeObservation {
     int32_t server_version = 0;     // PQserverVersion()
     uint64_t system_identifier = 0; // the identifier that initdb gave the cluster; 0 = not known
     uint32_t timeline = 0;          // 0 = not known
-    FunctionSet refused = 0;        // what the server refuses to the health check's user
-    bool receiving = false;         // the node is a standby that streams WAL, or that refuses to say so
-    bool refuses_logins = false;    // see NodeSnapshot::refuses_logins; last_error has the message
-    bool is_full = false;           // the server refused the last login because it has too many connections
+    // The server's id is the time at which its postmaster started, in microseconds. 0 = not known.
+    uint64_t server = 0;
+    // The host name leads to several standbys: it is flagged so, or it has returned to a standby that it had left.
+    bool many_servers = false;
+    FunctionSet refused = 0;     // what the server refuses to the health check's user
+    bool receiving = false;      // the node is a standby that streams WAL, or that refuses to say so
+    bool refuses_logins = false; // see NodeSnapshot::refuses_logins; last_error has the message
+    bool is_full = false;        // the server refused the last login because it has too many connections
     StandbyHistory history;
     // Start of the first check in the current series of failed checks; 0 = the last check did not fail.
     int64_t silent_since_monotonic_us = 0;
@@ -144,6 +154,28 @@ struct NodeObservation {
     int64_t total_duration_us = 0;
     FixedText<64> address;     // like NodeSnapshot::address, for the last server that answered
     FixedText<256> last_error; // not cleared by a successful check
+};
+
+// A set of servers' ids (NodeObservation::server).
+class ServerIds {
+  public:
+    static constexpr size_t kCapacity = 16;
+
+    // Ignores the id 0. When the set is full, forgets the server that started first.
+    void add(uint64_t id) {
+        if (id != 0 && !contains(id)) {
+            ids_.back() = id;
+            std::ranges::sort(ids_, std::greater{});
+        }
+    }
+    bool contains(uint64_t id) const { return id != 0 && std::ranges::find(ids_, id) != ids_.end(); }
+    size_t size() const { return static_cast<size_t>(std::ranges::find(ids_, 0) - ids_.begin()); }
+    bool has_several() const { return ids_[1] != 0; }
+    uint64_t first() const { return ids_.front(); }
+    bool operator==(const ServerIds &) const = default;
+
+  private:
+    std::array<uint64_t, kCapacity> ids_{}; // descending; 0 = unused
 };
 
 // A node's position in the write-ahead log, as far as the health process knows. Monotonic times are microseconds of
@@ -175,6 +207,8 @@ struct NodePosition {
     uint64_t settings_digest = 0;
     int64_t settings_queried_us = 0; // monotonic time, taken before the server was asked for those settings
     FunctionSet refused = 0;         // what the server refuses to sr_check_user; valid in any epoch
+    // The standbys for which this position holds (health/node_servers.h). Empty if their ids are not known.
+    ServerIds servers = {};
 
     bool operator==(const NodePosition &) const = default;
 };
@@ -279,6 +313,8 @@ struct alignas(kCacheLineBytes) NodeShm {
     // saved state at startup, and from the peers' agreed state while there is no primary. The value stays when the
     // primary or the standby is lost.
     std::atomic<bool> synchronous{false};
+    // Written by any process: the id of a standby that a login has reached, and that NodePosition::servers lacks.
+    std::atomic<uint64_t> uncovered_server{0};
 };
 
 // Why an acknowledged commit may exist on no node except the primary, although replication is synchronous.

@@ -10,6 +10,7 @@
 #include <array>
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
@@ -70,6 +71,8 @@ struct NodeReport {
     // Whether the server responded to the last health check, even if pgbalancer does not use the node.
     bool responds() const { return seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::alive; }
     FunctionSet refused_functions() const { return seen.refused | position.refused; }
+    // Returns a remark if several standbys answer at the node's address, or else an empty string.
+    std::string servers_remark() const;
     bool is_confirmed_standby() const { return snapshot.role == NodeRole::standby && !snapshot.unconfirmed; }
 };
 

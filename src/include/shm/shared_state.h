@@ -95,6 +95,9 @@ class SharedState {
         segment().positions_generation.fetch_add(1, std::memory_order_release);
         note_change();
     }
+    // See NodeShm::uncovered_server. Only the health process takes the id, which is 0 if none was noted.
+    void note_uncovered_server(int index, uint64_t id) { node(index).uncovered_server.store(id); }
+    uint64_t take_uncovered_server(int index) { return node(index).uncovered_server.exchange(0); }
     // The health process's message that names the settings which keep reads off this standby, and the remedy; or "".
     std::string settings_remark(int index) const;
     void publish_settings_remark(int index, std::string_view remark);

@@ -49,7 +49,7 @@ std::string remark_of(const SharedState &shared, const NodeReport &report) {
                      : report.is_primary                    ? warning_of(shared.synchronous_warning())
                                                             : "");
     for (const std::string &remark : {login_remark(report.logins), shared.settings_remark(report.index),
-                                      refusal_remark(report.refused_functions())}) {
+                                      refusal_remark(report.refused_functions()), report.servers_remark()}) {
         text += (text.empty() || remark.empty() ? "" : "; ") + remark;
     }
     return text;

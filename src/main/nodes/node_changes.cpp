@@ -375,6 +375,8 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
             "the node was lost {} times recently, and returns to service after it has stayed up for {} s", node.losses,
             probation(node.losses, max_probation_) / 1s);
     case NodeFault::refuses_logins: return std::string(node.seen.last_error.view());
+    case NodeFault::same_server:
+        return "the host name leads to the primary; the node is used when it leads to a standby";
     }
     return {};
 }
@@ -398,18 +400,23 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     published.address = node.seen.address;
     published.refuses_logins = refuses_logins;
     const bool new_text = !(published.last_error == before.last_error);
-    if (status == before.status && published.role == before.role && !new_text &&
+    // Beside a primary, a second one is a split brain only if a later check still finds the first (find_diverged()).
+    const bool is_harmless = published.fault == NodeFault::same_server;
+    const bool is_unproven = published.fault == NodeFault::second_primary && primary_ >= 0 && !node.diverged;
+    const bool split_brain =
+        status == NodeStatus::quarantined && published.role == NodeRole::primary && !is_harmless && !is_unproven;
+    const bool is_new_split = !std::exchange(node.split_brain_logged, split_brain) && split_brain;
+    if (status == before.status && published.role == before.role && !new_text && !is_new_split &&
         published.refuses_logins == before.refuses_logins) {
         return !(published.address == before.address);
     }
     const bool good = published.is_used() && !published.refuses_logins;
     const bool changed = status != before.status || published.role != before.role;
     const bool recovers = before.refuses_logins && !published.refuses_logins;
-    const bool split_brain = status == NodeStatus::quarantined && published.role == NodeRole::primary;
     if (changed || recovers || !good) {
-        log_at(split_brain ? LogLevel::error
-               : good      ? LogLevel::notice
-                           : LogLevel::warning,
+        log_at(split_brain           ? LogLevel::error
+               : good || is_harmless ? LogLevel::notice
+                                     : LogLevel::warning,
                "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", published.id, address_of(published),
                name_of(status), role_text(published.role), good ? "" : ": ", good ? "" : published.last_error.bytes);
     }

@@ -14,7 +14,8 @@ bool is_foreign(const ClusterNode &node, const Lineage &lineage) {
 }
 
 bool reports_primary(const ClusterNode &node) {
-    return node.exists && node.wanted && node.server.status == NodeStatus::up && node.server.role == NodeRole::primary;
+    return node.exists && node.wanted && node.may_be_primary && node.server.status == NodeStatus::up &&
+           node.server.role == NodeRole::primary;
 }
 
 // Returns true if this node, which is not the current primary, may become the primary.
@@ -24,6 +25,15 @@ bool qualifies_as_primary(const ClusterNode &node, const Lineage &lineage, bool 
     }
     return node.timeline > lineage.timeline || lineage.timeline == 0 ||
            ((was_primary || lineage.last_primary < 0) && (node.timeline == lineage.timeline || node.timeline == 0));
+}
+
+// The writer's name usually comes first in the configuration, and the reader's leads to the primary only for a while.
+int first_node_of_server(std::span<const ClusterNode> nodes, int primary) {
+    const auto leads_there = [server = nodes[primary].server_key](const ClusterNode &node) {
+        return server != 0 && node.server_key == server && reports_primary(node) && !node.refuses_logins;
+    };
+    const auto first = std::ranges::find_if(nodes, leads_there);
+    return first == nodes.end() ? primary : static_cast<int>(first - nodes.begin());
 }
 
 } // namespace
@@ -64,14 +74,15 @@ int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, i
         return reports_primary(at(always_primary)) ? always_primary : -1;
     }
     if (current >= 0 && reports_primary(at(current))) {
-        return current;
+        return first_node_of_server(nodes, current);
     }
     const bool only_one = std::ranges::count_if(nodes, &ClusterNode::exists) == 1;
     int best = -1;
     for (int i = 0; i < static_cast<int>(nodes.size()); i++) {
         // A single node is always accepted, because there is no other server to compare its data with.
-        const bool eligible =
-            only_one ? reports_primary(at(i)) : qualifies_as_primary(at(i), lineage, i == lineage.last_primary);
+        const bool eligible = only_one
+                                  ? reports_primary(at(i))
+                                  : qualifies_as_primary(at(i), lineage, i == lineage.last_primary || at(i).succeeds);
         if (eligible && (best < 0 || at(i).timeline > at(best).timeline)) {
             best = i;
         }

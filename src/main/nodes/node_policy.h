@@ -43,6 +43,10 @@ struct ClusterNode {
     bool refuses_logins = false; // for this field and the next, see NodeSnapshot
     bool unconfirmed = false;
     HistoryVerdict verdict = HistoryVerdict::unknown; // a standby's history compared with the primary's
+    uint64_t server_key = 0;                          // NodeSnapshot::server
+    bool may_be_primary = true;                       // false with the flag MANY_SERVERS
+    // The node counts as the last primary: it leads to that server, or another manager has put it in that place.
+    bool succeeds = false;
 };
 
 // The cluster's identity, and how far its history has advanced. Survives restarts.
@@ -55,7 +59,8 @@ struct Lineage {
 
 // Returns the index of the primary, or -1 if there is none. `current` is kept while it qualifies, so a second primary
 // beside it is not used. Otherwise a candidate must be the lost primary itself, or have a newer timeline; any other
-// server lacks the cluster's data, as does one that has diverged. `always_primary` is the node with that flag, or -1.
+// server lacks the cluster's data, as does one that has diverged. If several nodes lead to the primary's server, the
+// first that accepts logins is chosen. `always_primary` is the node with that flag, or -1.
 int decide_primary(std::span<const ClusterNode> nodes, const Lineage &lineage, int current, int always_primary);
 
 // If all servers are up and belong to the same other cluster, that cluster has replaced the remembered one. Returns its

@@ -17,6 +17,12 @@ constexpr auto kFollowGrace = 10s;
 constexpr auto kMinDrain = 25ms;
 constexpr auto kNextCheck = 200ms; // interval of polling for an awaited health check
 
+// Returns the value for NodeSnapshot::server.
+uint64_t server_of(const NodeSnapshot &node, const NodeObservation &seen) {
+    const std::string_view address = seen.address.view().empty() ? node.hostname.view() : seen.address.view();
+    return seen.server != 0 ? seen.server : SharedState::name_key(fmt::format("{}:{}", address, node.port));
+}
+
 } // namespace
 
 NodeTable::NodeTable(SharedState &shared, const Config &config, const SavedNodes &saved, Clock clock)
@@ -149,6 +155,8 @@ void NodeTable::configure(const Config &config) {
         }
         node.configured_weight = backend.weight;
         node.published.weight = node.weight.value_or(backend.weight);
+        node.many_servers = backend.many_servers;
+        node.allow_to_failover = backend.allow_to_failover && config.backend_discovery.empty();
         if (backend.always_primary) {
             always_primary_ = i;
         }
@@ -206,6 +214,15 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
     } else if (node.starting_since == 0ns) {
         node.starting_since = now;
     }
+    if (seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::alive) {
+        const uint64_t server = server_of(node.published, seen);
+        const uint64_t former = std::exchange(node.published.server, server);
+        if (former != 0 && former != server && !seen.many_servers) {
+            on_other_server(index, seen);
+        }
+        is_outdated_ = is_outdated_ || former != server || node.published.many_servers != seen.many_servers;
+        node.published.many_servers = seen.many_servers;
+    }
     const NodeView before = node.server;
     node.seen = seen;
     node.checked = true;
@@ -218,6 +235,46 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
         node.up_since = now;
         on_standby_returned(node);
     }
+}
+
+// Called when another postmaster answers than before. At the same address and on the same timeline, that is usually a
+// restart. What is known about a server must survive its restart, but does not hold for another server.
+void NodeTable::on_other_server(int index, const NodeObservation &seen) {
+    Node &node = at(index);
+    const bool has_moved = !(seen.address == node.seen.address);
+    const auto differ = [](uint64_t one, uint64_t other) { return one != 0 && other != 0 && one != other; };
+    // Workers end the transactions on a replaced primary. So a new address alone is not enough: a server can have two.
+    if ((has_moved && differ(seen.server, node.seen.server)) || differ(seen.timeline, node.seen.timeline) ||
+        differ(seen.system_identifier, node.seen.system_identifier)) {
+        node.published.moves++;
+        node.published.epoch = ++epoch_; // outdates the positions that were measured against this node
+    }
+    if (has_moved) {
+        log_at(LogLevel::notice, "node {} ({}) now leads to the server at {}", node.published.id,
+               address_of(node.published), seen.address.view());
+        node.server = {};
+        node.losses = 0;
+        node.probation_ends_at = node.behind_since = 0ns;
+        node.was_used = node.has_received = false;
+    }
+    if (has_moved || node.published.server == primary_server_) {
+        node.diverged = false;
+        node.diverged_timeline = 0;
+        node.second_primary_since_us = 0;
+    }
+    // A name may lead back to the former primary, which lacks the latest commits. So the node must qualify again.
+    if (index == primary_ && seen.system_identifier == lineage_.system_identifier && seen.timeline != 0 &&
+        seen.timeline < lineage_.timeline) {
+        primary_ = -1;
+    }
+}
+
+// Returns true if the node is a primary only because its name leads to the primary, as a reader endpoint can.
+bool NodeTable::is_duplicate(int index) const {
+    const Node &node = at(index);
+    return index != primary_ && node.server == NodeView{.status = NodeStatus::up, .role = NodeRole::primary} &&
+           (node.many_servers ||
+            (primary_ >= 0 && node.published.server != 0 && node.published.server == at(primary_).published.server));
 }
 
 // Handles a standby that answers again: detaches it if auto_failback is off, otherwise starts its probation.
@@ -254,17 +311,25 @@ std::vector<ClusterNode> NodeTable::members() const {
             known = PrimaryReference::just_promoted;
         }
     }
+    // On shared storage, a provider's failover leaves the timeline as it is. Only the roles change.
+    const Node *last = lineage_.last_primary < 0 ? nullptr : &at(lineage_.last_primary);
+    const bool was_demoted = last != nullptr && !last->allow_to_failover &&
+                             last->server == NodeView{.status = NodeStatus::up, .role = NodeRole::standby};
     std::vector<ClusterNode> members;
     for (const Node &node : nodes_) {
-        members.push_back({.server = node.server,
-                           .exists = !node.removed,
-                           .wanted = node.admin_state == AdminState::in_service,
-                           .system_identifier = node.seen.system_identifier,
-                           .timeline = node.seen.timeline,
-                           .receiving = node.seen.receiving,
-                           .diverged = node.diverged,
-                           .refuses_logins = node.seen.refuses_logins,
-                           .verdict = history_of(node).verdict});
+        members.push_back(
+            {.server = node.server,
+             .exists = !node.removed,
+             .wanted = node.admin_state == AdminState::in_service,
+             .system_identifier = node.seen.system_identifier,
+             .timeline = node.seen.timeline,
+             .receiving = node.seen.receiving,
+             .diverged = node.diverged,
+             .refuses_logins = node.seen.refuses_logins,
+             .verdict = history_of(node).verdict,
+             .server_key = node.published.server,
+             .may_be_primary = !node.many_servers,
+             .succeeds = was_demoted || (primary_server_ != 0 && node.published.server == primary_server_)});
         members.back().unconfirmed =
             node.server.role == NodeRole::standby && !is_confirmed(members.back(), lineage_, known);
     }
@@ -301,7 +366,8 @@ bool NodeTable::update_status() {
         end_probations();
     }
     bool changed = false;
-    bool touched = new_primary;
+    bool any_new_fault = false;
+    bool touched = std::exchange(is_outdated_, false) || new_primary;
     for (int i = 0; i < size(); i++) {
         Node &node = at(i);
         const bool unconfirmed = all[i].unconfirmed;
@@ -317,7 +383,7 @@ bool NodeTable::update_status() {
         const bool refused = node.published.refuses_logins;
         const bool refuses =
             node.seen.refuses_logins && (status == NodeStatus::up || fault == NodeFault::refuses_logins);
-        touched = std::exchange(node.published.fault, fault) != fault || touched;
+        any_new_fault = std::exchange(node.published.fault, fault) != fault || any_new_fault;
         touched = std::exchange(node.published.unconfirmed, unconfirmed) != unconfirmed || touched;
         touched = update_snapshot(i, status, reason, refuses) || touched;
         changed = changed || before.status != node.published.status || before.role != node.published.role ||
@@ -331,10 +397,10 @@ bool NodeTable::update_status() {
         log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the primary is now: {}", text);
         record(EventType::primary_changed, primary_, text, former_primary_);
     }
-    if (touched) {
+    if (touched || any_new_fault) {
         publish();
     }
-    return changed || new_primary;
+    return changed || new_primary || any_new_fault;
 }
 
 void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {
@@ -366,6 +432,7 @@ void NodeTable::choose_primary(std::span<const ClusterNode> all) {
         lineage_.timeline = same && !is_hidden ? std::max(lineage_.timeline, seen.timeline) : seen.timeline;
         lineage_.system_identifier = same ? lineage_.system_identifier : seen.system_identifier;
         lineage_.last_primary = primary_;
+        primary_server_ = at(primary_).published.server;
     }
     shared_.note_lineage(lineage_.system_identifier, lineage_.timeline, lineage_.last_primary);
 }
@@ -387,7 +454,7 @@ void NodeTable::find_diverged() {
         if (node.server.status != NodeStatus::up) {
             continue;
         }
-        if (i == primary_) {
+        if (i == primary_ || is_duplicate(i)) {
             node.diverged = false;
             node.second_primary_since_us = 0;
         } else if (node.server.role == NodeRole::standby) {
@@ -439,6 +506,9 @@ void NodeTable::end_probations() {
 NodeFault NodeTable::fault_of(int index, std::span<const ClusterNode> all, int primary) const {
     const Node &node = at(index);
     const auto now = clock_();
+    if (index != primary && is_duplicate(index)) {
+        return NodeFault::same_server;
+    }
     // A newly promoted node has no fault yet: the cluster manager may soon name it, or the peers may agree on it.
     const bool others_decide = leader_ >= 0 || peer_role_ != PeerRole::alone;
     const bool promoted = others_decide && primary < 0 && node.seen.timeline > lineage_.timeline;

@@ -69,7 +69,8 @@ class NodeTable {
     int find_id(int id) const;
     int id(int index) const { return index < 0 ? -1 : at(index).published.id; }
 
-    // -- From the health process. observe() and end_first_check() return true if a status, role or the primary changed.
+    // -- From the health process. observe() and end_first_check() return true if a status, role, fault or the primary
+    // changed.
     // Applies the new observation that health has published for this node.
     bool observe(int index);
     // Returns true if another node also claims to be a primary, and is not yet marked as diverged. Checking the current
@@ -165,6 +166,9 @@ class NodeTable {
         std::chrono::nanoseconds draining_since{0};
         bool removed = false;
         bool checked = false;
+        bool many_servers = false; // backend_flag MANY_SERVERS
+        bool allow_to_failover = true;
+        bool split_brain_logged = false;
         bool was_used = false; // the node was up at some time since pgbalancer started
         bool has_received =
             false;      // the standby has received WAL since the start; one that only reads an archive never does
@@ -187,6 +191,8 @@ class NodeTable {
     bool read_check(int index, NodeObservation &seen) const;
     bool awaits_check(int index) const;
     void take_observation(int index, const NodeObservation &seen);
+    void on_other_server(int index, const NodeObservation &seen);
+    bool is_duplicate(int index) const;
     NodeTraits traits_of(int index) const;
     void on_standby_returned(Node &node);
     void set_view(int index, NodeView view);
@@ -214,6 +220,7 @@ class NodeTable {
     std::chrono::milliseconds max_probation_{0};
     bool auto_failback_ = true;
     bool first_check_over_ = false;
+    bool is_outdated_ = false; // a snapshot has changed, and the next update_status() must publish it
     int always_primary_ = -1;
     int leader_ = -1; // see follow()
     PeerRole peer_role_ = PeerRole::alone;
@@ -221,8 +228,9 @@ class NodeTable {
     int nominee_ = -1;  // the primary that the leader would propose
     int promoted_ = -1; // the node that an operation has promoted, until that is agreed
     int primary_ = -1;
-    int reported_primary_ = -1; // the primary named in the last event and log line
-    int former_primary_ = -1;   // the primary before reported_primary_; may be the same node
+    uint64_t primary_server_ = 0; // NodeSnapshot::server of the primary, or of the last one
+    int reported_primary_ = -1;   // the primary named in the last event and log line
+    int former_primary_ = -1;     // the primary before reported_primary_; may be the same node
     uint64_t epoch_ = 0;
 };
 

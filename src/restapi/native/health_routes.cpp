@@ -75,7 +75,8 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
     }
     for (const NodeReport &node : nodes) {
         const NodeSnapshot &snapshot = node.snapshot;
-        if ((snapshot.status != NodeStatus::up && !is_taken_out(node.snapshot.status)) || snapshot.refuses_logins) {
+        const bool is_spare = is_taken_out(snapshot.status) || snapshot.fault == NodeFault::same_server;
+        if ((snapshot.status != NodeStatus::up && !is_spare) || snapshot.refuses_logins) {
             const std::string_view why = snapshot.last_error.view();
             add(fmt::format("node {} is {}{}{}", snapshot.id, name_of(snapshot.status), why.empty() ? "" : ": ", why));
         }

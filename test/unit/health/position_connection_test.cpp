@@ -16,17 +16,19 @@ using namespace std::chrono_literals;
 using Values = std::vector<const char *>; // nullptr = NULL
 
 // in_recovery, inserted, wal_file, replayed, received, replay_age, page, segment, pid, status, received_tli,
-// application_name, state, sync_state, synchronous_standby_names, flush_lsn, hidden, flushed
+// application_name, state, sync_state, synchronous_standby_names, flush_lsn, hidden, flushed, server
 const Values kPrimary = {"f",         "0/5000028", "000000020000000000000005",
                          nullptr,     nullptr,     nullptr,
                          "8192",      "16777216",  nullptr,
                          nullptr,     nullptr,     "server1",
                          "streaming", "async",     "",
-                         "0/4000000", "f",         "0/5000020"};
-const Values kStandby = {"t",         nullptr, nullptr, "0/5000000", "0/5000028", "0.25", "8192",  "16777216", "42",
-                         "streaming", "2",     nullptr, nullptr,     nullptr,     "",     nullptr, "f",        nullptr};
+                         "0/4000000", "f",         "0/5000020",
+                         "77"};
+const Values kStandby = {"t",        nullptr, nullptr,     "0/5000000", "0/5000028", "0.25",  "8192",
+                         "16777216", "42",    "streaming", "2",         nullptr,     nullptr, nullptr,
+                         "",         nullptr, "f",         nullptr,     "78"};
 
-LibpqResult make_result(const std::vector<Values> &rows, int columns = 18) {
+LibpqResult make_result(const std::vector<Values> &rows, int columns = 19) {
     LibpqResult result(PQmakeEmptyPGresult(nullptr, PGRES_TUPLES_OK));
     char name[] = "c";
     const PGresAttDesc text_column{
@@ -137,7 +139,7 @@ const std::string kPrepared = frame('C', std::string("PREPARE\0", 8)) + kReadyFo
 const std::string kSettings = answer({"TimeZone", "UTC", "configuration file"});
 // A standby at 0/5000000.
 const std::string kPosition = answer({"t", "", "", "0/5000000", "0/5000000", "0.25", "8192", "16777216", "42",
-                                      "streaming", "1", "", "", "", "", "", "f", ""});
+                                      "streaming", "1", "", "", "", "", "", "f", "", "78"});
 // The details query follows the first position on each connection.
 const std::string kDetails = answer({"1700000000000000", "t", "1700000001000000", "t", "f", "replicator", "db2",
                                      "10.0.0.2", "streaming", "sync", "1", "4711"});
