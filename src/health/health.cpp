@@ -59,16 +59,52 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     int run() {
         clear_libpq_environment();
         ready_timer_.arm<&Health::report_ready>(loop_, kReadyTimeout, this);
-        check_nodes();
-        sample_positions();
-        defaults_.emplace(loop_, shared_, addresses_, config_);
+        if (!shared_.lets_servers_sleep()) {
+            start_monitors();
+        }
         discovery_.configure(config_);
         refusals_timer_.arm<&Health::log_refusals>(loop_, kRefusalsPollInterval, this, true);
         return run_loop(loop_, control_);
     }
 
   private:
+    bool is_monitoring() const { return positions_.has_value(); }
+
+    void start_monitors() {
+        check_nodes();
+        sample_positions();
+        defaults_.emplace(loop_, shared_, addresses_, config_);
+        if ((shared_.hold() & kHoldSleep) != 0) {
+            for (const auto &[index, monitors] : nodes_) {
+                monitors->checker.allow_waking(config_.startup_grace);
+            }
+        }
+    }
+
+    // Closes every connection to the servers, and withdraws what must not be used unless it is current.
+    void stop_monitors() {
+        nodes_.clear();
+        positions_.reset();
+        defaults_.reset();
+        shared_.role_members().forget();
+        for (int index = 0; index < static_cast<int>(config_.backends.size()); index++) {
+            shared_.publish_position(index, {});
+        }
+    }
+
+    void after_turn() override {
+        if (shared_.lets_servers_sleep() == is_monitoring()) {
+            is_monitoring() ? stop_monitors() : start_monitors();
+        }
+    }
+
     bool report(int node) override {
+        // If another node has become the primary during the sleep, the former primary is not worth waiting for.
+        const NodeObservation &seen = nodes_.at(node)->checker.observation();
+        if (const int primary = shared_.primary_node();
+            seen.outcome == ProbeOutcome::answered && !seen.in_recovery && nodes_.contains(primary)) {
+            nodes_.at(primary)->checker.allow_waking(0ms);
+        }
         // When one name moves, the others often move with it.
         for (const auto &[index, monitors] : nodes_) {
             addresses_.resolve_again(index);
@@ -94,6 +130,9 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     }
 
     bool on_message(const ControlMessage &message) override {
+        if (message.type == ControlType::wake_up) {
+            return true; // after_turn() reads the change
+        }
         const auto body = message.body_as<NodeBody>();
         if (message.type != ControlType::node_suspect || !body || body->node < 0 ||
             body->node >= shared_.node_count()) {
@@ -162,19 +201,25 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         config_ = config_after_reload(config_, *load.config);
         reconfigure_log(config_);
         discovery_.configure(config_);
+        if (is_monitoring()) {
+            reconfigure_monitors(old_slots == slots_of(config_));
+        }
+        reloads_++;
+        reloaded_at_ = monotonic_now();
+        answer_reloads();
+    }
+
+    void reconfigure_monitors(bool has_same_nodes) {
         check_nodes();
         for (const auto &[index, monitors] : nodes_) {
             monitors->checker.try_new_settings();
         }
-        if (old_slots == slots_of(config_)) {
+        if (has_same_nodes) {
             positions_->retry_refused_functions();
             positions_->configure(config_);
         } else {
             sample_positions();
         }
-        reloads_++;
-        reloaded_at_ = monotonic_now();
-        answer_reloads();
     }
 
     void answer_reloads() {

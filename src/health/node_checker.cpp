@@ -23,6 +23,7 @@ constexpr auto kFastCheckPeriod = 200ms;
 constexpr int kMaxDoublings = 16;
 constexpr auto kFailureReportSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
+constexpr auto kSlowProbeTime = 1s;
 constexpr auto kLookupInterval = 10ms;
 constexpr std::chrono::milliseconds kOtherAddressesDelay = 2s; // a probe's head start before the other addresses
 constexpr auto kManyServersMemory = 10min; // how long a name counts as leading to many servers after it last rotated
@@ -68,6 +69,12 @@ bool hides_standby_timeline(FunctionSet refused) {
     constexpr FunctionSet kOtherEvidence = ServerFunction::wal_receiver | ServerFunction::replay_position;
     return (refused & (ServerFunction::control_checkpoint | ServerFunction::control_recovery)) != 0 ||
            (refused & kOtherEvidence) == kOtherEvidence;
+}
+
+// A waking server is silent or starting. A provider's proxy in front of it may report an internal error.
+bool is_still_waking(const NodeProbeResult &result) {
+    return result.outcome == ProbeOutcome::failed || result.outcome == ProbeOutcome::starting ||
+           result.login_unanswered || find_sqlstate(result.error) == "XX000";
 }
 
 NodeProbeResult failure_of(std::string error) { return {.outcome = ProbeOutcome::failed, .error = std::move(error)}; }
@@ -366,6 +373,7 @@ void NodeChecker::begin_probe() {
     refusals_ = 0;
     search_.start(targets_[target_], std::min(timeout_ / 2, kOtherAddressesDelay));
     probe_.start(targets_[target_], timeout_);
+    slow_probe_timer_.arm<&NodeChecker::on_slow_probe>(loop_, kSlowProbeTime, this, true);
 }
 
 // After a refusal, probes with the next login and returns true. If all are refused, health_check_user's error counts.
@@ -438,6 +446,16 @@ bool NodeChecker::names_may_be_moving() const {
                        (node.fault == NodeFault::second_primary || node.fault == NodeFault::older_timeline);
     }
     return is_unsettled && observation_.server != 0;
+}
+
+// The probe may be waiting for a hanging server, to which the address no longer leads.
+void NodeChecker::on_slow_probe() {
+    if (!probe_.running()) {
+        slow_probe_timer_.disarm();
+    } else if (names_may_be_moving()) {
+        login_.close();
+        try_login(true);
+    }
 }
 
 void NodeChecker::identify_server() {
@@ -546,6 +564,11 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
     const NodeProbeResult result = apply_login_state(refused_ && !known && target_ != 0 ? *refused_ : seen);
     reload_probe_done_ = reload_probe_started_;
     const auto now = monotonic_now();
+    if (now < waking_until_ && is_still_waking(result)) {
+        next_.arm<&NodeChecker::begin_probe>(loop_, kFastCheckPeriod, this);
+        return;
+    }
+    waking_until_ = 0ns;
     const int primary = shared_.primary_node();
     const CheckPlan plan = plan_after_probe(result.outcome, retries_, primary < 0 || primary == index_, settings_);
     if (!plan.concluded) {

@@ -5,6 +5,7 @@
 // decide when a node is checked next, and when a result is final.
 #pragma once
 
+#include "common/clock.h"
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
@@ -144,6 +145,8 @@ class NodeChecker {
     void suspect();
     // Like suspect(), but does not wait for a running probe, which may hang at the former address.
     void check_new_address();
+    // For this time from now, or until the server answers, a failed check is repeated instead of counted.
+    void allow_waking(std::chrono::milliseconds time) { waking_until_ = monotonic_now() + time; }
     // Returns true if at least one check has ended.
     bool concluded() const { return observation_.outcome != ProbeOutcome::none && checked_; }
     const NodeObservation &observation() const { return observation_; }
@@ -161,6 +164,7 @@ class NodeChecker {
     bool try_next_login(const NodeProbeResult &result);
     void on_probe_result(const NodeProbeResult &result);
     void try_login(bool suspected);
+    void on_slow_probe();
     void identify_server();
     void on_other_server(uint64_t server, bool in_recovery);
     void note_server(const NodeProbeResult &result);
@@ -202,6 +206,7 @@ class NodeChecker {
     bool suspected_again_ = false; // suspect() was called during a probe, which may have begun before the failure
     std::chrono::nanoseconds probe_began_{0};
     std::chrono::nanoseconds check_ended_{0};
+    std::chrono::nanoseconds waking_until_{0};
     uint64_t answers_before_ = 0; // SharedState::answers() when the last probe began
     int failed_logins_ = 0;       // consecutive failed test logins
     std::chrono::nanoseconds login_tried_{0};
@@ -213,6 +218,7 @@ class NodeChecker {
     bool reload_probe_started_ = false;       // the probe for try_new_settings() has begun
     bool reload_probe_done_ = false;          // the probe for try_new_settings() has ended
     TimerEvent next_;
+    TimerEvent slow_probe_timer_;
     TimerEvent address_switch_timer_;
     AddressSearch search_;
     NodeProbe probe_;

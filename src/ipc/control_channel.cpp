@@ -35,6 +35,7 @@ bool is_known(uint16_t type) {
     case ControlType::node_report:
     case ControlType::members:
     case ControlType::sync_report:
+    case ControlType::server_needed:
     case ControlType::request:
     case ControlType::answer:
     case ControlType::operation_report:

@@ -162,6 +162,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         return message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
     case ControlType::node_suspect: return forward_node_suspect(message);
+    case ControlType::server_needed: check_sleep(); return message.body.empty();
     case ControlType::cancel: return child.kind == ChildKind::worker && forward_cancel(child, message);
     case ControlType::cancel_done: return child.kind == ChildKind::worker && forward_cancel_done(message);
     case ControlType::node_report: {
@@ -273,8 +274,10 @@ void Supervisor::wake_workers() {
 
 void Supervisor::update_status() {
     const bool paused = (shared_.hold() & kHoldPause) != 0;
-    const char *state = stopping_        ? "shutting down"
-                        : paused         ? "paused: new transactions wait"
+    const char *state = stopping_ ? "shutting down"
+                        : paused  ? "paused: new transactions wait"
+                        : (shared_.hold() & kHoldSleep) != 0
+                            ? "serving; the servers are not checked until a client needs one"
                         : service_ready_ ? "serving"
                                          : "starting";
     const std::string text = fmt::format(

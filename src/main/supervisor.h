@@ -115,6 +115,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
 
     // Nodes
     void check_nodes() override;
+    void check_sleep();
+    void set_sleep(bool on);
     void save_soon();
     void save_state();
     void check_storage();
@@ -183,6 +185,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
     uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;
+    int64_t woken_us_ = 0;          // when the servers' sleep last ended (monotonic)
+    uint64_t checks_at_waking_ = 0; // the primary's NodeObservation::checks at that time
     int exit_code_ = 0;
     std::string failure_;
     bool finished_ = false;

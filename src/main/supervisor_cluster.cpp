@@ -13,6 +13,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kSaveDelay = 200ms;
+constexpr std::chrono::milliseconds kShortestIdleTime = 1s; // workers note their use of servers only at each tick
 
 } // namespace
 
@@ -64,6 +65,7 @@ void Supervisor::check_nodes() {
     }
     const NextCheck operation = operations_.check();
     const NextCheck schedule = scheduler_.check();
+    check_sleep();
     node_timer_.disarm();
     if (const NextCheck next = earliest(nodes_.next_check(), earliest(operation, schedule))) {
         const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(*next - monotonic_now());
@@ -87,6 +89,47 @@ void Supervisor::suspect(int node) {
     if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
         log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
                                   "reading its control channel");
+    }
+}
+
+// ---- Servers that sleep ----
+
+// Implements sleep_after_idle. While the servers are left to sleep, the health process is silent and workers are held.
+// The first client that needs a server starts the checks again, and the hold ends when the primary has been checked.
+void Supervisor::check_sleep() {
+    const auto microseconds = [](auto time) { return std::chrono::microseconds(time).count(); };
+    const int64_t now_us = monotonic_now_us();
+    const int primary = nodes_.primary();
+    const bool is_waking = (shared_.hold() & kHoldSleep) != 0 && !shared_.lets_servers_sleep();
+    // Without a primary the checks continue, because a load balancer may send no client until there is one.
+    if (config_.sleep_after_idle == 0ms || is_waking || primary < 0 || operations_.running()) {
+        shared_.note_use(now_us);
+    }
+    const int64_t idle_us = now_us - shared_.last_use_us();
+    const bool is_idle = idle_us >= microseconds(std::max(config_.sleep_after_idle, kShortestIdleTime));
+    NodeObservation seen;
+    const uint64_t checks = primary >= 0 && shared_.read_observation(primary, seen) ? seen.checks : 0;
+    if (is_idle != shared_.lets_servers_sleep()) {
+        woken_us_ = now_us;
+        checks_at_waking_ = checks;
+        set_sleep(is_idle);
+    } else if (is_waking &&
+               (checks != checks_at_waking_ || now_us - woken_us_ >= microseconds(config_.startup_grace))) {
+        if (primary >= 0) {
+            (void)nodes_.observe(primary); // the health process's report may still be on its way
+        }
+        shared_.set_hold(kHoldSleep, false);
+    }
+}
+
+void Supervisor::set_sleep(bool on) {
+    log_at(LogLevel::notice, "{}",
+           on ? "no client has needed a server for sleep_after_idle; the servers are left to sleep"
+              : "a server is needed again; waking the servers");
+    shared_.let_servers_sleep(on);
+    shared_.set_hold(kHoldSleep, true);
+    if (ChildRecord &health = children_.health(); health.running()) {
+        (void)health.link()->send(ControlType::wake_up); // if this fails, health has unread messages to wake it
     }
 }
 

@@ -221,6 +221,7 @@ void Supervisor::on_tick() {
     watch_.tick(kills ? config_.child_response_timeout : 0ms);
     publish_unresponsive();
     check_storage();
+    check_sleep();
     shared_.supervision().checked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
     tick_.arm<&Supervisor::on_tick>(loop_, kSupervisorTick, this);
 }

@@ -131,10 +131,15 @@ bool RoleMembersShm::write(const RoleMembers &members) {
     return fits;
 }
 
+void RoleMembersShm::forget() {
+    count_.store(kForgotten, std::memory_order_relaxed);
+    version_.store((version_.load(std::memory_order_relaxed) | 1) + 1, std::memory_order_release);
+}
+
 bool RoleMembersShm::read(RoleMembers &members, uint64_t &version) const {
     const uint64_t before = version_.load(std::memory_order_acquire);
     const uint32_t count = count_.load(std::memory_order_relaxed);
-    if (before == 0 || (before & 1) != 0) {
+    if (before == 0 || (before & 1) != 0 || count == kForgotten) {
         return false;
     }
     std::vector<RoleMembers::Grant> grants(count > kMaxGrants ? 0 : count);

@@ -121,6 +121,13 @@ void AuthQuery::resume() {
         limit_.arm<&AuthQuery::on_timeout>(loop_, kIdleTime, this);
         return;
     }
+    if (worker_.need_servers()) {
+        for (Request &request : requests_) {
+            request.since_ms = worker_.now_ms(); // the time limit begins when the servers are awake
+        }
+        next_.arm<&AuthQuery::resume>(loop_, kPause, this);
+        return;
+    }
     std::vector<LookupNode> nodes;
     NodeSnapshot node;
     for (int i = 0; i < worker_.shared().node_count(); i++) {
@@ -320,6 +327,11 @@ void ClientLookups::on_host_name(const PeerAddress &address, const std::string &
 
 void ClientLookups::on_period() {
     const bool known = worker_.members() != nullptr;
+    if (!known && worker_.need_servers()) {
+        for (WaitingLogin &login : waiting_) {
+            login.since_ms = worker_.now_ms(); // the time limit begins when the servers are awake
+        }
+    }
     const int64_t before_ms = worker_.now_ms() - lookup_timeout_ms(worker_.config(), true);
     notify([&](const WaitingLogin &login) { return !login.address && (known || login.since_ms <= before_ms); },
            nullptr);

@@ -1,5 +1,6 @@
 #include "child/base/worker_state.h"
 
+#include "common/clock.h"
 #include "common/log.h"
 #include "common/passwords.h"
 #include "common/text.h"
@@ -111,6 +112,14 @@ uint64_t Worker::required_lsn(const WalTicket &ticket) const {
 uint64_t Worker::hinted_lsn(std::string_view text) const {
     const auto ticket = read_ticket(hinted_ticket(text), context_.shared->system_identifier());
     return ticket ? required_lsn(*ticket) : kNoLsn;
+}
+
+bool Worker::need_servers() {
+    shared().note_use(monotonic_now_us());
+    if (shared().lets_servers_sleep()) {
+        (void)control_.send(ControlType::server_needed); // if this fails, the supervisor's next tick sees the use
+    }
+    return (shared().hold() & kHoldSleep) != 0;
 }
 
 void Worker::report_suspect(int node) {

@@ -167,6 +167,8 @@ class Worker {
     TableMarksShm &table_marks() { return table_marks_; }
     const RedirectPreferences &preferences() const { return preferences_; }
     void report_suspect(int node);
+    // Keeps the servers from being left to sleep, or has them woken. Returns true while kHoldSleep applies.
+    bool need_servers();
 
   protected:
     explicit Worker(WorkerContext context);

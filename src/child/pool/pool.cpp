@@ -383,6 +383,7 @@ void Pools::tick(int64_t now_ms) {
     expire_aged(now_ms);
     replace_postponed();
     count_held();
+    watch_use(now_ms);
     inspect_idle(now_ms);
     want_outdated_facts();
     forget_unused();

@@ -511,6 +511,7 @@ class Pools {
     bool held_nodes_are_idle() const;
     void enforce_hold_limits();
     void count_held();
+    void watch_use(int64_t now_ms);
     void abort_reads_on_unused_nodes();
     void reroute(std::vector<Session *> &waiters);
 
@@ -578,6 +579,8 @@ class Pools {
     std::vector<int64_t> silent_since_ms_; // by node index: when the node was marked as silent
     int64_t unavailable_since_ms_ = 0;     // since when the primary is missing or barred; 0 if it is available
     int64_t available_since_ms_ = 0;
+    uint64_t leases_at_tick_ = 0; // this and the next: see watch_use()
+    int64_t last_tick_ms_ = 0;
     int64_t slow_login_ms_ = 0;           // when a node was last reported for a slow login
     int64_t read_only_error_ms_ = 0;      // when the primary was last reported for the error 25006
     int64_t refused_ms_ = 0;              // when the primary last refused a connection temporarily; 0 if never

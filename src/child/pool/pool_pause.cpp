@@ -1,7 +1,7 @@
 // pool_pause.cpp: what Pools does when a node cannot be used: holds, changes of the nodes, and silent nodes.
 //
 // During a *hold*, no new work may begin on a node. The causes are a pause, a switchover or failover, a restart of the
-// primary, a missing primary, or that this instance may not use the primary (write_lease.h).
+// primary, a missing primary, sleeping servers, or that this instance may not use the primary (write_lease.h).
 //
 // A session that needs the node waits in its subpool for at most failover_hold_timeout, and no more is read from its
 // client. Open transactions run to their end, except on the primary: a failover gives them up, and they are frozen or
@@ -40,6 +40,8 @@ ClientError Pools::unavailable_error(std::string_view limit) const {
     } else if ((hold_ & kHoldPause) != 0) {
         error.message = "pgbalancer is paused";
         error.hint = "An administrator can end the pause with \"pgbalancer ctl resume\".";
+    } else if ((hold_ & kHoldSleep) != 0) {
+        error.message = "the primary has not woken up yet";
     } else if ((hold_ & kHoldSwitchover) != 0) {
         error.message = "the primary is unavailable during a switchover";
     } else if ((hold_ & kHoldRestart) != 0) {
@@ -79,7 +81,7 @@ void Pools::refresh_hold() {
     const uint64_t own = right_ == WriteRight::held ? 0 : uint64_t{kHoldIsolated};
     const uint64_t before = std::exchange(hold_, worker_.shared().hold() | own);
     const HoldScope old_scope = std::exchange(
-        hold_scope_, (hold_ & kHoldPause) != 0                                                   ? HoldScope::everywhere
+        hold_scope_, (hold_ & (kHoldPause | kHoldSleep)) != 0                                    ? HoldScope::everywhere
                      : (hold_ & kHoldReasons) != 0 || (primary_ >= 0 && nodes[primary_].leaving) ? HoldScope::primary
                                                                                                  : HoldScope::nowhere);
     if (hold_scope_ == HoldScope::nowhere && nodes.has_primary()) {
@@ -162,6 +164,9 @@ bool Pools::held_nodes_are_idle() const {
 
 void Pools::enforce_hold() {
     if (!newly_held_.empty()) {
+        if ((hold_ & kHoldSleep) != 0) {
+            (void)worker_.need_servers();
+        }
         enforce_hold_limits();
     }
     if (std::exchange(unpinning_due_, false) && waiting_ > 0) {
@@ -221,6 +226,32 @@ void Pools::count_held() {
         });
     }
     worker_.counters().held_bytes.store(bytes, std::memory_order_relaxed);
+}
+
+// For sleep_after_idle: notes whether clients have needed a server since the last tick. If none has for that time,
+// closes the unused connections. A pinned session keeps its connection, but does not count while it is idle.
+void Pools::watch_use(int64_t now_ms) {
+    if (worker_.config().sleep_after_idle.count() == 0) {
+        return;
+    }
+    const uint64_t leases = worker_.counters().reuses.load(std::memory_order_relaxed) +
+                            worker_.counters().openings.load(std::memory_order_relaxed);
+    const int64_t since_ms = std::exchange(last_tick_ms_, now_ms);
+    bool is_used = std::exchange(leases_at_tick_, leases) != leases || waiting_ > 0;
+    for_each_connection([&](const ServerConnection &server) {
+        const Session *session = server.session();
+        is_used = is_used || (session != nullptr && (server.busy() || session->is_replication() ||
+                                                     is_kept_waiting(*session) || session->activity_ms() >= since_ms));
+    });
+    if (is_used) {
+        (void)worker_.need_servers();
+    } else if (worker_.shared().lets_servers_sleep()) {
+        for_each_connection([this](ServerConnection &server) {
+            if (server.is_free()) {
+                retire(server);
+            }
+        });
+    }
 }
 
 // -- Nodes that are added, are lost or change their role.

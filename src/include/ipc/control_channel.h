@@ -34,7 +34,7 @@ enum class ControlType : uint16_t {
     reload = 2,      // no body; one descriptor (SCM_RIGHTS): a sealed memfd with the configuration's text
     reopen_logs = 3, // no body
     cancel = 4,      // CancelBody: also worker → supervisor, which passes it to the owner
-    wake_up = 5,     // no body; wakes a worker, because nodes or `hold` in shared memory have changed
+    wake_up = 5,     // no body: nodes, `hold` or lets_servers_sleep in shared memory have changed
     cancel_done = 6, // CancelSender: the reply to `cancel`, sent when the request has taken effect
     // child → supervisor
     ready = 16,          // no body: the child has started and is serving
@@ -46,6 +46,7 @@ enum class ControlType : uint16_t {
     sync_report = 22,    // no body, from health only: NodeShm::synchronous has changed
     reload_refused = 23, // no body, instead of reload_done: the child keeps its old configuration, and logs why
     members = 24,        // MembersBody, from health only: the member list from backend_discovery has changed
+    server_needed = 25,  // no body: a client needs a server while the servers are left to sleep
     // REST API process or `pgbalancer ctl` → supervisor, and back
     request = 32, // RequestBody; `configure` adds a sealed memfd: lines of `name = value`, or `name` to reset it
     answer = 33,  // AnswerBody: sent when the request has taken effect, or its operation has started

@@ -157,6 +157,8 @@ class RoleMembersShm {
 
     // For the health process only. Returns false if there are too many memberships; readers then see only too_many().
     bool write(const RoleMembers &members);
+    // For the health process only. Makes read() fail until the next write().
+    void forget();
 
     // Returns 0 if nothing was ever written. A changed version means that the memberships may have changed.
     uint64_t version() const { return version_.load(std::memory_order_acquire); }
@@ -166,6 +168,7 @@ class RoleMembersShm {
 
   private:
     static constexpr uint32_t kTooMany = UINT32_MAX;
+    static constexpr uint32_t kForgotten = UINT32_MAX - 1;
 
     std::atomic<uint64_t> version_; // odd during a write, as in SeqlockShm
     std::atomic<uint32_t> count_;

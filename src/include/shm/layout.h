@@ -283,6 +283,7 @@ enum HoldReason : uint64_t {
     kHoldFailover = 4,   // on the primary, which is lost and being replaced
     kHoldRestart = 8,    // on the primary, which is being restarted
     kHoldIsolated = 16,  // on the primary: peers may have promoted another node (WatchdogShm::writes_until_us)
+    kHoldSleep = 32,     // on all nodes: the servers may be asleep, and the primary has not answered again yet
 };
 // The holds under which the primary is about to be stopped.
 inline constexpr uint64_t kHoldsToStop = kHoldSwitchover | kHoldRestart;
@@ -446,6 +447,8 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<uint32_t> timeline;
     std::atomic<int32_t> former_primary;       // index of the node that last accepted writes
     std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see SharedState::in_maintenance()
+    // No client has needed a server for sleep_after_idle, so the servers are left alone. Implies kHoldSleep.
+    std::atomic<bool> lets_servers_sleep;
     // Written by the supervisor: operations that have succeeded, by OperationKind.
     std::array<std::atomic<uint64_t>, kOperationKinds> operations_succeeded;
     // Grows after the health process publishes a NodePosition, and when a worker calls note_server_reload().
@@ -457,6 +460,8 @@ struct alignas(kCacheLineBytes) SegmentShm {
     SeqlockShm<TimelineHistory> timelines;
     // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.
     std::atomic<int64_t> server_reload_us;
+    // Written by any worker, with sleep_after_idle: when a client last needed a server (monotonic).
+    std::atomic<int64_t> last_use_us;
     // Raised by any worker after DDL in any database, also on temporary tables: prepared statements may have changed.
     alignas(kCacheLineBytes) std::atomic<uint64_t> ddl_generation;
     // Monotonic milliseconds until which the catalog queries' budget is spent; see SharedState::take_catalog_time().

@@ -154,6 +154,11 @@ class SharedState {
     // the hold that it complies with (WorkerShm::held).
     uint64_t hold() const { return segment().hold.load(std::memory_order_acquire); }
     void set_hold(HoldReason reason, bool on);
+    // See SegmentShm::lets_servers_sleep and SegmentShm::last_use_us.
+    bool lets_servers_sleep() const { return segment().lets_servers_sleep.load(); }
+    void let_servers_sleep(bool on) { segment().lets_servers_sleep.store(on); }
+    int64_t last_use_us() const { return segment().last_use_us.load(); }
+    void note_use(int64_t now_us) { segment().last_use_us.store(now_us); }
     // Whether all running workers comply with the current hold, including the peers' workers if this instance leads.
     bool all_held() const { return workers_held() && peers_comply(); }
     bool workers_held() const;
