@@ -232,7 +232,8 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         for (; reloads_ > 0; reloads_--) {
             if (!control_.send(ControlType::reload_done,
                                std::as_bytes(std::span(problems.data(), reloads_ == 1 ? problems.size() : 0)))) {
-                log_at(LogLevel::warning, "reload: finished, but could not notify the supervisor");
+                reload_timer_.arm<&Health::answer_reloads>(loop_, kReloadPollInterval, this); // the channel is full
+                return;
             }
         }
     }

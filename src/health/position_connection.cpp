@@ -200,7 +200,8 @@ std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet
     } else {
         sample.lsn = without_page_header(row.lsn(kInserted), wal);
         sample.timeline = row.timeline_of_file(kWalFile);
-        sample.flushed_lsn = without_page_header(row.lsn(kFlushed), wal);
+        const bool is_inserted = (refused & ServerFunction::flush_position) != 0; // see without_functions()
+        sample.flushed_lsn = is_inserted ? without_page_header(row.lsn(kFlushed), wal) : row.lsn(kFlushed);
         sample.flushed_pages_only = sample.flushed_lsn % wal.page_bytes == 0 && sample.flushed_lsn < sample.lsn;
         const SynchronousNames synchronous = parse_synchronous_names(row.text(kSynchronousNames));
         sample.num_sync = synchronous.needed;

@@ -1,6 +1,7 @@
 #include "health/position_sampler.h"
 
 #include "common/log.h"
+#include "pgclient/logins.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -50,6 +51,7 @@ PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const Add
 
 void PositionSampler::configure(const Config &config) {
     table_.rename(application_names(config));
+    promotes_standbys_ = promotes_standbys(config);
     nosync_.clear();
     for (const BackendConfig &backend : config.backends) {
         nosync_.push_back(backend.tags.nosync());
@@ -114,7 +116,7 @@ void PositionSampler::note_synchronous(PositionSample sample) {
         shared_.note_num_sync(num_sync);
         on_synchronous_change_();
     }
-    const SynchronousWarning doubt = synchronous_.doubt();
+    const SynchronousWarning doubt = promotes_standbys_ ? synchronous_.doubt() : SynchronousWarning::none;
     shared_.note_synchronous_warning(doubt);
     if (doubt != SynchronousWarning::none && doubt != logged_doubt_) {
         logged_doubt_ = doubt;

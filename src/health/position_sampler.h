@@ -52,6 +52,7 @@ class PositionSampler final : private PositionConnection::Owner {
     SynchronousSet synchronous_;
     SettingsComparison settings_;
     SynchronousWarning logged_doubt_ = SynchronousWarning::none; // the last warning logged about the synchronous set
+    bool promotes_standbys_ = false;                             // if not, no warning about a failover is given
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_;                          // by node index: whether backend_tagsN has nosync
     std::vector<std::unique_ptr<NodeServers>> servers_; // by node index

@@ -166,9 +166,10 @@ def test_a_read_under_way_survives_the_removal_of_its_standby(discovering, pods,
 
 
 def test_standbys_beside_a_configured_writer_give_no_stale_read(discovering, pods, dns):
-    dns.names |= {"rw.test": A, "db.test": [B, C]}
+    dns.names |= {"rw.test": A, "db.test": [A, B, C]}
     balancer = discovering(pods, backends=[("rw.test", pods.primary.port)])
-    await_nodes(balancer, {"rw.test": "primary", B: "standby", C: "standby"})
+    await_condition(lambda: "the host name leads to the primary" in balancer.command("ctl", "nodes").stdout)
+    assert "SPLIT BRAIN" not in balancer.log_text()
     await_reads_at(balancer, B, C)
     pods.standbys[1].query("SELECT pg_wal_replay_pause()")
     try:

@@ -198,7 +198,7 @@ TEST(a_kept_connection_that_died_is_not_held_against_the_server) {
     ProbeFixture f;
     const ProbeOutcome first = f.run({kLoggedIn, answer("f")});
     const ProbeOutcome second = f.run({kHangUp, kLoggedIn, answer("f")});
-    const ProbeOutcome third = f.run({error("57P01", "terminating connection"), kLoggedIn, answer("t")});
+    const ProbeOutcome third = f.run({error("57P01", "terminating connection") + kHangUp, kLoggedIn, answer("t")});
     assert_true(first == ProbeOutcome::answered);
     assert_true(second == ProbeOutcome::answered);
     assert_true(third == ProbeOutcome::answered && f.result.in_recovery);
