@@ -154,6 +154,7 @@ def test_names_that_share_an_address_are_two_nodes(installation, rent):
     assert ask(installation, "SELECT 1") == [(1,)]
 
 
+@pytest.mark.long
 def test_a_reader_name_that_leads_to_the_writer_is_a_node(installation, rent):
     """As in a cluster without replicas."""
     provider = providers.AURORA
@@ -188,6 +189,7 @@ def test_an_unknown_provider_may_refuse_every_other_question(installation, rent)
     assert said.count(STALE) == assert_no_complaints(installation, said).count(STALE) == 1
 
 
+@pytest.mark.long
 def test_an_administrator_who_is_no_superuser_needs_no_rights_of_a_failover(installation, rent):
     stand_in = rent(dataclasses.replace(providers.RDS, group="", refused={"pg_control_recovery": ("0A000", "no")}))
     init(installation, "--no-start", stand_in.uri())
