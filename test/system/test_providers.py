@@ -165,7 +165,7 @@ def test_a_reader_name_that_leads_to_the_writer_is_a_node(installation, rent):
     said = init(installation, stand_in.uri(provider.reader, provider.writer))
     assert settings(installation, "backend_hostname") == [provider.writer, provider.reader] and "leads to a primary" in said
     assert ask(installation, "SELECT txid_current() > 0") == [(True,)]
-    assert installation.run("check", "--online").returncode == 0
+    assert_no_complaints(installation, said)
 
 
 def test_a_provider_shows_by_an_administrator_who_is_no_superuser(installation, rent, monkeypatch):
