@@ -21,7 +21,11 @@ namespace {
 // Each name is resolved this often, because a provider fails over by changing its names.
 constexpr auto kLookupPeriod = 1s;
 constexpr auto kLookupSpacing = 100ms; // least time between two lookups of one name
-constexpr auto kChangeLogSpacing = 1min;
+// A name rotates if it has changed this often in a row, each time soon after the previous change. It is then resolved
+// less often, because each change costs new connections.
+constexpr int kRotatingChanges = 8;
+constexpr auto kQuickChange = 1min;
+constexpr auto kRotatingPeriod = 10s;
 
 bool needs_lookup(const std::string &host) {
     unsigned char address[sizeof(in6_addr)];
@@ -93,9 +97,13 @@ void AddressBook::prefer(int node, const std::string &address) {
     }
 }
 
+bool AddressBook::rotates(const Entry &entry) {
+    return entry.quick_changes >= kRotatingChanges && monotonic_now() - entry.changed_at < kQuickChange;
+}
+
 void AddressBook::on_period() {
     for (const auto &entry : entries_) {
-        if (entry->is_name) {
+        if (entry->is_name && (!rotates(*entry) || monotonic_now() - entry->resolve_started_at >= kRotatingPeriod)) {
             resolve(*entry);
         }
     }
@@ -133,11 +141,11 @@ void AddressBook::on_answer(Entry &entry, const std::string &host, const DnsClie
     entry.answered = true;
     if (first || (!addresses.empty() && addresses != entry.addresses)) {
         if (!first) {
-            // Some names rotate through their addresses all the time.
-            const auto now = monotonic_now();
-            const auto before = std::exchange(entry.changed_at, now);
-            log_at(before == 0ns || now - before >= kChangeLogSpacing ? LogLevel::notice : LogLevel::debug,
-                   "host name {} now resolves to {}", entry.host, addresses);
+            const bool is_quick = monotonic_now() - entry.changed_at < kQuickChange;
+            entry.quick_changes = is_quick ? std::min(entry.quick_changes + 1, kRotatingChanges) : 0;
+            entry.changed_at = monotonic_now();
+            log_at(rotates(entry) ? LogLevel::debug : LogLevel::notice, "host name {} now resolves to {}", entry.host,
+                   addresses);
         }
         entry.addresses = addresses;
         on_change_(entry.node);

@@ -59,8 +59,10 @@ class AddressBook {
         bool resolving = false;
         std::chrono::nanoseconds resolve_started_at{0};
         std::chrono::nanoseconds changed_at{0};
+        int quick_changes = 0; // changes in a row that each came soon after the previous one
     };
     const Entry &entry(int node) const { return *entries_[static_cast<size_t>(node)]; }
+    static bool rotates(const Entry &entry);
     void on_period();
     void resolve(Entry &entry);
     void on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer);

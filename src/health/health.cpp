@@ -105,13 +105,12 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
             seen.outcome == ProbeOutcome::answered && !seen.in_recovery && nodes_.contains(primary)) {
             nodes_.at(primary)->checker.allow_waking(0ms);
         }
-        // When one name moves, the others often move with it.
-        for (const auto &[index, monitors] : nodes_) {
-            addresses_.resolve_again(index);
-        }
         discovery_.check_soon();
         for (const auto &[index, monitors] : nodes_) {
             monitors->history.check_soon();
+            if (seen.outcome != ProbeOutcome::answered) {
+                addresses_.resolve_again(index); // when one name moves, the others often move with it
+            }
         }
         return control_.send_body(ControlType::node_report, NodeBody{.node = node});
     }

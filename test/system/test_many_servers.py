@@ -25,7 +25,8 @@ def three(session_directory):
     """A primary and two standbys. The function server() names the server, and pgbalancer takes it for a plain read."""
     cluster = PostgresCluster(session_directory, standbys=2)
     give_own_addresses(cluster)
-    cluster.primary.query(f"""CREATE TABLE counters AS SELECT id, 0 AS n FROM generate_series(0, {CLIENTS}) id; GRANT ALL ON counters TO app;
+    cluster.primary.query(f"""CREATE TABLE counters AS SELECT id, 0 AS n FROM generate_series(0, {CLIENTS}) id;
+        GRANT ALL ON counters TO app;
         CREATE FUNCTION server() RETURNS inet LANGUAGE internal IMMUTABLE AS 'inet_server_addr'""")
     cluster.await_replay()
     yield cluster

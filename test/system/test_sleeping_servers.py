@@ -47,7 +47,11 @@ def is_asleep(balancer) -> bool:
 
 def await_connections(cluster, *users: str) -> None:
     """Returns when the servers have only the connections of these users."""
-    await_condition(lambda: [user for server in cluster.servers for (user,) in server.query(OTHERS, application_name="observer")] == [*users])
+
+    def connected():
+        return [user for server in cluster.servers for (user,) in server.query(OTHERS, application_name="observer")]
+
+    await_condition(lambda: connected() == [*users])
 
 
 def watch_silence(cluster, balancer, seconds: float) -> None:

@@ -216,6 +216,23 @@ TEST(a_session_does_not_read_backwards) {
     assert_in_range(others(fresh_us + 1000, unknown, false), 25, 75);
 }
 
+// The next connection to the same node may reach another standby, so the rule for another node applies.
+TEST(a_session_does_not_read_backwards_behind_one_address) {
+    RoutingNode standby{.id = 1, .up = true, .standby = true, .weight = 1, .fresh_until_us = 10};
+    const auto next_node = [&standby](int64_t read_us) {
+        RouteSession session;
+        session.read_from = 1;
+        session.read_us = read_us;
+        return decide_route({}, session, Topology::of({{.id = 0, .up = true}, standby}, 0, true), {}, 0, 0).node;
+    };
+    standby.servers.add(71);
+    const int of_one = next_node(20);
+    standby.servers.add(72);
+    assert_int_equal(of_one, 1);
+    assert_int_equal(next_node(20), 0);
+    assert_int_equal(next_node(9), 1);
+}
+
 // A ticket, from pgbalancer.ticket or from a hint, excludes every standby that has not replayed it.
 TEST(a_ticket_requires_a_wal_position) {
     std::vector<RoutingNode> all = {{.id = 0, .up = true, .weight = 1},

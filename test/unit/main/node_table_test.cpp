@@ -31,6 +31,8 @@ struct Seen {
     bool receiving = false;
     const char *error = "";
     StandbyHistory history = {};
+    uint64_t server = 0;
+    const char *address = "";
 };
 // A standby, compared with node 0 on timeline 2.
 constexpr Seen judged(uint32_t timeline, HistoryVerdict verdict) {
@@ -70,6 +72,8 @@ struct Fixture {
         seen.system_identifier = what.system_identifier;
         seen.receiving = what.receiving;
         seen.history = what.history;
+        seen.server = what.server;
+        seen.address.set(what.address);
         seen.last_check_us = wall_now_us() + 1000000; // later than whatever was promoted just now
         seen.last_error.set(what.error);
         shared.publish_observation(node, seen);
@@ -845,6 +849,54 @@ TEST(a_follower_adopts_detaches_and_weights) {
     assert_true(draining);
     assert_true(weight == 0.5);
     assert_true(f.snapshot(1).status == NodeStatus::up);
+}
+
+// Workers end the transactions on the primary when `moves` grows.
+TEST(only_another_server_counts_as_a_move) {
+    const struct {
+        const char *what;
+        Seen then;
+        uint32_t moves;
+    } cases[] = {
+        {"a restart", {.server = 2, .address = "a"}, 0},
+        {"the same server at another address", {.server = 1, .address = "b"}, 0},
+        {"another address, and no id", {.address = "b"}, 0},
+        {"another server at another address", {.server = 2, .address = "b"}, 1},
+        {"a promoted server behind a proxy", {.timeline = 2, .server = 2, .address = "a"}, 1},
+        {"another cluster behind a proxy", {.system_identifier = 6, .server = 2, .address = "a"}, 1},
+    };
+    for (const auto &c : cases) {
+        Fixture f;
+        f.see(0, {.server = 1, .address = "a"});
+        f.see(1, kStandby);
+        f.see(0, c.then);
+        if (f.snapshot(0).moves != c.moves || f.table.primary() != 0) {
+            fail_msg("%s", c.what);
+        }
+    }
+}
+
+TEST(divergence_survives_a_restart_but_not_a_move) {
+    Fixture f;
+    f.see(0, {.server = 1, .address = "a"});
+    f.see(1, {.timeline = 1, .server = 2, .address = "b"});
+    f.see(0, {.server = 1, .address = "a"});
+    f.see(1, {.in_recovery = true, .receiving = true, .server = 3, .address = "b"});
+    const NodeFault restarted = f.snapshot(1).fault;
+    f.see(1, {.in_recovery = true, .receiving = true, .server = 4, .address = "c"});
+    assert_true(restarted == NodeFault::once_diverged);
+    assert_true(f.status(1) == NodeStatus::up);
+}
+
+TEST(a_failover_on_shared_storage_is_accepted_only_from_another_manager) {
+    for (const bool is_managed : {false, true}) {
+        Config config = two_nodes();
+        config.backends[0].allow_to_failover = config.backends[1].allow_to_failover = !is_managed;
+        Fixture f(config);
+        f.begin().see(0, kStandby);
+        f.see(1, kPrimary);
+        assert_int_equal(f.table.primary(), is_managed ? 1 : -1);
+    }
 }
 
 TEST(unknown_agreed_nodes_are_ignored) {
