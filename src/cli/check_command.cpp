@@ -276,9 +276,8 @@ class ClusterCheck {
             }
             const ServerLogin login = login_for(LoginPurpose::positions, config_, backend(node));
             LoginAttempt attempt = log_in(backend(node), login, kLoginTimeout);
-            FunctionSet found =
+            const FunctionSet found =
                 attempt.problem.empty() ? find_refused_functions({std::move(attempt.connection), {}}) : 0;
-            found &= is_standby(node) ? ~ServerFunction::wal_file_name : found; // never works on a standby
             nodes += found == 0 ? "" : (nodes.empty() ? "" : ", ") + configured_node_label(backend(node));
             refused |= found;
         }

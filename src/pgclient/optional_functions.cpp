@@ -35,7 +35,9 @@ constexpr std::string_view kNullTimelines = "timelines are not compared";
 constexpr std::array<OptionalFunction, 14> kOptionalFunctions{{
     {ServerFunction::wal_file_name, "pg_walfile_name()",
      "pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn())", "NULL::pg_catalog.text",
-     "SELECT pg_catalog.pg_walfile_name('0/1000100') WHERE NOT pg_catalog.pg_is_in_recovery()", kNullTimelines},
+     "SELECT pg_catalog.pg_walfile_name(CASE WHEN NOT pg_catalog.pg_is_in_recovery() "
+     "THEN '0/1000100'::pg_catalog.pg_lsn END)",
+     kNullTimelines},
     // The insert position is an upper bound for the flush position.
     {ServerFunction::flush_position, "pg_current_wal_flush_lsn()", "pg_catalog.pg_current_wal_flush_lsn()",
      "pg_catalog.pg_current_wal_insert_lsn()",

@@ -5,6 +5,7 @@ import itertools
 import pytest
 
 from support.balancer import PgBalancer
+from support.providers import refuse
 from support.rest_client import RestClient
 from support.waiting import await_condition
 
@@ -16,20 +17,6 @@ OTHERS = ["pg_stat_wal_receiver", "pg_last_wal_receive_lsn", "pg_current_wal_flu
           "pg_stat_replication", "pg_postmaster_start_time", "pg_settings"]  # fmt: skip
 STALE = "reads on standbys may be stale"
 _number = itertools.count()
-
-
-def refuse(connection, name: str, sqlstate: str) -> None:
-    """Renames a function or view of the catalog. Unless `sqlstate` says that it does not exist, its successor raises that error."""
-    raises = f"LANGUAGE plpgsql STABLE AS $$BEGIN RAISE 'not supported here' USING ERRCODE = '{sqlstate}'; END$$"
-    signature = "SELECT pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc WHERE proname = %s"
-    function = connection.execute(signature, [name]).fetchone()
-    connection.execute(f"ALTER {'FUNCTION' if function else 'VIEW'} {name} RENAME TO former_{name}")
-    if sqlstate != "42883" and function:
-        connection.execute(f"CREATE FUNCTION pg_catalog.{name}({function[0]}) RETURNS {function[1]} {raises}")
-    elif sqlstate != "42883":
-        connection.execute(f"CREATE FUNCTION pg_catalog.allows_{name}() RETURNS bool {raises}")
-        connection.execute(f"CREATE VIEW pg_catalog.{name} AS SELECT * FROM former_{name} WHERE allows_{name}()")
-        connection.execute(f"GRANT SELECT ON {name} TO PUBLIC")
 
 
 @pytest.fixture
@@ -87,6 +74,7 @@ def test_reads_stay_fresh_while_the_positions_are_known(start, pair, names, sqls
         assert read(reader) == (1, False)
     await_condition(lambda: all(name in remarks(balancer) for name in names), what="the remarks name every refused function")
     assert STALE not in remarks(balancer)
+    assert "pg_walfile_name" in names or "pg_walfile_name" not in remarks(balancer)
     assert health(balancer) == "ok"
 
 
