@@ -2,14 +2,14 @@
 
 import contextlib
 import socket
+import subprocess
 
 import pytest
 
 from support import frontend
 from support.moving_cluster import await_outcome, await_writes, end
-from support.name_server import may_mount, with_files
+from support.name_server import NameServer, may_mount
 from support.network import forwarded, unanswered
-from support.paths import pgbalancer_binary
 from support.ports import free_port
 from support.postgres import USERS
 from support.raw_client import cancel, connected
@@ -24,16 +24,6 @@ def long(*values):
     return pytest.param(*values, marks=pytest.mark.long)
 
 
-def program_for(session_directory, addresses=(FIRST, SECOND)):
-    """A pgbalancer for which db.test has these addresses."""
-    if "::1" in addresses:
-        try:
-            socket.create_server(("::1", 0), family=socket.AF_INET6).close()
-        except OSError:
-            pytest.skip("no IPv6 here")
-    return with_files(session_directory, pgbalancer_binary(), hosts="".join(f"{address} db.test\n" for address in addresses))[0]
-
-
 @pytest.fixture
 def stack():
     with contextlib.ExitStack() as stack:
@@ -41,7 +31,24 @@ def stack():
 
 
 @pytest.fixture
-def named(session_directory, cluster, make_balancer, stack):
+def program(session_directory, stack):
+    """program(addresses): a pgbalancer whose name server gives db.test these addresses, and knows no other name."""
+
+    def make(addresses=(FIRST, SECOND)):
+        if "::1" in addresses:
+            try:
+                socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+            except OSError:
+                pytest.skip("no IPv6 here")
+        names = NameServer(**{"db.test": list(addresses)})
+        stack.callback(names.stop)
+        return names.program(session_directory)
+
+    return make
+
+
+@pytest.fixture
+def named(program, cluster, make_balancer, stack):
     """named(how, addresses, **settings): a pgbalancer whose server answers only at the last address."""
 
     def make(how="silent", addresses=(FIRST, SECOND), **settings):
@@ -51,7 +58,7 @@ def named(session_directory, cluster, make_balancer, stack):
         elif how == "accepts and is silent":
             stack.enter_context(socket.create_server((addresses[0], port)))
         stack.enter_context(forwarded(*server, (addresses[1], port)))
-        return make_balancer(backends=[("db.test", port)], program=program_for(session_directory, addresses), **settings)
+        return make_balancer(backends=[("db.test", port)], program=program(addresses), **settings)
 
     return make
 
@@ -62,8 +69,8 @@ def named(session_directory, cluster, make_balancer, stack):
         ("silent", (FIRST, SECOND), "health"),
         long("silent", (FIRST, SECOND), None),
         ("refuses", (FIRST, SECOND), None),
-        long("silent", (FIRST, "::1"), "health"),
-        ("silent", ("::1", SECOND), None),
+        ("silent", (FIRST, "::1"), None),
+        long("silent", ("::1", SECOND), "health"),
     ],
 )
 def test_sessions_get_in(named, how, addresses, health_check_user):
@@ -86,17 +93,28 @@ def test_check_gets_in(named, how, addresses):
     assert checked.returncode == 0 and "no answer" not in checked.stdout + checked.stderr, checked.stdout + checked.stderr
 
 
+@pytest.mark.long
+def test_init_gets_in(session_directory, program, pair, stack):
+    port, directory = pair.primary.port, session_directory.make("installation")
+    stack.enter_context(unanswered((FIRST, port)))
+    stack.enter_context(forwarded(pair.primary.host, port, (SECOND, port)))
+    argv = [program(), "init", f"--directory={directory}", f"postgresql://postgres@db.test:{port}"]
+    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "db.test" in (directory / "pgbalancer.conf").read_text()
+
+
 def test_check_reports_the_servers_refusal_at_the_second_address(named):
     checked = named(start=False, health_check_database="auth_scram", health_check_password="wrong").command("check", "--online")
     assert "password authentication failed" in checked.stdout + checked.stderr
 
 
 @pytest.mark.parametrize("how", [long("silent"), "refuses"])
-def test_a_cancel_request_takes_another_address(session_directory, cluster, make_balancer, stack, how):
+def test_a_cancel_request_takes_another_address(program, cluster, make_balancer, stack, how):
     """The first address keeps its connections, but takes no new ones."""
     server, port = (cluster.primary.host, cluster.primary.port), free_port()
     with forwarded(*server, (FIRST, port)):
-        balancer = make_balancer(backends=[("db.test", port)], program=program_for(session_directory))
+        balancer = make_balancer(backends=[("db.test", port)], program=program())
         client = stack.enter_context(connected(balancer))
         client.send(frontend.query("SELECT pg_sleep(60) AS at_the_first"))
         await_condition(lambda: cluster.primary.query("SELECT pid FROM pg_stat_activity WHERE query LIKE '%AS at_the_first'"))
@@ -107,12 +125,25 @@ def test_a_cancel_request_takes_another_address(session_directory, cluster, make
     assert any(message.kind == b"E" and message.sqlstate == "57014" for message in client.receive_ready())
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("how", ["silent", "refuses"])
+def test_sessions_leave_an_address_that_takes_no_new_connections(program, cluster, make_balancer, stack, how):
+    """The health check's own connection to that address goes on working."""
+    server, port = (cluster.primary.host, cluster.primary.port), free_port()
+    with forwarded(*server, (FIRST, port)):
+        balancer = make_balancer(backends=[("db.test", port)], program=program())
+    stack.enter_context(forwarded(*server, (SECOND, port)))
+    if how == "silent":
+        stack.enter_context(unanswered((FIRST, port)))
+    assert balancer.query("SELECT 1", dbname="postgres", connect_timeout=20) == [(1,)]
+
+
 @pytest.mark.parametrize("how", ["silent", long("refuses")])
-def test_a_failover_reaches_a_standby_at_its_other_address(session_directory, moving, guard, stack, how):
+def test_a_failover_reaches_a_standby_at_its_other_address(program, moving, guard, stack, how):
     """The health process keeps its connections to the first address, so the operation must find the second by itself."""
     standby, port = moving.nodes[1], free_port()
     with forwarded(standby.host, standby.port, (FIRST, port)):
-        balancer = guard(program=program_for(session_directory), backend_hostname1="db.test", backend_port1=port,
+        balancer = guard(program=program(), backend_hostname1="db.test", backend_port1=port,
                          backend_hostname2=None, backend_port2=None)  # fmt: skip
     stack.enter_context(forwarded(standby.host, standby.port, (SECOND, port)))
     if how == "silent":
@@ -123,8 +154,8 @@ def test_a_failover_reaches_a_standby_at_its_other_address(session_directory, mo
 
 
 @pytest.mark.long
-def test_a_switchover_with_a_silent_first_address(session_directory, moving, guard, stack):
-    settings = {"switchover_via_sql": "on", "program": program_for(session_directory)}
+def test_a_switchover_with_a_silent_first_address(program, moving, guard, stack):
+    settings = {"switchover_via_sql": "on", "program": program()}
     for number, server in enumerate(moving.nodes):
         stack.enter_context(unanswered((FIRST, server.port)))
         stack.enter_context(forwarded(server.host, server.port, (SECOND, server.port)))
