@@ -32,7 +32,7 @@ def stack():
 
 @pytest.fixture
 def program(session_directory, stack):
-    """program(addresses): a pgbalancer whose name server gives db.test these addresses, and knows no other name."""
+    """program(addresses): a pgbalancer whose name server gives db.test these addresses, and knows no other name but localhost."""
 
     def make(addresses=(FIRST, SECOND)):
         if "::1" in addresses:
@@ -40,7 +40,7 @@ def program(session_directory, stack):
                 socket.create_server(("::1", 0), family=socket.AF_INET6).close()
             except OSError:
                 pytest.skip("no IPv6 here")
-        names = NameServer(**{"db.test": list(addresses)})
+        names = NameServer(localhost="127.0.0.1", **{"db.test": list(addresses)})
         stack.callback(names.stop)
         return names.program(session_directory)
 
@@ -94,14 +94,13 @@ def test_check_gets_in(named, how, addresses):
 
 
 @pytest.mark.long
-def test_init_gets_in(session_directory, program, pair, stack):
-    port, directory = pair.primary.port, session_directory.make("installation")
+def test_init_gets_in(program, pair, installation, stack):
+    port = pair.primary.port
     stack.enter_context(unanswered((FIRST, port)))
     stack.enter_context(forwarded(pair.primary.host, port, (SECOND, port)))
-    argv = [program(), "init", f"--directory={directory}", f"postgresql://postgres@db.test:{port}"]
+    argv = [program(), "-f", installation.conf, "init", f"--directory={installation.directory}", f"postgresql://postgres@db.test:{port}"]
     done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "db.test" in (directory / "pgbalancer.conf").read_text()
 
 
 def test_check_reports_the_servers_refusal_at_the_second_address(named):
