@@ -272,6 +272,7 @@ NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addr
                          Owner &owner)
     : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index),
       search_(loop, [this] { address_switch_timer_.arm<&NodeChecker::use_found_address>(loop_, 0us, this); }),
+      login_search_(loop, [this] { address_switch_timer_.arm<&NodeChecker::use_found_address>(loop_, 0us, this); }),
       probe_(
           loop, [this](const auto &result) { on_probe_result(result); }, [this] { suspect(); }),
       login_(loop, "pgbalancer health", [this](const auto &failure) { on_login_failure(failure); }) {
@@ -347,9 +348,7 @@ void NodeChecker::suspect() {
 // A probe is restarted only once, so that a check ends even if the addresses keep changing.
 void NodeChecker::check_new_address() {
     if (probe_.running() && !std::exchange(other_address_, true)) {
-        probe_.stop();
-        suspected_ = true;
-        begin_probe();
+        check_again();
     } else {
         suspect();
     }
@@ -410,6 +409,10 @@ bool NodeChecker::try_another_address(const NodeProbeResult &result) {
 
 // Switches to the found address, but not while a probe waits on a connection that has worked: it may only be slow.
 void NodeChecker::use_found_address() {
+    if (const std::string address = login_search_.found(); !address.empty()) {
+        login_search_.stop();
+        addresses_.prefer(index_, address);
+    }
     if ((!probe_.running() || probe_.is_logging_in()) && !search_.found().empty()) {
         addresses_.prefer(index_, search_.found());
     }
@@ -426,6 +429,7 @@ void NodeChecker::try_login(bool suspected) {
         login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
                      suspected || observation_.is_full)) {
         login_tried_ = now;
+        login_search_.start(targets_[target_], std::min(timeout_ / 2, kOtherAddressesDelay));
         // Retest a full server with the first login. A superuser's login could get a reserved connection, and hide that
         // the server is still full.
         login_.open(targets_[observation_.is_full ? 0 : target_], now + timeout_, [this] { identify_server(); });
@@ -459,6 +463,12 @@ void NodeChecker::on_slow_probe() {
 }
 
 void NodeChecker::identify_server() {
+    // libpq passes over an address that refuses connections, but workers use only the published one.
+    if (login_.address() != observation_.address.view() && !observation_.many_servers) {
+        on_login_tried({});
+        check_again();
+        return;
+    }
     if (observation_.server == 0) {
         on_login_tried({});
         return;
@@ -484,6 +494,11 @@ void NodeChecker::on_other_server(uint64_t server, bool in_recovery) {
         shared_.note_uncovered_server(index_, server);
         return;
     }
+    check_again();
+}
+
+// Starts a check at once, over a new connection.
+void NodeChecker::check_again() {
     probe_.stop();
     suspected_ = true;
     begin_probe();
@@ -516,6 +531,9 @@ void NodeChecker::on_login_failure(const NodeConnection::Failure &failure) {
 // `refusal` says why the server refuses every connection, or is empty. `is_full` means too many connections.
 void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
     login_.close();
+    if (refusal.empty()) {
+        login_search_.stop();
+    }
     const bool was_full = std::exchange(observation_.is_full, is_full);
     failed_logins_ = refusal.empty() ? 0 : failed_logins_ + 1;
     const bool before = observation_.refuses_logins;

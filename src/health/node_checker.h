@@ -161,6 +161,7 @@ class NodeChecker {
 
   private:
     void begin_probe();
+    void check_again();
     bool try_next_login(const NodeProbeResult &result);
     void on_probe_result(const NodeProbeResult &result);
     void try_login(bool suspected);
@@ -220,7 +221,8 @@ class NodeChecker {
     TimerEvent next_;
     TimerEvent slow_probe_timer_;
     TimerEvent address_switch_timer_;
-    AddressSearch search_;
+    AddressSearch search_;       // accompanies the probe
+    AddressSearch login_search_; // accompanies the test login, and goes on if that fails
     NodeProbe probe_;
     NodeConnection login_; // open only during a test login
 };
