@@ -82,9 +82,14 @@ def test_reads_stay_fresh_while_the_positions_are_known(start, pair, names, sqls
                          ids=["insert", "replay", "all"])  # fmt: skip
 def test_without_positions_only_a_session_that_has_written_stays_on_the_primary(start, names, sqlstate):
     balancer = start(names, sqlstate)
-    with connect(balancer) as reader, connect(balancer) as writer:
+
+    def read_in_new_session():  # a session's first read may count as a write, if its worker has not read the catalog yet
+        with connect(balancer) as reader:
+            return read(reader)
+
+    with connect(balancer) as writer:
         writer.execute("UPDATE t SET n = 1")
-        await_condition(lambda: read(reader) == (1, True), what="the standby serves reads")
+        await_condition(lambda: read_in_new_session() == (1, True), what="the standby serves reads")
         assert read(writer) == (1, False)
     assert STALE in remarks(balancer)
     await_condition(lambda: STALE in balancer.log_text(), what="the log has the remark")

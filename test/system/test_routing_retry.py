@@ -333,7 +333,7 @@ def test_a_client_that_waits_amid_a_batch(client, pair, sql, until):
         assert conversation(client) == conversation(direct)
 
 
-def script(reaction):
+def script(reaction, refuses_id: bool = True):
     """A standby's conversation: `reaction(connection, sql)` for each Query, or each Sync of a batch."""
 
     def serve(connection, parameters):
@@ -347,7 +347,10 @@ def script(reaction):
                 text = payload[:-1].decode()
             elif kind == b"X":
                 return
-            if kind in b"QS" and not reaction(connection, text, kind):
+            if refuses_id and "pg_postmaster_start_time" in text:
+                connection.sendall(error("42501") + READY)
+                text = ""
+            elif kind in b"QS" and not reaction(connection, text, kind):
                 return
 
     return serve
@@ -464,6 +467,13 @@ def test_a_standby_that_goes_away(scripted, last_words):
     assert told(reply) == "TDCZ" and rows(reply) == [[b"of the primary"]]
     reply = client.ask(fe.extended(f"SELECT 'again' AS {tag()}"), fe.sync())
     assert told(reply) == "12TDCZ" and rows(reply) == [[b"again"]]
+
+
+def test_a_standby_that_closes_each_new_connection_at_its_first_query(pair, before):
+    asked = []
+    with ScriptedServer(pair.standbys[0], script(lambda *what: asked.append(what), refuses_id=False)) as server:
+        with connected(before(server), "routing") as client:
+            await_condition(lambda: rows(client.query(of_the_primary())) == [[b"of the primary"]] and asked)
 
 
 def answer(value):

@@ -337,6 +337,9 @@ void Pools::on_closed(ServerConnection &server) {
             server.sequence_query_ahead() != nullptr ? owner_of(*server.sequence_query_ahead()) : nullptr) {
         owner->sequences.on_lost(*owner);
     }
+    if (subpool.node != primary_ && server.expected().owes(Purpose::server_id)) {
+        avoid_standby(subpool);
+    }
 }
 
 void Pools::on_process_exited(int slot) {

@@ -492,6 +492,7 @@ class Pools {
     void expire(ServerConnection &server);
     void expire_aged(int64_t now_ms);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
+    void avoid_standby(Subpool &subpool);
     bool can_ask_server_id(int node) const;
     bool lacks_defaults(const Subpool &subpool) const;
     void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);

@@ -264,7 +264,12 @@ void Pools::on_server_identified(ServerConnection &server) {
     }
     worker_.shared().note_uncovered_server(subpool.node, server.reached_server());
     server.close();
-    subpool.failing_since_ms = worker_.now_ms();
+    avoid_standby(subpool);
+}
+
+// Called when a new connection to a standby is of no use. The waiters are reads, which the primary can run as well.
+void Pools::avoid_standby(Subpool &subpool) {
+    subpool.failing_since_ms = subpool.failing_since_ms != 0 ? subpool.failing_since_ms : worker_.now_ms();
     subpool.retry_ms = worker_.now_ms() + kRetryStandbyMs;
     reroute_waiters([&subpool](const Subpool &other) { return &other == &subpool; });
 }
@@ -307,9 +312,8 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     if (!temporary && subpool.check.result == LoginCheck::Result::accepted) {
         subpool.check.result = LoginCheck::Result::none; // the next client waits for a check
     }
-    if (subpool.node != primary_) { // the waiters are reads, which the primary can run as well
-        subpool.retry_ms = worker_.now_ms() + kRetryStandbyMs;
-        reroute_waiters([&subpool](const Subpool &other) { return &other == &subpool; });
+    if (subpool.node != primary_) {
+        avoid_standby(subpool);
         return;
     }
     if (temporary || subpool.open > subpool.opening) {
