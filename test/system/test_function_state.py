@@ -1,12 +1,16 @@
 """What a function, a trigger or an extension sets belongs to the session that ran it, and to no other."""
 
 import contextlib
+import os
+import signal
 
 import psycopg
 import pytest
 
+from support import frontend as fe
 from support.paths import postgres_major
 from support.postgres import USERS
+from support.raw_client import connected
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -130,6 +134,67 @@ def test_a_new_function_that_another_worker_replaces_during_the_transaction(make
                 caller.execute(CALL)
                 maker.execute(function("enter", "NULL"))
             assert [client for client in clients if show(client, name)] == [caller]
+
+
+def of_two_workers(stack, balancer, dbname):
+    """Two clients of one worker, and one of the other. Their custom setting keeps them there."""
+    by_worker = {}
+    for _ in range(24):
+        client = stack.enter_context(connected(balancer, dbname, options="-c app.stays=on"))
+        client.query("BEGIN")
+        pid = client.value("SELECT pg_backend_pid()")
+        rows = [m.values for m in client.query("SHOW POOL_PROCESSES") if m.kind == b"D"]
+        client.query("COMMIT")
+        by_worker.setdefault(next(row[0] for row in rows if pid.encode() in row), []).append(client)
+    few, many = sorted(by_worker.values(), key=len)
+    return many[0], many[1], few[0]
+
+
+def test_a_function_made_while_the_callers_worker_reads_the_catalog(make_balancer, cluster, dbname):
+    """The caller waits for that server connection, and the answer is outdated when it arrives."""
+    balancer = make_balancer(num_init_children=2, max_pool=1)
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
+    with contextlib.ExitStack() as stack:
+        caller, other, maker = of_two_workers(stack, balancer, dbname)
+        holder = stack.enter_context(connected(cluster.primary, dbname, user="postgres"))
+        holder.query("BEGIN; LOCK pg_inherits")
+        caller.query("CREATE TABLE first ()")
+        caller.query("INSERT INTO first DEFAULT VALUES")
+        await_condition(lambda: cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is being read")
+        maker.query(ENTER)
+        caller.query("BEGIN")
+        caller.send(fe.query(CALL))
+        other.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the call too
+        holder.query("ROLLBACK")
+        caller.receive_ready()
+        maker.query(function("enter", "NULL"))
+        caller.query("COMMIT")
+        assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
+
+
+def test_a_call_does_not_overtake_the_function_check(make_balancer, cluster, dbname):
+    """One server connection is slow to answer the check, so the caller gets another one."""
+    balancer = make_balancer(num_init_children=2, max_pool=2)
+    with contextlib.ExitStack() as stack:
+        caller, other, maker = of_two_workers(stack, balancer, dbname)
+        for statement in "BEGIN; SELECT 1", "COMMIT":  # the worker opens both server connections
+            for client in other, caller:
+                client.query(statement)
+        pid = int(caller.value("SELECT pg_backend_pid()"))
+        for client in other, caller:
+            client.query("DISCARD SEQUENCES")  # otherwise the client would wait for its sequence values
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            maker.query(ENTER)
+            caller.query(f"BEGIN; {CALL}")
+            maker.query(function("enter", "NULL"))
+            caller.query("COMMIT")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        for client in other, caller:  # they get both server connections
+            client.query("BEGIN")
+            client.query("SELECT 1")
+        assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
 
 
 def test_the_callers_settings_do_not_mislead_the_function_check(single, cluster, dbname):

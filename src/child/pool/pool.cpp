@@ -588,7 +588,8 @@ void Pools::serve_from_idle(Subpool &subpool) {
         }
         ServerConnection *server = subpool.idle[chosen];
         subpool.idle.erase(subpool.idle.begin() + static_cast<std::ptrdiff_t>(chosen));
-        if (save_sequences(*server, waiter)) {
+        if (save_sequences(*server, waiter) ||
+            (!subpool.pool->database_state().facts.loaded() && inspect_after_ddl(*server))) {
             i++;
         } else {
             hand_over(*server, subpool, i);

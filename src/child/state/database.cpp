@@ -198,6 +198,9 @@ void Database::finish_facts(int64_t now_ms) {
     cost_ms = std::clamp<int64_t>(now_ms - asked_ms, 1, kQueryMs + static_cast<int64_t>(facts.rows()) / kRowsPerMs);
     run_without_facts = 0;
     retry_ms = std::max(retry_ms, asked_ms + kFactsTimeShare * cost_ms);
+    if (facts_generation != version.facts.load(std::memory_order_acquire)) {
+        facts.forget(); // DDL has run meanwhile, and loaded facts would let a waiting session skip the function check
+    }
 }
 
 void Database::abandon_facts() {
