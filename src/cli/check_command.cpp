@@ -529,6 +529,10 @@ int run_check(const CommandLine &line) {
         fprintf(stderr, "%s: %s\n", config->source_path.c_str(), text.c_str());
     }
     if (line.online) {
+        if (config->backends.empty()) {
+            fprintf(stderr, "warning: no server was checked, because backend_discovery finds the nodes only while "
+                            "pgbalancer runs\n");
+        }
         bool works = try_logins(*config);
         fflush(stdout);
         for (const ClusterFinding &finding : ClusterCheck(*config).run()) {

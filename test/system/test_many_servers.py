@@ -145,6 +145,18 @@ def test_the_settings_of_every_standby_are_compared(start, stack, three):
     await_readers(balancer, three.primary)
 
 
+def test_a_cancel_request_reaches_the_standby_that_runs_the_statement(start, three):
+    balancer, _ = start()
+    await_readers(balancer, *three.standbys)
+    running = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    with balancer.connect(dbname="postgres") as connection, concurrent.futures.ThreadPoolExecutor() as threads:
+        for _ in range(4):  # the endpoint leads to the standbys in turn
+            answer = threads.submit(connection.execute, "/*+ pgbalancer: node=1 */ SELECT pg_sleep(20)")
+            await_condition(lambda: any(server.query(running) for server in three.servers))
+            connection.cancel()
+            assert answer.exception().sqlstate == "57014"
+
+
 def test_no_operation_runs_on_such_a_node(start):
     balancer, _ = start(backend_flag1="MANY_SERVERS", cluster_admin_user="postgres", restart_command="false")
     assert "leads to several servers" in balancer.command("ctl", "restart", "1").stderr
@@ -156,7 +168,7 @@ def test_a_standby_that_has_left_the_address_is_given_up(start, three):
     await_readers(balancer, *three.standbys)
     endpoint.lead_to(three.standbys[0])
     await_readers(balancer, three.standbys[0], deadline=60)
-    await_condition(lambda: not three.standbys[1].query("SELECT FROM pg_stat_activity WHERE usename IN ('app', 'health')"), 30)
+    await_condition(lambda: not three.standbys[1].query("SELECT 1 FROM pg_stat_activity WHERE usename IN ('app', 'health')"), 30)
 
 
 @pytest.mark.skipif(not may_mount(), reason="needs a mount namespace")

@@ -216,7 +216,7 @@ def test_a_former_primary_that_still_runs_gets_no_commit(provider):
         await_condition(lambda: "SPLIT BRAIN" in balancer.log_text())
         servers.lead(servers.second, servers.first)
         await_condition(lambda: "is on timeline 1" in balancer.command("status").stdout)
-        await_condition(lambda: not servers.first.query("SELECT FROM pg_stat_activity WHERE usename = 'app'"))
+        await_condition(lambda: not servers.first.query("SELECT 1 FROM pg_stat_activity WHERE usename = 'app'"))
         with pytest.raises(psycopg.errors.SerializationFailure):
             session.execute("COMMIT")
     await_writes(balancer)

@@ -22,6 +22,10 @@ namespace {
 // next pipelined statement starts after the cancelled one.
 constexpr int64_t kCancelAgainMs = 500;
 
+// Behind one address, a cancel request may reach another standby. With a random choice, this many requests for each
+// standby miss the right one in one of 50 cases.
+constexpr size_t kCancelsPerServer = 4;
+
 // Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
 constexpr size_t kMaxErrorBytes = 4096;
 
@@ -36,6 +40,13 @@ bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) 
     }
     requests_.back().sender = sender;
     server.cancel_started();
+    const ServerIds &servers = worker_.topology()[server.node()].servers;
+    for (size_t sent = 1; servers.has_several() && sent < kCancelsPerServer * servers.size(); sent++) {
+        if (start(server.node(), server.descriptor(), server.server_pid(), server.server_secret(), connector,
+                  &server)) {
+            server.cancel_started();
+        }
+    }
     return true;
 }
 
