@@ -78,12 +78,12 @@ def readers(balancer) -> set[str]:
     return set(in_parallel(balancer, lambda connection, _: connection.execute(slow).fetchone()[0]))
 
 
-def await_readers(balancer, *servers, deadline: float = 20) -> None:
+def await_readers(balancer, *servers) -> None:
     def reached():
         assert readers(balancer) == {server.host for server in servers}
         return True
 
-    await_condition(reached, deadline)
+    await_condition(reached, 20)
 
 
 def count_stale_reads(balancer) -> collections.Counter:
@@ -167,8 +167,8 @@ def test_a_standby_that_has_left_the_address_is_given_up(start, three):
     balancer, endpoint = start()
     await_readers(balancer, *three.standbys)
     endpoint.lead_to(three.standbys[0])
-    await_readers(balancer, three.standbys[0], deadline=60)
-    await_condition(lambda: not three.standbys[1].query("SELECT 1 FROM pg_stat_activity WHERE usename IN ('app', 'health')"), 30)
+    await_condition(lambda: not three.standbys[1].query("SELECT 1 FROM pg_stat_activity WHERE usename IN ('app', 'health')"), 90)
+    await_readers(balancer, three.standbys[0])
 
 
 @pytest.mark.skipif(not may_mount(), reason="needs a mount namespace")
