@@ -336,7 +336,7 @@ NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig
             .status = snapshot.status,
             .role = snapshot.role,
             .weight = snapshot.weight,
-            .allowed = backend.allow_to_failover,
+            .allowed = backend.allow_to_failover && !snapshot.many_servers,
             .nofailover = backend.tags.nofailover(),
             .nosync = backend.tags.nosync(),
             .refuses_logins = snapshot.refuses_logins,

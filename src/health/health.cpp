@@ -101,8 +101,10 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     bool report(int node) override {
         // If another node has become the primary during the sleep, the former primary is not worth waiting for.
         const NodeObservation &seen = nodes_.at(node)->checker.observation();
-        if (const int primary = shared_.primary_node();
-            seen.outcome == ProbeOutcome::answered && !seen.in_recovery && nodes_.contains(primary)) {
+        NodeSnapshot before;
+        if (const int primary = shared_.primary_node(); seen.outcome == ProbeOutcome::answered && !seen.in_recovery &&
+                                                        nodes_.contains(primary) && shared_.read_node(node, before) &&
+                                                        before.role != NodeRole::primary) {
             nodes_.at(primary)->checker.allow_waking(0ms);
         }
         discovery_.check_soon();

@@ -452,9 +452,9 @@ bool NodeChecker::names_may_be_moving() const {
     return is_unsettled && observation_.server != 0;
 }
 
-// The probe may be waiting for a hanging server, to which the address no longer leads.
+// On its persistent connection, the probe may be waiting for a hanging server, to which the address no longer leads.
 void NodeChecker::on_slow_probe() {
-    if (!probe_.running()) {
+    if (!probe_.running() || probe_.is_logging_in()) {
         slow_probe_timer_.disarm();
     } else if (names_may_be_moving()) {
         login_.close();
@@ -513,7 +513,11 @@ void NodeChecker::note_server(const NodeProbeResult &result) {
         returned_at_ = former_standbys_.contains(result.server) ? now : returned_at_;
         former_standbys_.add(observation_.server);
     }
-    observation_.many_servers = is_flagged_many_ || (returned_at_ != 0ns && now - returned_at_ < kManyServersMemory);
+    NodePosition position;
+    const bool has_several =
+        result.in_recovery && shared_.read_position(index_, position) && position.servers.has_several();
+    observation_.many_servers =
+        is_flagged_many_ || has_several || (returned_at_ != 0ns && now - returned_at_ < kManyServersMemory);
     observation_.server = result.server;
     observation_.address.set(result.address);
 }
@@ -639,8 +643,9 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
             std::chrono::duration_cast<std::chrono::microseconds>(check_began_).count();
     }
     // A server that answers over a new connection may have been restarted with other data. With many servers, new
-    // connections are normal, and PositionTable checks the timeline of each server.
-    const bool may_be_restarted = result.new_connection && !observation_.many_servers;
+    // connections are normal, and PositionTable checks the timeline of each server. A diverged one may be gone by now.
+    const bool may_be_restarted = result.new_connection && (!observation_.many_servers ||
+                                                            observation_.history.verdict == HistoryVerdict::diverged);
     if (result.outcome == ProbeOutcome::answered && (may_be_restarted || !result.in_recovery)) {
         observation_.history = {};
     }

@@ -73,6 +73,12 @@ constexpr std::array<OptionalFunction, 14> kOptionalFunctions{{
      "SELECT FROM pg_catalog.pg_settings LIMIT 1", "the servers' settings are not compared"},
 }};
 
+// A conflict, a lack of resources, a cancel request or an I/O error. It counts as a refusal only in a second search.
+bool may_pass(std::string_view sqlstate) {
+    return sqlstate.starts_with("40") || sqlstate.starts_with("53") || sqlstate.starts_with("57") ||
+           sqlstate.starts_with("58");
+}
+
 } // namespace
 
 std::string without_functions(std::string query, FunctionSet refused) {
@@ -119,6 +125,7 @@ bool RefusedFunctions::search_is_due() const { return set_ != 0 && monotonic_now
 void RefusedFunctions::search(NodeConnection &connection, NodeConnection::Deadline deadline,
                               std::function<void()> on_done) {
     on_done_ = std::move(on_done);
+    failed_before_ = std::exchange(failed_now_, 0);
     interval_ = std::clamp<std::chrono::nanoseconds>(2 * interval_, kFirstSearchInterval, kLongestSearchInterval);
     due_ = monotonic_now() + interval_;
     try_function(connection, deadline, 0, 0);
@@ -131,7 +138,10 @@ void RefusedFunctions::try_function(NodeConnection &connection, NodeConnection::
     const auto on_result = [this, &connection, deadline, index, found, is_last](const PGresult &result) {
         const bool works = PQresultStatus(&result) == PGRES_TUPLES_OK;
         if (!is_last && connection.is_idle()) {
-            try_function(connection, deadline, index + 1, works ? found : found | kOptionalFunctions[index].bit);
+            const FunctionSet failed = works ? 0 : kOptionalFunctions[index].bit;
+            failed_now_ |= failed;
+            try_function(connection, deadline, index + 1,
+                         found | (may_pass(result_sqlstate(result)) ? failed & failed_before_ : failed));
             return;
         }
         if (is_last && works && std::exchange(set_, found) != found) {

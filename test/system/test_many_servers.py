@@ -10,6 +10,7 @@ import pytest
 
 from support.balancer import PgBalancer
 from support.endpoints import Endpoint, give_own_addresses
+from support.moving_cluster import end, primary_of
 from support.name_server import NameServer, may_mount
 from support.postgres import PostgresCluster
 from support.waiting import await_condition
@@ -157,9 +158,32 @@ def test_a_cancel_request_reaches_the_standby_that_runs_the_statement(start, thr
             assert answer.exception().sqlstate == "57014"
 
 
-def test_no_operation_runs_on_such_a_node(start):
-    balancer, _ = start(backend_flag1="MANY_SERVERS", cluster_admin_user="postgres", restart_command="false")
+@pytest.mark.parametrize("flag", ["MANY_SERVERS", "ALLOW_TO_FAILOVER"])
+def test_no_operation_runs_on_such_a_node(start, three, flag):
+    balancer, _ = start(backend_flag0=None, backend_flag1=flag, cluster_admin_user="postgres", restart_command="false")
+    await_readers(balancer, *three.standbys)
+    await_condition(lambda: "no standby would be promoted" in balancer.command("ctl", "forecast").stdout)
     assert "leads to several servers" in balancer.command("ctl", "restart", "1").stderr
+
+
+def test_writes_go_only_to_the_standby_that_was_promoted(session_directory, moving, stack):
+    """The health check is connected to that standby, and the pooled connection to the other."""
+    endpoint = Endpoint(session_directory, moving, moving.nodes[1])
+    stack.callback(endpoint.stop)
+    balancer = PgBalancer(session_directory, backends=[(moving.primary.host, moving.primary.port), endpoint.address],
+                          num_init_children=1, backend_flag1="DISALLOW_TO_FAILOVER", **SETTINGS)  # fmt: skip
+    stack.callback(balancer.stop)
+    await_condition(lambda: moving.nodes[1].query("SELECT 1 FROM pg_stat_activity WHERE application_name = 'pgbalancer positions'"))
+    endpoint.lead_to(moving.nodes[2])
+    with balancer.connect(dbname="postgres") as session:
+        await_condition(lambda: session.execute("SELECT 1") and "2 standbys answer" in remarks(balancer))
+        pooled = "SELECT 1 FROM pg_stat_activity WHERE usename = 'app' AND query = 'SELECT 1'"
+        await_condition(lambda: session.execute("SELECT 1") and moving.nodes[2].query(pooled))
+        endpoint.lead_to(moving.nodes[1])
+        end(moving.primary)
+        moving.nodes[1].query("SELECT pg_promote()")
+        await_condition(lambda: primary_of(balancer) == 1)
+        session.execute("INSERT INTO written VALUES (1)")
 
 
 @pytest.mark.long

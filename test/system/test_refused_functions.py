@@ -64,7 +64,8 @@ def health(balancer) -> str:
     (["pg_last_wal_receive_lsn", "pg_walfile_name"], "XX000"),
     (OTHERS, "42883"),
     (OTHERS, "55000"),
-], ids=["receiver", "two", "missing", "all"])  # fmt: skip
+    (["pg_control_system"], "58P01"),
+], ids=["receiver", "two", "missing", "all", "passing"])  # fmt: skip
 def test_reads_stay_fresh_while_the_positions_are_known(start, pair, names, sqlstate):
     balancer = start(names, sqlstate)
     with connect(balancer) as reader, connect(balancer) as writer:

@@ -257,6 +257,9 @@ void Pools::on_server_identified(ServerConnection &server) {
     Subpool &subpool = subpool_of(server);
     end_inspection(server);
     server.end_inspection();
+    if (subpool.node == primary_) {
+        server.mark_stale(); // the node was promoted meanwhile, and the connection may go to another of its standbys
+    }
     if (subpool.node == primary_ || worker_.topology()[subpool.node].covers(server.reached_server())) {
         give_back(server);
         open_for(subpool);

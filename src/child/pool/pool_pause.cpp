@@ -294,7 +294,7 @@ void Pools::follow_primary_server(int former) {
         return;
     }
     for_each_connection_to(former, [&](ServerConnection &server) {
-        if (server.state() == ServerConnection::State::leased && server.expected_server() == primary.server) {
+        if (server.state() == ServerConnection::State::leased && server.goes_to(primary.server)) {
             subpool_of(server).open--;
             server.change_node(primary_, primary.moves);
             subpool_of(server).open++;
@@ -316,7 +316,7 @@ void Pools::check_server_of(ServerConnection &server) {
         return;
     }
     const bool has_other_address = is_known && !now.many_servers && server.host() != now.where();
-    const bool has_other_server = is_primary ? is_known && server.expected_server() != now.server
+    const bool has_other_server = is_primary ? is_known && !server.goes_to(now.server)
                                              : !server.is_opening() && !server.expected().owes(Purpose::server_id) &&
                                                    !node.covers(server.reached_server());
     if (has_other_address && server.state() == ServerConnection::State::connecting) {

@@ -38,7 +38,7 @@ class Choice {
             return true;
         }
         // A session that changes to another standby must not see older data than on the previous one.
-        if ((index != session_.read_from || node.servers.has_several()) && session_.read_us != 0 &&
+        if ((index != session_.read_from || node.may_reach_other_than(session_.read_server)) && session_.read_us != 0 &&
             node.fresh_until_us <= std::min(session_.read_us, session_.changed_us)) {
             return false;
         }

@@ -89,6 +89,7 @@ struct RouteSession {
     // When the session's role or database defaults last changed. A standby that is less fresh has the old settings.
     int64_t defaults_us = 0;
     int16_t read_from = -1;
+    uint16_t read_server = 0; // the low bits of that standby's id, because a node can lead to another server later
     RedirectTarget redirect;
     uint32_t chosen_version = 0; // Topology::version() when `chosen` was set; the choice ends when the version changes
     int16_t chosen = -1;         // index of the node chosen for the session or transaction, or -1

@@ -42,6 +42,11 @@ struct RoutingNode {
     bool many_servers = false; // see NodeObservation
     ServerIds servers = {};    // the standbys for which the position holds; see NodePosition
 
+    // Whether a read may reach another server than the one whose id has these low bits.
+    bool may_reach_other_than(uint16_t server) const {
+        return servers.has_several() ||
+               (server != 0 && servers.first() != 0 && static_cast<uint16_t>(servers.first()) != server);
+    }
     // Whether the position holds for the server with this id. A single server is assumed if the id is not known (0).
     bool covers(uint64_t server) const {
         return servers.size() == 0 || servers.contains(server) ||

@@ -116,11 +116,13 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Returns this connection's age limit, 75 to 100 % of `max_age`, so that connections do not all expire together.
     int64_t age_limit(int64_t max_age) const { return max_age - max_age / 4 * age_share_ / 256; }
     const std::string &host() const { return node_host_; }
-    // NodeSnapshot::server and NodeSnapshot::moves when the connection was opened.
-    uint64_t expected_server() const { return expected_server_; }
-    uint32_t node_moves() const { return node_moves_; }
+    uint32_t node_moves() const { return node_moves_; } // NodeSnapshot::moves when the connection was opened
     // The id that the server itself has given. Only standbys are asked. 0 = not known.
     uint64_t reached_server() const { return reached_server_; }
+    // Whether the connection goes to the server with this NodeSnapshot::server, as far as that is known.
+    bool goes_to(uint64_t server) const {
+        return (reached_server_ != 0 ? reached_server_ : expected_server_) == server;
+    }
     // Makes this a connection of another node, which leads to the same server. The pool adjusts its own counts.
     void change_node(int node, uint32_t moves);
     bool encrypted() const { return tls_ != nullptr; }
@@ -368,7 +370,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint16_t node_port_ = 0;
     std::string node_host_;
     ResolvedAddress address_;
-    uint64_t expected_server_ = 0;
+    uint64_t expected_server_ = 0; // NodeSnapshot::server when the connection was opened
     uint64_t reached_server_ = 0;
     uint32_t node_moves_ = 0;
     uint32_t server_pid_ = 0;

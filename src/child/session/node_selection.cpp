@@ -74,7 +74,7 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
     } else {
         RouteSession &memory = update_route_state(session);
         if (memory.read_from >= 0 && how.fresh &&
-            (nodes.standbys() > 1 || nodes[memory.read_from].servers.has_several())) {
+            (nodes.standbys() > 1 || nodes[memory.read_from].may_reach_other_than(memory.read_server))) {
             memory.changed_us = session.worker.last_change_us();
         }
         route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.rng().next());

@@ -31,6 +31,7 @@ constexpr uint32_t kLeavesNoState =
 // Records which standby the session read from, and when. The standby can only have shown data written before now.
 void note_standby_read(Session &session, const ServerConnection &server) {
     session.node_choice.memory().read_from = static_cast<int16_t>(server.node());
+    session.node_choice.memory().read_server = static_cast<uint16_t>(server.reached_server());
     const Topology &nodes = session.worker.topology();
     if (nodes.size() > 2 || nodes.is_measured(nodes[server.node()])) { // otherwise there is no other standby to compare
         using std::chrono::microseconds;

@@ -46,6 +46,8 @@ class RefusedFunctions {
     void try_function(NodeConnection &connection, NodeConnection::Deadline deadline, size_t index, FunctionSet found);
 
     FunctionSet set_ = 0;
+    FunctionSet failed_before_ = 0; // what failed in the last search, with any error
+    FunctionSet failed_now_ = 0;
     std::chrono::nanoseconds due_{0};
     std::chrono::nanoseconds interval_{0};
     std::function<void()> on_done_;

@@ -84,7 +84,7 @@ struct NodeSnapshot {
     bool many_servers = false; // see NodeObservation
     // Identifies the running server: its id (NodeObservation::server), or else a hash of its address. 0 = not known.
     uint64_t server = 0;
-    uint32_t moves = 0; // grows when the host name leads to another server, but not when a server only restarts
+    uint32_t moves = 0; // grows when the node leads to another server; a restart at the same address does not count
 
     // Returns the address to connect to.
     std::string_view where() const { return address.view().empty() ? hostname.view() : address.view(); }
@@ -130,7 +130,8 @@ struct NodeObservation {
     uint32_t timeline = 0;          // 0 = not known
     // The server's id is the time at which its postmaster started, in microseconds. 0 = not known.
     uint64_t server = 0;
-    // The host name leads to several standbys: it is flagged so, or it has returned to a standby that it had left.
+    // The host name leads to several standbys: it is flagged so, has returned to a standby that it had left, or
+    // NodePosition::servers has several.
     bool many_servers = false;
     FunctionSet refused = 0;     // what the server refuses to the health check's user
     bool receiving = false;      // the node is a standby that streams WAL, or that refuses to say so

@@ -316,6 +316,7 @@ void NodeTable::agree(int primary) {
     }
     const int former = std::exchange(agreed_primary_, primary);
     lineage_.last_primary = primary;
+    at(primary).has_moved_back = false;
     if (former >= 0) {
         promote(primary, former);
     } else {

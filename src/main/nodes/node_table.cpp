@@ -257,16 +257,32 @@ void NodeTable::on_other_server(int index, const NodeObservation &seen) {
         node.probation_ends_at = node.behind_since = 0ns;
         node.was_used = node.has_received = false;
     }
-    if (has_moved || node.published.server == primary_server_) {
+    // A diverged server may restart at a new address. It is then still on its timeline.
+    const bool has_same_history = seen.timeline != 0 && seen.timeline == node.seen.timeline &&
+                                  seen.system_identifier == node.seen.system_identifier;
+    if ((has_moved && !has_same_history) || node.published.server == primary_server_) {
         node.diverged = false;
         node.diverged_timeline = 0;
         node.second_primary_since_us = 0;
     }
-    // A name may lead back to the former primary, which lacks the latest commits. So the node must qualify again.
-    if (index == primary_ && seen.system_identifier == lineage_.system_identifier && seen.timeline != 0 &&
-        seen.timeline < lineage_.timeline) {
-        primary_ = -1;
-    }
+    node.has_moved_back = is_on_older_timeline(seen);
+}
+
+bool NodeTable::is_on_older_timeline(const NodeObservation &seen) const {
+    return !seen.in_recovery && seen.system_identifier == lineage_.system_identifier && seen.timeline != 0 &&
+           seen.timeline < lineage_.timeline;
+}
+
+// A cached name can lead back to the former primary, which lacks the latest commits. With several pgbalancers, the
+// agreed primary's name may also still lead there on this machine, while another node leads to the real primary.
+bool NodeTable::leads_to_former_primary(int index) const {
+    const auto is_real_primary = [this](const Node &node) {
+        return !node.removed && node.admin_state == AdminState::in_service && !node.diverged &&
+               node.seen.outcome != ProbeOutcome::failed && !node.seen.in_recovery &&
+               node.seen.timeline == lineage_.timeline;
+    };
+    return named_primary() < 0 && configured_node_count() > 1 && is_on_older_timeline(at(index).seen) &&
+           (at(index).has_moved_back || std::ranges::any_of(nodes_, is_real_primary));
 }
 
 // Returns true if the node is a primary only because its name leads to the primary, as a reader endpoint can.
@@ -417,12 +433,17 @@ void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::n
 
 void NodeTable::choose_primary(std::span<const ClusterNode> all) {
     const bool may_choose = first_check_over_ || named_primary() >= 0 || configured_node_count() == 1;
+    if (primary_ >= 0 && leads_to_former_primary(primary_)) {
+        primary_ = -1;
+    }
     const int choice = may_choose ? decide_primary(all, lineage_, primary_, named_primary()) : -1;
     if (peer_role_ == PeerRole::alone || named_primary() >= 0) {
         primary_ = choice;
     } else {
         nominee_ = promoted_ >= 0 ? promoted_ : peer_role_ == PeerRole::leads && choice >= 0 ? choice : agreed_primary_;
-        primary_ = agreed_primary_ >= 0 ? decide_primary(all, lineage_, primary_, agreed_primary_) : -1;
+        primary_ = agreed_primary_ >= 0 && !leads_to_former_primary(agreed_primary_)
+                       ? decide_primary(all, lineage_, primary_, agreed_primary_)
+                       : -1;
     }
     if (primary_ >= 0) {
         // The primary defines the cluster's system identifier and timeline.

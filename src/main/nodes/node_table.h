@@ -169,7 +169,8 @@ class NodeTable {
         bool many_servers = false; // backend_flag MANY_SERVERS
         bool allow_to_failover = true;
         bool split_brain_logged = false;
-        bool was_used = false; // the node was up at some time since pgbalancer started
+        bool has_moved_back = false; // the name has moved to a server on an older timeline than the cluster's
+        bool was_used = false;       // the node was up at some time since pgbalancer started
         bool has_received =
             false;      // the standby has received WAL since the start; one that only reads an archive never does
         int losses = 0; // losses in a row, each soon after the previous return
@@ -193,6 +194,8 @@ class NodeTable {
     void take_observation(int index, const NodeObservation &seen);
     void on_other_server(int index, const NodeObservation &seen);
     bool is_duplicate(int index) const;
+    bool is_on_older_timeline(const NodeObservation &seen) const;
+    bool leads_to_former_primary(int index) const;
     NodeTraits traits_of(int index) const;
     void on_standby_returned(Node &node);
     void set_view(int index, NodeView view);

@@ -222,6 +222,7 @@ TEST(a_session_does_not_read_backwards_behind_one_address) {
     const auto next_node = [&standby](int64_t read_us) {
         RouteSession session;
         session.read_from = 1;
+        session.read_server = 71;
         session.read_us = read_us;
         return decide_route({}, session, Topology::of({{.id = 0, .up = true}, standby}, 0, true), {}, 0, 0).node;
     };
@@ -231,6 +232,9 @@ TEST(a_session_does_not_read_backwards_behind_one_address) {
     assert_int_equal(of_one, 1);
     assert_int_equal(next_node(20), 0);
     assert_int_equal(next_node(9), 1);
+    standby.servers = {};
+    standby.servers.add(72); // the standby of the last read is gone
+    assert_int_equal(next_node(20), 0);
 }
 
 // A ticket, from pgbalancer.ticket or from a hint, excludes every standby that has not replayed it.

@@ -881,9 +881,9 @@ TEST(divergence_survives_a_restart_but_not_a_move) {
     f.see(0, {.server = 1, .address = "a"});
     f.see(1, {.timeline = 1, .server = 2, .address = "b"});
     f.see(0, {.server = 1, .address = "a"});
-    f.see(1, {.in_recovery = true, .receiving = true, .server = 3, .address = "b"});
+    f.see(1, {.in_recovery = true, .receiving = true, .server = 3, .address = "c"}); // a pod gets a new address
     const NodeFault restarted = f.snapshot(1).fault;
-    f.see(1, {.in_recovery = true, .receiving = true, .server = 4, .address = "c"});
+    f.see(1, {.in_recovery = true, .timeline = 0, .receiving = true, .server = 4, .address = "d"});
     assert_true(restarted == NodeFault::once_diverged);
     assert_true(f.status(1) == NodeStatus::up);
 }
@@ -897,6 +897,26 @@ TEST(a_failover_on_shared_storage_is_accepted_only_from_another_manager) {
         f.see(1, kPrimary);
         assert_int_equal(f.table.primary(), is_managed ? 1 : -1);
     }
+}
+
+// The leader's name for node 0 leads to the new primary. This machine's still leads to the former one.
+TEST(an_agreed_primary_that_is_the_former_primary_here_is_not_used) {
+    PeerFixture f(NodeTable::PeerRole::follows, leaders_view());
+    f.see(1, {.timeline = 2, .server = 2, .address = "b"});
+    f.table.agree(1);
+    f.see(1, {.timeline = 2, .server = 2, .address = "b"});
+    f.see(0, {.timeline = 1, .server = 1, .address = "a"});
+    const int before = f.table.primary();
+    f.table.agree(0);
+    const int at_once = f.table.primary();
+    f.see(1, {.timeline = 2, .server = 2, .address = "b"});
+    f.see(0, {.timeline = 1, .server = 1, .address = "a"});
+    const int after_checks = f.table.primary();
+    f.see(0, {.timeline = 2, .server = 2, .address = "b"});
+    assert_int_equal(before, 1);
+    assert_int_equal(at_once, -1);
+    assert_int_equal(after_checks, -1);
+    assert_int_equal(f.table.primary(), 0);
 }
 
 TEST(unknown_agreed_nodes_are_ignored) {
