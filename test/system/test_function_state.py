@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import time
 
 import psycopg
 import pytest
@@ -194,6 +195,42 @@ def test_a_call_does_not_overtake_the_function_check(make_balancer, cluster, dbn
         for client in other, caller:  # they get both server connections
             client.query("BEGIN")
             client.query("SELECT 1")
+        assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
+
+
+@pytest.mark.parametrize("call_comes", ["during the check", "after the check"])
+def test_a_function_made_during_a_function_check(call_comes, make_balancer, cluster, dbname):
+    """A lock delays the check. Under REPEATABLE READ, its answer lacks the function that is committed meanwhile."""
+    cluster.primary.query(f"ALTER DATABASE {dbname} SET default_transaction_isolation = 'repeatable read'")
+    balancer = make_balancer(num_init_children=2, max_pool=1)
+
+    def backends(condition):
+        return cluster.primary.query(f"SELECT pid FROM pg_stat_activity WHERE datname = %s AND {condition}", [dbname])
+
+    with contextlib.ExitStack() as stack:
+        caller, other, maker = of_two_workers(stack, balancer, dbname)
+        holder = stack.enter_context(connected(cluster.primary, dbname, user="postgres"))
+        caller.query("BEGIN; SELECT 1")
+        begun = time.monotonic()
+        await_condition(lambda: time.monotonic() - begun > 0.5, what="the worker may read the catalog again")
+        maker.query(f"BEGIN; {function('nothing', 'NULL')} ROLLBACK")  # causes a check that finds no change
+        maker.query(f"BEGIN; {ENTER}")
+        holder.query("BEGIN; LOCK pg_policy")
+        caller.query("SET LOCAL work_mem = '5MB'")  # makes the worker ask for new catalog facts
+        caller.query("COMMIT")
+        (pid,) = await_condition(lambda: backends("wait_event_type = 'Lock'"), what="the check is running")[0]
+        maker.query("COMMIT")
+        if call_comes == "after the check":
+            holder.query("ROLLBACK")
+            has_read = f"pid = {pid} AND state = 'idle' AND query ~ 'max_parallel_workers'"
+            await_condition(lambda: backends(has_read) or not backends(f"pid = {pid}"), what="the catalog is read")
+        caller.send(fe.query(f"BEGIN; {CALL}"))
+        if call_comes == "during the check":
+            other.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the call too
+            holder.query("ROLLBACK")
+        caller.receive_ready()
+        maker.query(function("enter", "NULL"))
+        caller.query("COMMIT")
         assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
 
 

@@ -73,6 +73,10 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     if (inspect_after_ddl(server)) {
         return; // the function check comes first, so loaded facts imply checked functions
     }
+    if (server.inspection().just_checked &&
+        server.inspection().question.generation != known.version.functions.load(std::memory_order_acquire)) {
+        return; // that check is older than the last DDL for a function
+    }
     if (save_sequences(server, nullptr)) {
         return; // save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile
     }
@@ -239,7 +243,10 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     end_inspection(server);
     server.end_inspection();
     if (!std::exchange(inspection.sequences_wanted, false) || !save_sequences(server, nullptr)) {
-        inspection.just_checked = complete;
+        // A session that began to wait after the check was sent may call a function that the check has not seen.
+        const size_t next = subpool.pool->plain() ? 0 : choose_waiter(subpool, server);
+        inspection.just_checked = complete && (next == subpool.waiters.size() ||
+                                               subpool.waiters[next]->waiting_since_ms() < inspection.question.sent_ms);
         give_back(server);
         inspection.just_checked = false;
     }
