@@ -73,6 +73,10 @@ void check_backends(const ConfigCheck &check) {
         }
         primary = backend.always_primary ? &backend : primary;
     }
+    if (any && !uses_discovery(check) && std::ranges::all_of(check.config.backends, &BackendConfig::many_servers)) {
+        check.error(numbered_name("backend_flag", check.config.backends.front().id),
+                    "no node can be the primary, because all have the flag MANY_SERVERS");
+    }
     if (!any && check.complete && !uses_discovery(check)) {
         check.problems.error(0, "no node is configured: set backend_hostname0");
     }
@@ -122,6 +126,13 @@ void check_lag_limits(const ConfigCheck &check) {
 void check_sleep(const ConfigCheck &check) {
     if (check.config.sleep_after_idle.count() > 0 && check.config.use_watchdog) {
         check.error("sleep_after_idle", "sleep_after_idle cannot be used with use_watchdog");
+    }
+}
+
+void check_tcp_timeout(const ConfigCheck &check) {
+    if (const auto timeout = check.config.tcp_user_timeout.count(); timeout > 0 && timeout < 1000) {
+        check.warning("tcp_user_timeout", "tcp_user_timeout is only {} ms: a number without a unit means milliseconds",
+                      timeout);
     }
 }
 
@@ -501,6 +512,7 @@ void check_consistency(const ConfigCheck &check) {
     check_redirects(check, "app_name_redirect_preference_list", config.app_name_redirect_preference_list);
     check_lag_limits(check);
     check_sleep(check);
+    check_tcp_timeout(check);
     check_listeners(check);
     check_ports(check);
     check_authentication(check);

@@ -23,6 +23,7 @@ constexpr auto kFastCheckPeriod = 200ms;
 constexpr int kMaxDoublings = 16;
 constexpr auto kFailureReportSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
+constexpr auto kManagedLoginPeriod = 3s; // at a primary that another manager may replace behind the same address
 constexpr auto kSlowProbeTime = 1s;
 constexpr auto kLookupInterval = 10ms;
 constexpr std::chrono::milliseconds kOtherAddressesDelay = 2s; // a probe's head start before the other addresses
@@ -292,6 +293,7 @@ void NodeChecker::configure(const Config &config) {
     timeout_ = backend.health_check_timeout;
     node_number_ = backend.id;
     is_flagged_many_ = backend.many_servers;
+    allows_failover_ = backend.allow_to_failover;
     const std::vector<NodeTarget> before = std::exchange(targets_, {});
     for (const LoginPurpose purpose : kLoginPurposes) {
         if (purpose != LoginPurpose::health && !needs_login(purpose, config, backend)) {
@@ -441,9 +443,11 @@ void NodeChecker::try_login(bool suspected) {
 // A proxy or a Kubernetes service can lead to another server while its address stays the same, and while the probe's
 // persistent connection still reaches the former server. So each test login asks which server it has reached.
 
-// Returns true while there is no primary, or while two nodes are primaries.
+// Returns true while there is no primary, or while two nodes are primaries. Also returns true every few seconds for a
+// primary that another manager replaces, because commits on the former primary are lost.
 bool NodeChecker::names_may_be_moving() const {
-    bool is_unsettled = shared_.primary_node() < 0;
+    bool is_unsettled = shared_.primary_node() < 0 || (shared_.primary_node() == index_ && !allows_failover_ &&
+                                                       monotonic_now() - login_tried_ >= kManagedLoginPeriod);
     NodeSnapshot node;
     for (int i = 0; i < shared_.node_count() && !is_unsettled; i++) {
         is_unsettled = shared_.read_node(i, node) &&
@@ -456,7 +460,7 @@ bool NodeChecker::names_may_be_moving() const {
 void NodeChecker::on_slow_probe() {
     if (!probe_.running() || probe_.is_logging_in()) {
         slow_probe_timer_.disarm();
-    } else if (names_may_be_moving()) {
+    } else if (observation_.server != 0) {
         login_.close();
         try_login(true);
     }

@@ -89,7 +89,10 @@ void PositionSampler::on_position(int node, const PositionSample &sample) {
     table_.take(node, sample);
     if (node == table_.primary() && !sample.in_recovery && sample.lsn != 0) {
         shared_.note_primary_lsn(sample.flushed_lsn);
-        note_synchronous(sample);
+        // Without synchronous_standby_names, replication would seem asynchronous. So the last known set stays.
+        if ((servers_[static_cast<size_t>(node)]->refused_functions() & ServerFunction::current_setting) == 0) {
+            note_synchronous(sample);
+        }
     }
     publish();
 }

@@ -29,15 +29,16 @@ struct OptionalFunction {
 constexpr std::string_view kNullLsn = "NULL::pg_catalog.pg_lsn";
 constexpr std::string_view kNullTime = "NULL::pg_catalog.timestamptz";
 constexpr std::string_view kStaleReads = "reads on standbys may be stale";
-constexpr std::string_view kNullTimelines = "timelines are not compared";
+constexpr std::string_view kNoSynchronousSet = "the synchronous standbys are not known";
+constexpr std::string_view kNoTimelines = "timelines are not compared";
 
 // The order matters: a call is replaced before the calls that it contains, or that replace it.
-constexpr std::array<OptionalFunction, 14> kOptionalFunctions{{
+constexpr std::array<OptionalFunction, 15> kOptionalFunctions{{
     {ServerFunction::wal_file_name, "pg_walfile_name()",
      "pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn())", "NULL::pg_catalog.text",
      "SELECT pg_catalog.pg_walfile_name(CASE WHEN NOT pg_catalog.pg_is_in_recovery() "
      "THEN '0/1000100'::pg_catalog.pg_lsn END)",
-     kNullTimelines},
+     kNoTimelines},
     // The insert position is an upper bound for the flush position.
     {ServerFunction::flush_position, "pg_current_wal_flush_lsn()", "pg_catalog.pg_current_wal_flush_lsn()",
      "pg_catalog.pg_current_wal_insert_lsn()",
@@ -58,19 +59,24 @@ constexpr std::array<OptionalFunction, 14> kOptionalFunctions{{
     {ServerFunction::wal_senders, "pg_stat_replication", "pg_catalog.pg_stat_replication",
      "(SELECT 0 AS pid, '' AS usename, '' AS application_name, '' AS client_addr, '' AS state, '' AS sync_state, "
      "0 AS sync_priority, '' AS flush_lsn WHERE false)",
-     "SELECT FROM pg_catalog.pg_stat_replication", "the synchronous standbys are not known"},
+     "SELECT FROM pg_catalog.pg_stat_replication", kNoSynchronousSet},
     {ServerFunction::control_system, "pg_control_system()", "pg_catalog.pg_control_system()",
      "(SELECT 0 AS system_identifier)", "SELECT FROM pg_catalog.pg_control_system()",
      "a server of another cluster is not recognized"},
     {ServerFunction::control_checkpoint, "pg_control_checkpoint()", "pg_catalog.pg_control_checkpoint()",
-     "(SELECT 0 AS timeline_id)", "SELECT FROM pg_catalog.pg_control_checkpoint()", kNullTimelines},
+     "(SELECT 0 AS timeline_id)", "SELECT FROM pg_catalog.pg_control_checkpoint()", kNoTimelines},
     {ServerFunction::control_recovery, "pg_control_recovery()", "pg_catalog.pg_control_recovery()",
-     "(SELECT 0 AS min_recovery_end_timeline)", "SELECT FROM pg_catalog.pg_control_recovery()", kNullTimelines},
+     "(SELECT 0 AS min_recovery_end_timeline)", "SELECT FROM pg_catalog.pg_control_recovery()", kNoTimelines},
     {ServerFunction::start_time, "pg_postmaster_start_time()", "pg_catalog.pg_postmaster_start_time()", kNullTime,
      "SELECT pg_catalog.pg_postmaster_start_time()", "servers behind one address are not told apart"},
     {ServerFunction::settings, "pg_settings", "pg_catalog.pg_settings",
      "(SELECT '' AS name, '' AS setting, '' AS source, false AS pending_restart WHERE false)",
-     "SELECT FROM pg_catalog.pg_settings LIMIT 1", "the servers' settings are not compared"},
+     "SELECT FROM pg_catalog.pg_settings LIMIT 1",
+     "the servers' settings are not compared, and a session that needs a probe stays pinned"},
+    // The replacement gives the usual sizes, and NULL for other settings.
+    {ServerFunction::current_setting, "current_setting()", "pg_catalog.current_setting(",
+     R"(pg_catalog.json_extract_path_text('{"wal_block_size": "8192", "wal_segment_size": "16MB"}', )",
+     "SELECT pg_catalog.current_setting('wal_block_size')", kNoSynchronousSet},
 }};
 
 // A conflict, a lack of resources, a cancel request or an I/O error. It counts as a refusal only in a second search.

@@ -181,6 +181,15 @@ def test_standbys_beside_a_configured_writer_give_no_stale_read(discovering, pod
         pods.standbys[1].query("SELECT pg_wal_replay_resume()")
 
 
+def test_a_second_primary_is_used_when_the_name_drops_the_first(discovering, own_pods, dns):
+    balancer = discovering(own_pods)
+    await_nodes(balancer, ALL)
+    own_pods.standbys[0].query("SELECT pg_promote()")
+    await_condition(lambda: "SPLIT BRAIN" in balancer.log_text())
+    dns.names["db.test"] = [B, C]
+    await_condition(lambda: A not in nodes(balancer) and nodes(balancer)[B] == "primary")
+
+
 def test_lookups_that_fail_keep_the_nodes(discovering, pods, dns):
     dead = "127.0.0.4"
     del dns.names["db.test"]

@@ -247,6 +247,16 @@ def test_error_25006_causes_a_check_at_once(provider):
     assert servers.second.scalar("SELECT max(n) FROM written") == 2
 
 
+def test_a_hanging_primary_behind_the_only_address_is_left(provider):
+    servers = provider("proxies")
+    balancer = servers.start_balancer(health_check_timeout="10min", backend_hostname1=None, backend_port1=None, backend_flag1=None)
+    servers.first.freeze()
+    servers.promote()
+    servers.lead(servers.second, servers.second)
+    await_condition(lambda: "now leads to another primary" in balancer.log_text())
+    assert writes(balancer)
+
+
 def test_a_write_waits_while_the_writers_address_leads_to_a_standby(provider):
     servers = provider("proxies")
     balancer = servers.start_balancer(health_check_period="1h", failover_hold_timeout="1s")

@@ -99,6 +99,16 @@ def test_without_positions_only_a_session_that_has_written_stays_on_the_primary(
     assert health(balancer) == "ok"
 
 
+def test_reads_reach_the_standby_without_current_setting(start, pair):
+    balancer = start([], "")
+    revoke = "REVOKE ALL ON FUNCTION current_setting(text) FROM PUBLIC"
+    pair.primary.query(revoke, dbname=balancer.settings["sr_check_database"])
+    await_condition(lambda: remarks(balancer).count("current_setting()") == 2, what="both nodes have the remark")
+    with connect(balancer) as session:
+        session.execute("UPDATE t SET n = 1")
+        await_condition(lambda: read(session) == (1, True), what="the standby serves reads")
+
+
 def test_a_function_that_is_granted_again_is_used_after_a_reload(start, pair):
     balancer = start(["pg_last_wal_replay_lsn"], "42883")
     await_condition(lambda: STALE in remarks(balancer))

@@ -65,7 +65,7 @@ def watch_silence(cluster, balancer, seconds: float) -> None:
         assert [server.log_text().removeprefix(text) for server, text in zip(cluster.servers, before)] == ["", ""]
 
 
-@pytest.mark.parametrize("seconds", [1.5, pytest.param(600, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seconds", [1.5, pytest.param(600, marks=[pytest.mark.long, pytest.mark.timeout(700)])])
 def test_the_servers_hear_nothing_while_clients_are_idle(start, logging_pair, seconds):
     balancer = start(backend_weight0=0)
     with balancer.connect(dbname="postgres", options="-c pgbalancer.report_route=on") as session:

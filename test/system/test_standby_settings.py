@@ -191,7 +191,7 @@ def test_a_server_that_refuses_the_question(start, pair):
     try:
         pair.await_replay()
         balancer = start()
-        await_remark(balancer, "the servers' settings are not compared (the server refuses pg_settings)")
+        await_remark(balancer, "the servers' settings are not compared")
         await_reader(balancer, 1)
     finally:
         pair.primary.query("GRANT SELECT ON pg_settings TO PUBLIC")

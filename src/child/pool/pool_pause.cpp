@@ -319,11 +319,11 @@ void Pools::check_server_of(ServerConnection &server) {
     const bool has_other_server = is_primary ? is_known && !server.goes_to(now.server)
                                              : !server.is_opening() && !server.expected().owes(Purpose::server_id) &&
                                                    !node.covers(server.reached_server());
-    if (has_other_address && server.state() == ServerConnection::State::connecting) {
-        give_up(server); // the former address may be silent
+    if (has_other_address && (server.state() == ServerConnection::State::connecting || server.is_unresponsive())) {
+        give_up(server); // the former address is silent, or may be
     } else if (!serves(server.node()) || has_moved || has_other_address || has_other_server) {
         server.mark_stale();
-        if (server.is_free() || (node.leaving && server.runs_dispensable_query())) {
+        if (server.is_free() || ((node.leaving || has_other_address) && server.runs_dispensable_query())) {
             server.close();
         }
     }

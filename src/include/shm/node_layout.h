@@ -61,6 +61,7 @@ struct ServerFunction {
         control_recovery = 1 << 11,
         start_time = 1 << 12,
         settings = 1 << 13,
+        current_setting = 1 << 14,
     };
 };
 

@@ -377,7 +377,8 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
             probation(node.losses, max_probation_) / 1s);
     case NodeFault::refuses_logins: return std::string(node.seen.last_error.view());
     case NodeFault::same_server:
-        return "the host name leads to the primary; the node is used when it leads to a standby";
+        return fmt::format("the host name leads to {}; the node is used when it leads to a standby",
+                           node.many_servers ? "a primary, but has the flag MANY_SERVERS" : "the primary");
     }
     return {};
 }
@@ -414,12 +415,16 @@ bool NodeTable::update_snapshot(int index, NodeStatus status, const std::string 
     const bool good = published.is_used() && !published.refuses_logins;
     const bool changed = status != before.status || published.role != before.role;
     const bool recovers = before.refuses_logins && !published.refuses_logins;
-    if (changed || recovers || !good) {
+    if (is_unproven && status == NodeStatus::quarantined) {
+        log_at(LogLevel::warning, "node {} ({}) runs as a primary; checking whether node {} is still the primary",
+               published.id, address_of(published), id(primary_));
+    } else if (changed || recovers || !good) {
         log_at(split_brain           ? LogLevel::error
                : good || is_harmless ? LogLevel::notice
                                      : LogLevel::warning,
                "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", published.id, address_of(published),
-               name_of(status), role_text(published.role), good ? "" : ": ", good ? "" : published.last_error.bytes);
+               name_of(status), role_text(published.role), good || published.last_error.view().empty() ? "" : ": ",
+               good ? "" : published.last_error.bytes);
     }
     if (!changed) {
         return true;

@@ -1,6 +1,7 @@
 #include "main/nodes/node_table.h"
 
 #include "common/log.h"
+#include "config/discovery.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -139,7 +140,15 @@ void NodeTable::configure(const Config &config) {
     auto_failback_ = config.auto_failback;
     max_probation_ = config.auto_failback_interval;
     always_primary_ = -1;
+    const int last_primary = lineage_.last_primary;
     assign_node_slots(config);
+    // If the name has dropped the primary, the provider has chosen the server that ran as a second primary beside it.
+    for (Node &node : nodes_) {
+        if (last_primary >= 0 && at(last_primary).removed && discovers_by_dns(config) &&
+            node.server.role == NodeRole::primary) {
+            node.diverged = false;
+        }
+    }
     if (config.backend_discovery.empty() || (leader_ >= 0 && at(leader_).removed)) {
         leader_ = -1;
     }
@@ -221,7 +230,10 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
             on_other_server(index, seen);
         }
         is_outdated_ = is_outdated_ || former != server || node.published.many_servers != seen.many_servers;
-        node.published.many_servers = seen.many_servers;
+        if (!std::exchange(node.published.many_servers, seen.many_servers) && seen.many_servers && !node.many_servers) {
+            log_at(LogLevel::notice, "node {} ({}) leads to several standbys", node.published.id,
+                   address_of(node.published));
+        }
     }
     const NodeView before = node.server;
     node.seen = seen;
@@ -248,6 +260,10 @@ void NodeTable::on_other_server(int index, const NodeObservation &seen) {
         differ(seen.system_identifier, node.seen.system_identifier)) {
         node.published.moves++;
         node.published.epoch = ++epoch_; // outdates the positions that were measured against this node
+        if (!has_moved && !seen.in_recovery) {
+            log_at(LogLevel::notice, "node {} ({}) now leads to another primary, on timeline {}", node.published.id,
+                   address_of(node.published), seen.timeline);
+        }
     }
     if (has_moved) {
         log_at(LogLevel::notice, "node {} ({}) now leads to the server at {}", node.published.id,

@@ -157,18 +157,18 @@ TEST(the_probe_reads_system_identifier_and_timeline) {
     assert_true(nonsense.timeline == 0 && nonsense.receiver_pid == 0 && nonsense.streaming == false);
 }
 
-// The search asks for 14 functions, and then for the role alone.
+// The search asks for 15 functions, and then for the role alone.
 TEST(an_unprivileged_user_still_learns_the_role) {
     const std::string denied = error("42501", "permission denied for function pg_control_system") + kReadyForQuery;
-    std::deque<std::string> script(15, denied);
+    std::deque<std::string> script(16, denied);
     script.push_front(kLoggedIn);
     script.insert(script.end(), 2, answer("t"));
     ProbeFixture f;
     const ProbeOutcome first = f.run(script);
     const FunctionSet refused = f.result.refused;
     const ProbeOutcome second = f.run({answer("t")}); // not asked for more again
-    const ProbeOutcome nothing = f.run(std::deque<std::string>(17, denied));
-    assert_true(first == ProbeOutcome::answered && refused == (1 << 14) - 1);
+    const ProbeOutcome nothing = f.run(std::deque<std::string>(18, denied));
+    assert_true(first == ProbeOutcome::answered && refused == (1 << 15) - 1);
     assert_true(second == ProbeOutcome::answered && nothing == ProbeOutcome::alive);
 }
 

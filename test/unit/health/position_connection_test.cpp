@@ -201,7 +201,7 @@ TEST(the_details_query_may_be_forbidden) {
     Fixture allowed({kLoggedIn, kPrepared, kSettings, kPosition, kDetails, kPosition, ""});
     allowed.run(100ms);
     Fixture forbidden({kLoggedIn, kPrepared, kSettings, kPosition, kForbidden});
-    forbidden.server.script.insert(forbidden.server.script.end(), 15, answer("t")); // no single function is refused
+    forbidden.server.script.insert(forbidden.server.script.end(), 16, answer("t")); // no single function is refused
     forbidden.server.script.insert(forbidden.server.script.end(), {kPosition, ""});
     forbidden.run(100ms);
     const NodeDetails &seen = allowed.details;
