@@ -29,102 +29,14 @@ constexpr auto kLookupInterval = 10ms;
 constexpr std::chrono::milliseconds kOtherAddressesDelay = 2s; // a probe's head start before the other addresses
 constexpr auto kManyServersMemory = 10min; // how long a name counts as leading to many servers after it last rotated
 
-// A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
-// being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
-// that has left recovery does not return to it, so the CASE cannot fail. {} stands for kServerId.
-constexpr std::string_view kProbeQuery =
-    "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
-    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
-    "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
-    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status, {} "
-    "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
-    "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
-
-enum ProbeColumn {
-    kProbedInRecovery,
-    kProbedSystemIdentifier,
-    kProbedWalFile,
-    kProbedTimeline,
-    kProbedReceiverPid,
-    kProbedReceiverStatus,
-    kProbedServer,
-    kProbedColumns
-};
-
-void read_history(const PGresult &answer, NodeProbeResult &result) {
-    result.system_identifier = number_or_zero<uint64_t>(result_value(answer, 0, kProbedSystemIdentifier));
-    // The first eight hexadecimal digits of a WAL file's name are its timeline.
-    result.timeline = result.in_recovery
-                          ? number_or_zero<uint32_t>(result_value(answer, 0, kProbedTimeline))
-                          : number_or_zero<uint32_t>(result_value(answer, 0, kProbedWalFile).substr(0, 8), 16);
-    result.server = number_or_zero<uint64_t>(result_value(answer, 0, kProbedServer));
-    result.receiver_pid = number_or_zero<int>(result_value(answer, 0, kProbedReceiverPid));
-    if (const std::string_view status = result_value(answer, 0, kProbedReceiverStatus); !status.empty()) {
-        result.streaming = status == "streaming";
-    }
-}
-
-// A control file may name the former timeline for minutes after a failover. So it counts only if it is read in full,
-// and the WAL receiver or the replay position can show that the standby follows the primary.
-bool hides_standby_timeline(FunctionSet refused) {
-    constexpr FunctionSet kOtherEvidence = ServerFunction::wal_receiver | ServerFunction::replay_position;
-    return (refused & (ServerFunction::control_checkpoint | ServerFunction::control_recovery)) != 0 ||
-           (refused & kOtherEvidence) == kOtherEvidence;
-}
-
 // A waking server is silent or starting. A provider's proxy in front of it may report an internal error.
 bool is_still_waking(const NodeProbeResult &result) {
     return result.outcome == ProbeOutcome::failed || result.outcome == ProbeOutcome::starting ||
            result.login_unanswered || find_sqlstate(result.error) == "XX000";
 }
 
-NodeProbeResult failure_of(std::string error) { return {.outcome = ProbeOutcome::failed, .error = std::move(error)}; }
-
 std::string no_new_connections_text(std::string_view reason) {
     return fmt::format("the server accepts no new connections: {}", reason);
-}
-
-// Converts a failed login into a probe result.
-NodeProbeResult refused(const NodeConnection::Failure &failure) {
-    NodeProbeResult result{.outcome = classify_refusal(find_sqlstate(failure.message)),
-                           .address = failure.address,
-                           .error = tidy_message(failure.message)};
-    // The server asked for a password that pgbalancer lacks. libpq then fails without a SQLSTATE, but the server lives.
-    if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
-        result.outcome = ProbeOutcome::alive;
-    }
-    // TLS has failed, or the postmaster cannot fork. Neither has a SQLSTATE.
-    if (result.outcome == ProbeOutcome::failed && failure.answered) {
-        result.outcome = ProbeOutcome::alive;
-        result.refuses_all_users = true;
-    }
-    result.is_full = has_too_many_connections(failure.message);
-    result.login_unanswered = result.outcome == ProbeOutcome::failed && failure.accepted;
-    return result;
-}
-
-// Converts the result of the probe's query into a probe result.
-NodeProbeResult answered(const PGresult &answer, int server_version) {
-    NodeProbeResult result{.server_version = server_version};
-    if (PQresultStatus(&answer) == PGRES_TUPLES_OK && PQntuples(&answer) == 1 &&
-        (PQnfields(&answer) == 1 || PQnfields(&answer) == kProbedColumns)) {
-        const std::string_view value = result_value(answer, 0, kProbedInRecovery);
-        if (value == "t" || value == "f") {
-            result.outcome = ProbeOutcome::answered;
-            result.in_recovery = value == "t";
-            if (PQnfields(&answer) == kProbedColumns) {
-                read_history(answer, result);
-            }
-            return result;
-        }
-    }
-    const std::string_view sqlstate = result_sqlstate(answer);
-    result.outcome = sqlstate.empty() ? ProbeOutcome::alive : classify_refusal(sqlstate);
-    result.error = tidy_message(PQresultErrorMessage(&answer));
-    if (result.error.empty()) {
-        result.error = "unexpected answer to the health check's query";
-    }
-    return result;
 }
 
 } // namespace
@@ -156,115 +68,6 @@ bool refuses_logins(const LoginRecord &record, int max_retries) { return record.
 
 ProbeOutcome outcome_of_unanswered_login(bool answers_other_connections) {
     return answers_other_connections ? ProbeOutcome::alive : ProbeOutcome::failed;
-}
-
-// ---- NodeProbe ----
-
-NodeProbe::NodeProbe(EventLoop &loop, std::function<void(const NodeProbeResult &)> on_result,
-                     std::function<void()> on_connection_lost)
-    : loop_(loop), on_result_(std::move(on_result)), on_connection_lost_(std::move(on_connection_lost)),
-      connection_(loop, "pgbalancer health", [this](const auto &failure) { on_failure(failure); }) {}
-
-void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeout) {
-    if (!(target == target_)) {
-        connection_.close();
-        target_ = target;
-    }
-    has_searched_ = false;
-    running_ = true;
-    deadline_ = monotonic_now() + timeout;
-    first_turn_.arm<&NodeProbe::on_first_turn>(loop_, 0us, this);
-}
-
-void NodeProbe::stop() {
-    first_turn_.disarm();
-    connection_.close();
-    running_ = false;
-}
-
-void NodeProbe::on_first_turn() {
-    if (connection_.is_idle()) {
-        reused_connection_ = true;
-        send_query();
-    } else {
-        connect();
-    }
-}
-
-void NodeProbe::connect() {
-    reused_connection_ = false;
-    connection_.open(target_, deadline_, [this] { send_query(); });
-}
-
-void NodeProbe::send_query() {
-    if (!has_searched_ && refused_.search_is_due()) {
-        search_refused_functions();
-        return;
-    }
-    connection_.query(without_functions(fmt::format(kProbeQuery, kServerId), refused_.set()), deadline_,
-                      [this](const PGresult &answer) { on_query_result(answer); });
-}
-
-void NodeProbe::search_refused_functions() {
-    has_searched_ = true;
-    refused_.search(connection_, deadline_, [this] {
-        if (connection_.is_idle()) {
-            send_query();
-        } else {
-            abandon_connection(failure_of("the server closed the connection during the health check"));
-        }
-    });
-}
-
-void NodeProbe::on_query_result(const PGresult &answer) {
-    if (!result_sqlstate(answer).empty() && !has_searched_ && connection_.is_idle()) {
-        search_refused_functions();
-        return;
-    }
-    NodeProbeResult result = answered(answer, connection_.server_version());
-    result.address = connection_.address();
-    result.refused = refused_.set();
-    if (result.in_recovery && hides_standby_timeline(result.refused)) {
-        result.timeline = 0;
-    }
-    if (result.outcome == ProbeOutcome::starting) {
-        abandon_connection(result);
-    } else {
-        finish(result);
-    }
-}
-
-void NodeProbe::on_failure(const NodeConnection::Failure &failure) {
-    const bool during_login = failure.during == NodeConnection::Stage::connecting;
-    if (failure.timed_out) {
-        NodeProbeResult result =
-            failure_of(during_login ? "the login timed out" : "the health check's query timed out");
-        result.login_unanswered = during_login;
-        finish(std::move(result));
-    } else if (during_login) {
-        finish(refused(failure));
-    } else if (failure.during == NodeConnection::Stage::querying) {
-        abandon_connection(failure_of(tidy_message(failure.message)));
-    } else if (!running_) {
-        // If a probe has just begun, no report is needed: the probe finds the connection closed and opens a new one.
-        on_connection_lost_();
-    }
-}
-
-void NodeProbe::abandon_connection(const NodeProbeResult &result) {
-    connection_.close();
-    if (reused_connection_) {
-        connect();
-    } else {
-        finish(result);
-    }
-}
-
-void NodeProbe::finish(NodeProbeResult result) {
-    first_turn_.disarm();
-    running_ = false;
-    result.new_connection = !reused_connection_;
-    on_result_(result);
 }
 
 // ---- NodeChecker ----
