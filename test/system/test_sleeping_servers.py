@@ -23,7 +23,7 @@ OTHERS = "SELECT usename FROM pg_stat_activity WHERE backend_type = 'client back
 def logging_pair(session_directory):
     cluster = PostgresCluster(session_directory, standbys=1)
     for server in cluster.servers:
-        server.set(log_connections="on", log_statement="all")
+        server.set(log_connections="on", log_statement="all", log_checkpoints="off")
         server.restart()
     yield cluster
     cluster.stop()
