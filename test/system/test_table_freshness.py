@@ -714,7 +714,7 @@ def test_a_change_is_read(stage, case):
         assert answer_in(scene.standby.query(sql)) != expected, "the case changes nothing that its read shows"
         if case.held_by != UNTOLD:
             reason = HELD if case.held_by == UNTOLD_READ else f"{HELD}: {case.expand(case.held_by)}"
-            assert result.reason == reason, (read(scene.reader, fe.query(sql)), read(scene.reader, fe.query(spared)))
+            assert result.reason == reason, f"{read(scene.reader, fe.query(spared))}, {scene.reader.rows('SHOW POOL_NODES')}"
             assert scene.reader.rows(f"EXPLAIN ROUTE {sql}")[0][4].decode() == reason
             assert read(scene.reader, fe.query(spared)).role == "standby"
             assert read(scene.neighbour, fe.query(spared)).role == "standby"
