@@ -207,7 +207,7 @@ class InitCommand {
     std::vector<ConninfoOption> tls_;
     SecretText login_password_;  // of the user's login; empty unless the cluster is hosted
     std::string login_database_; // the database that the user's login names
-    std::string first_client_;   // the user whose password this run has put into pool_passwd
+    std::string first_client_;   // name of the user that this run of init has added to pool_passwd
     bool wants_channel_binding_ = false;
     std::string new_roles_; // describes the created roles, for the report
     std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered

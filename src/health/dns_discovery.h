@@ -23,7 +23,7 @@ namespace pgbalancer {
 // Decides from one name's answers which addresses are members. Pure.
 class NameAddresses {
   public:
-    // An absent address whose server runs stays a member for this many answers.
+    // An address whose server still runs stays a member for this many DNS answers that lack it.
     static constexpr int kPatience = 5;
     // The same for a name that rotates: each answer has only some of its addresses.
     static constexpr int kRotatingPatience = 300;

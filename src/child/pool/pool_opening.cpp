@@ -364,8 +364,8 @@ void Pools::expire(ServerConnection &server) {
     }
 }
 
-// Closes the connections of one role or database (`whose` is its name key) that have been idle for kSpareMs. Leased
-// connections stay, because the server might refuse new logins even after they are closed.
+// Closes the server connections of one role or database that have been idle for kSpareMs. `whose` is the name key of
+// that role or database. Leased connections stay, because the server might refuse new logins even without them.
 void Pools::make_room_at_server(uint64_t whose) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->is_free() && worker_.now_ms() - server->idle_since_ms() >= kSpareMs &&

@@ -42,7 +42,7 @@ struct RoutingNode {
     bool many_servers = false; // see NodeObservation
     ServerIds servers = {};    // the standbys for which the position holds; see NodePosition
 
-    // Whether a read may reach another server than the one whose id has these low bits.
+    // Whether a read on this node may reach a server other than `server`, the low 16 bits of a server id (0: unknown).
     bool may_reach_other_than(uint16_t server) const {
         return servers.has_several() ||
                (server != 0 && servers.first() != 0 && static_cast<uint16_t>(servers.first()) != server);

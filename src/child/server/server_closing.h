@@ -108,7 +108,7 @@ class ClosingConnections {
     int count() const { return count_; }
     // Frees the slots of a lost node, whose processes may never be seen to exit.
     void forget_node(int node);
-    // Frees the slots of the connections whose packets the server's machine no longer answers.
+    // Frees the slot of each closing connection if the server's machine has stopped acknowledging its packets.
     void drop_silent(SilenceWatch &silence);
     void tick(int64_t now_ms);
 

@@ -110,7 +110,7 @@ const char *const kSocketRulesQuery = "SELECT bool_and(auth_method IN ('scram-sh
                                       "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
                                       "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
 
-// Each manager, and an SQL expression that is true on its servers. The first match counts.
+// Each manager, and the text after SELECT of a query that returns true on its servers. The first match counts.
 constexpr std::pair<std::string_view, const char *> kManagers[] = {
     {"Patroni", "true FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%'"},
     {"pg_auto_failover", "true FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator'"},

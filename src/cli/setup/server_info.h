@@ -117,7 +117,7 @@ struct ServerInfo {
 // Fails only if the server does not tell its role.
 Result<ServerInfo> inspect_server(const BlockingConnection &link);
 
-// The managers whose servers are known only by the names that the user gives.
+// Results of detect_cluster_manager() for hosted clusters; see InspectedCluster::is_hosted.
 inline constexpr std::string_view kProviderManager = "the provider";
 inline constexpr std::string_view kNeonManager = "Neon";
 inline constexpr std::string_view kCloudNativePgManager = "CloudNativePG";

@@ -27,8 +27,8 @@ void set_tcp_options(int socket, const TcpTimeouts &timeouts);
 // Makes close() discard the bytes that the peer has not acknowledged, and reset the connection.
 void discard_on_close(int socket);
 
-// Finds sockets whose data has waited too long for any sign of the peer. A peer that does not read still answers the
-// kernel's window probes, so it never counts as silent. The owner examines its sockets in rounds.
+// Finds silent sockets: data is waiting, and the peer has acknowledged nothing for too long. A peer that does not read
+// still answers the kernel's window probes, so it is not silent. The owner of the sockets examines them in rounds.
 class SilenceWatch {
   public:
     // Begins a round, and forgets the sockets that the last round did not examine.

@@ -21,8 +21,8 @@ std::string managed_elsewhere(const Config &config);
 // with the text.
 Result<std::vector<std::string>> discovery_urls(std::string_view text);
 
-// One NAME[:PORT] of 'dns:…'. Each of its addresses is a member, whose `host` is NAME. The member's name is
-// "dns:ADDRESS/PORT".
+// One NAME[:PORT] in backend_discovery = 'dns:…'. Each address of NAME becomes a cluster member, with NAME as its
+// `host` and "dns:ADDRESS/PORT" as its name.
 struct DiscoveryName {
     std::string host;
     uint16_t port = 5432;
