@@ -43,6 +43,7 @@ bool is_known(uint16_t type) {
     case ControlType::session:
     case ControlType::open_connection:
     case ControlType::tls_client:
+    case ControlType::console:
     case ControlType::client:
     case ControlType::agreed:
     case ControlType::in_force:

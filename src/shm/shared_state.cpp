@@ -243,6 +243,7 @@ void SharedState::clear_worker(int index) {
     for (uint32_t i = 0; i < sizes_.max_pool; i++) {
         connection(index, static_cast<int>(i)).clear();
     }
+    clear_pools_of(index);
     slot.workload.monotonic_ms.store(0, std::memory_order_relaxed);
     slot.workload.lacks_descriptors.store(0, std::memory_order_relaxed);
     // The dead worker's client and server connections are gone, so count them as closed.

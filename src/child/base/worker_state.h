@@ -166,6 +166,8 @@ class Worker {
     }
     TableMarksShm &table_marks() { return table_marks_; }
     const RedirectPreferences &preferences() const { return preferences_; }
+    // Sends a message to another worker's inbox. Returns false if the inbox is full.
+    virtual bool send_to_worker(int worker, ControlType type, std::span<const std::byte> body, int fd) = 0;
     void report_suspect(int node);
     // Keeps the servers from being left to sleep, or has them woken. Returns true while kHoldSleep applies.
     bool need_servers();

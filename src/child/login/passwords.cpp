@@ -348,7 +348,11 @@ std::string_view missing_encryption(ClientEncryption ssl, const PeerAddress &add
 ClientAuthDecision decide_client_auth(ClientAuthMethod method, std::string_view user, const Secret *secret) {
     AuthExchange exchange = AuthExchange::none;
     switch (method) {
+    case ClientAuthMethod::any:
     case ClientAuthMethod::trust: return {};
+    case ClientAuthMethod::cert:
+    case ClientAuthMethod::pam:
+    case ClientAuthMethod::ldap:
     case ClientAuthMethod::password: exchange = AuthExchange::cleartext_password; break;
     case ClientAuthMethod::md5: exchange = AuthExchange::md5_password; break;
     case ClientAuthMethod::scram_sha_256: exchange = AuthExchange::sasl_scram; break;

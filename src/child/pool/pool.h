@@ -179,7 +179,8 @@ class Pool {
     Pool(const Pool &) = delete;
     Pool &operator=(const Pool &) = delete;
 
-    const std::string &database() const { return database_; }
+    const std::string &name() const { return database_; }     // the database name that clients use
+    const std::string &database() const { return database_; } // the database at the server
     const std::string &user() const { return user_; }
     Database &database_state() { return known_; }
     const Database &database_state() const { return known_; }

@@ -42,7 +42,7 @@ ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
       copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), settings_(worker_.no_settings()),
       unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
       published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
-      created_us_(wall_now_us()) {}
+      created_us_(wall_now_us()), number_(worker_.shared().next_connection_number()) {}
 
 ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
@@ -251,6 +251,14 @@ int ServerConnection::node_number() const {
     const std::vector<BackendConfig> &nodes = worker_.config().backends;
     const auto index = static_cast<size_t>(node_);
     return index < nodes.size() ? nodes[index].id : node_;
+}
+
+std::string ServerConnection::address_text() const {
+    const std::string host = address_.size == 0             ? node_host_
+                             : address_.family() == AF_UNIX ? "unix"
+                                                            : address_.host().text();
+    return host.find(':') != std::string::npos ? fmt::format("[{}]:{}", host, node_port_)
+                                               : fmt::format("{}:{}", host, node_port_);
 }
 
 void ServerConnection::change_node(int node, uint32_t moves) {

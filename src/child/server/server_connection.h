@@ -96,6 +96,10 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // True if the connection can be lent or closed now: it is idle, and no cancel request for it is in flight.
     bool is_free() const { return is_idle() && !cancel_in_flight(); }
     Pool &pool() const { return pool_; }
+    Worker &worker() const { return worker_; }
+    uint32_t number() const { return number_; }        // see SharedState::next_connection_number()
+    int64_t created_us() const { return created_us_; } // wall clock
+    std::string address_text() const;                  // "address:port", for the log
     int slot() const { return slot_; }
     bool is_login_check() const { return slot_ == kNoSlot; }
     int node() const { return node_; }
@@ -416,6 +420,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::unique_ptr<ConnectionSlotShm> unlisted_; // private stand-in for a connection that has no slot
     ConnectionSlotShm &published_;
     const int64_t created_us_;
+    const uint32_t number_;
     uint64_t published_session_ = 0; // identity of the session that publish_info() last saw, or 0
     uint64_t leases_ = 0;
 };

@@ -32,6 +32,9 @@ class ClientLogin {
     // The name that the client logged in with, or null if it equals the user of the server connections.
     const std::string *client_user() const { return client_user_.get(); }
     void set_client_user(std::string_view name) { client_user_ = std::make_unique<const std::string>(name); }
+    // The names in the startup packet. They are empty before it, and after the login.
+    std::string_view database_name() const { return login_ ? login_->startup().database : std::string_view(); }
+    std::string_view user_name() const { return login_ ? login_->startup().user : std::string_view(); }
     // These three are valid only until the login is complete.
     int64_t connected_ms() const { return login_->connected_ms(); } // when the client connected
     int64_t refusal_due_ms() const { return login_->refusal_due_ms(); }

@@ -83,6 +83,10 @@ class ServingWorker : public Worker {
     // A client has logged in to this pool. If its password is new, the other workers need it for their open sessions.
     virtual void share_secret(Pool &pool) = 0;
 
+    // -- The console. on_console_input() gets the bytes of a session in Phase::console, and returns how many it took.
+    virtual size_t on_console_input(Session &session, std::string_view data) = 0;
+    virtual void on_console_message(ControlMessage &message) = 0; // ControlType::console, from the inbox
+
     // -- Cancel requests.
     // Sends a cancel request to the session with this key. The sender then gets on_cancel_done(), perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);

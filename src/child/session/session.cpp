@@ -2,7 +2,9 @@
 // connection. statement.cpp handles the client's messages.
 #include "child/session/session.h"
 
+#include "child/session/connection_log.h"
 #include "child/session/serving_worker.h"
+#include "common/clock.h"
 
 #include <cerrno>
 #include <optional>
@@ -15,7 +17,7 @@ namespace pgbalancer {
 Session::Session(ServingWorker &owner, UniqueFd fd, uint32_t index, std::unique_ptr<Login> new_login)
     : worker(owner), login(std::move(new_login)), registration(owner.shared(), owner.index(), index),
       settings(owner.no_settings()), index_(index), identity_(owner.next_session_identity()),
-      activity_ms_(owner.now_ms()) {
+      activity_ms_(owner.now_ms()), connected_us_(wall_now_us()), number_(owner.shared().next_connection_number()) {
     fd_ = std::move(fd);
 }
 
@@ -210,7 +212,7 @@ void Session::handle_input() {
         }
         return;
     }
-    if (phase_ == Phase::ready && buffer.can_proceed()) {
+    if ((phase_ == Phase::ready || phase_ == Phase::console) && buffer.can_proceed()) {
         process_buffered();
         update_interest();
     }
@@ -447,9 +449,17 @@ void Session::close() {
     bump(worker.counters().disconnections);
 }
 
-void Session::end(const ClientError &error) {
+void Session::end(const ClientError &error, std::string_view pgbouncer_reason) {
     std::string out;
-    append_error(out, "FATAL", error);
+    const bool is_replaced = worker.config().as_pgbouncer && !pgbouncer_reason.empty();
+    if (is_replaced) {
+        append_error(out, "FATAL", "08P01", pgbouncer_reason);
+    } else {
+        append_error(out, "FATAL", error);
+    }
+    if (is_open()) {
+        log_closing(*this, is_replaced ? pgbouncer_reason : error.message);
+    }
     end_with(out);
 }
 

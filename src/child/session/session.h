@@ -46,6 +46,7 @@ enum class Phase : uint8_t {
     refused,        // the password was wrong; the error is delayed (login_failure_delay)
     login,          // authenticated; waiting for a server, which supplies the parameters to report
     ready,
+    console, // logged in to the console, which needs no server
     closing, // sends the pending output, then closes
     closed,
 };
@@ -86,6 +87,15 @@ class Session final : public Endpoint {
         return server_ != nullptr ? server_->transaction_status() : transaction.status();
     }
     int64_t activity_ms() const { return activity_ms_; }
+    uint32_t number() const { return number_; }            // see SharedState::next_connection_number()
+    int64_t connected_us() const { return connected_us_; } // wall clock
+    // The names that the client gave. They are empty until its startup packet has arrived.
+    std::string_view database_name() const { return pool_ != nullptr ? pool_->name() : login.database_name(); }
+    std::string_view user_name() const {
+        return login.client_user() != nullptr ? *login.client_user()
+               : pool_ != nullptr             ? pool_->user()
+                                              : login.user_name();
+    }
     int64_t waiting_since_ms() const { return waiting_since_ms_; }
     std::optional<PeerSocket> client_socket() const; // the client's addresses; nullopt if it has disconnected
     std::string client_address() const;
@@ -102,7 +112,9 @@ class Session final : public Endpoint {
     bool has_disconnected();
 
     // -- Ending the session.
-    void end(const ClientError &error); // sends an ErrorResponse with severity FATAL, then closes
+    // Sends an ErrorResponse with severity FATAL, then closes. Under the name pgbouncer, the reason is logged, and
+    // `pgbouncer_reason` replaces the error if it is given.
+    void end(const ClientError &error, std::string_view pgbouncer_reason = {});
     void end_with(std::string_view messages);
     void close();
     // Ends this session because pg_terminate_backend() or a forced DROP DATABASE asks for it.
@@ -198,6 +210,8 @@ class Session final : public Endpoint {
     ServerConnection *server_ = nullptr;
     int64_t activity_ms_;
     int64_t waiting_since_ms_ = 0;
+    int64_t connected_us_;
+    uint32_t number_;
 };
 
 // Sends the deferred BEGIN, if there is one and the next statement is not a read on a standby.

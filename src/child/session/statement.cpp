@@ -81,6 +81,9 @@ size_t Session::process(std::string_view data) {
         return data.size();
     }
     if (phase_ != Phase::ready) {
+        if (phase_ == Phase::console) {
+            return worker.on_console_input(*this, data);
+        }
         const size_t taken = login.process(*this, data);
         if (phase_ != Phase::ready && data.size() - taken > kMaxLoginBytes) {
             end({"08P01", "client sent too much data before authentication"});

@@ -191,6 +191,7 @@ void check_limits(Session &session, int64_t now_ms) {
             session.close();
         }
         break;
+    case Phase::console:
     case Phase::closed: break;
     }
 }

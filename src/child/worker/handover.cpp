@@ -333,7 +333,12 @@ void Handover::handle(ControlMessage &message) {
         descriptors_.note_opened(message.fd.get());
     }
     const std::string_view state(reinterpret_cast<const char *>(message.body.data()), message.body.size());
-    if (message.type == ControlType::open_connection) {
+    if (message.type == ControlType::wake_up) {
+        return; // the worker reads the changes in shared memory after this turn
+    }
+    if (message.type == ControlType::console) {
+        worker_.on_console_message(message);
+    } else if (message.type == ControlType::open_connection) {
         open_connection(worker_, message);
     } else if (const auto tls =
                    message.type == ControlType::tls_client ? message.body_as<TlsClientBody>() : std::nullopt) {

@@ -114,6 +114,9 @@ class Handover {
     void place_tls_clients();
     void receive();
     void share_secret(Pool &pool) { accounts_.share_secret(pool, outboxes_); }
+    bool send_to(int worker, ControlType type, std::span<const std::byte> body, int fd) {
+        return !outboxes_.empty() && outboxes_[static_cast<size_t>(worker)].send(type, body, fd);
+    }
 
     // Passes a new client to another worker if this worker has too many clients or too few descriptors, or if another
     // worker can better make room at a connection limit. Returns true if the client was passed on.

@@ -63,6 +63,11 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     bool turn();
 
     void share_secret(Pool &pool) override { handover_.share_secret(pool); }
+    bool send_to_worker(int worker, ControlType type, std::span<const std::byte> body, int fd) override {
+        return handover_.send_to(worker, type, body, fd);
+    }
+    size_t on_console_input(Session &, std::string_view data) override { return data.size(); }
+    void on_console_message(ControlMessage &) override {}
 
   private:
     void on_control(short) { read_control(control()); }

@@ -14,6 +14,7 @@
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -61,7 +62,10 @@ class NodeTags {
     std::vector<NodeTag> list_;
 };
 
-enum class PoolMode : uint8_t { transaction, session };
+// `statement` is like `transaction`, but refuses transaction blocks.
+enum class PoolMode : uint8_t { transaction, session, statement };
+// How a list of hosts is used: each in turn, or the same one until it fails.
+enum class HostOrder : uint8_t { round_robin, disable };
 enum class IoUringMode : uint8_t { automatic, off };
 // Which reads stay on the primary after a session has written.
 enum class DisableOnWrite : uint8_t { off, transaction, trans_transaction, always };
@@ -92,7 +96,8 @@ enum class VerifyClient : uint8_t { none, optional, required };
 // TLS for clients: disabled, the client's choice, required, or required with a client certificate.
 enum class ClientEncryption : uint8_t { off, on, required, verified };
 enum class TlsVersion : uint8_t { v1_2, v1_3 };
-enum class ClientAuthMethod : uint8_t { scram_sha_256, md5, password, trust };
+// `any` ignores the user name. `any`, `cert`, `pam` and `ldap` are values of pgbouncer's auth_type.
+enum class ClientAuthMethod : uint8_t { scram_sha_256, md5, password, trust, any, cert, pam, ldap };
 
 // How a connection to a server is encrypted; libpq's sslmode.
 enum class SslMode : uint8_t { disable, allow, prefer, require, verify_ca, verify_full };
@@ -136,6 +141,84 @@ inline constexpr const char *kSystemAuthorities = "system";
 
 inline constexpr int kMaxNodes = 128; // node numbers start at 0
 
+// One name that clients can connect to: the database_*N parameters, or a line of [databases]. `id` is N. An unset
+// optional, an empty text and a limit of 0 mean that the general parameter applies.
+struct DatabaseConfig {
+    int id = 0;
+    std::string name;   // kOtherDatabases = every name that has no entry of its own
+    std::string dbname; // the database at the server; empty = the name that the client gave
+    // Host names, addresses or socket directories of a *plain server*, which is neither checked nor part of a failover.
+    // Empty = the nodes (backend_*N) serve this database.
+    std::vector<std::string> hostnames;
+    uint16_t port = 5432;
+    HostOrder load_balance_hosts = HostOrder::round_robin;
+    std::string user;     // all clients share server connections of this user
+    std::string password; // of `user`, in pool_passwd's format; empty = look in pool_passwd
+    std::optional<PoolMode> pool_mode;
+    std::optional<int> pool_size;
+    std::optional<int> min_pool_size;
+    std::optional<int> reserve_pool_size;
+    int max_connections = 0; // server connections of all users together
+    int max_client_connections = 0;
+    std::optional<std::chrono::milliseconds> server_lifetime; // replaces connection_max_age
+    std::optional<std::chrono::milliseconds> query_wait_timeout;
+    std::string auth_user;
+    std::string auth_query;
+    std::string auth_database;                                 // the name of another entry
+    std::string connect_query;                                 // runs after each login at the server
+    std::vector<std::pair<std::string, std::string>> settings; // sent with each login at the server
+    bool operator==(const DatabaseConfig &) const = default;
+};
+
+inline constexpr std::string_view kOtherDatabases = "*";
+inline constexpr std::string_view kConsoleName = "pgbouncer"; // the console's database, and its built-in user
+// This value of connection_max_age or server_lifetime closes a server connection after its first use.
+inline constexpr std::chrono::milliseconds kOneUse{1};
+
+// One user with settings of its own: the user_*N parameters, or a line of [users]. See DatabaseConfig.
+struct UserConfig {
+    int id = 0;
+    std::string name;
+    std::optional<PoolMode> pool_mode;
+    std::optional<int> pool_size;
+    std::optional<int> reserve_pool_size;
+    int max_connections = 0; // server connections in all databases together
+    int max_client_connections = 0;
+    std::optional<std::chrono::milliseconds> query_timeout;
+    std::optional<std::chrono::milliseconds> query_wait_timeout;
+    std::optional<std::chrono::milliseconds> transaction_timeout;
+    std::optional<std::chrono::milliseconds> idle_transaction_timeout;
+    std::optional<std::chrono::milliseconds> client_idle_timeout;
+    bool operator==(const UserConfig &) const = default;
+};
+
+// The values in force for one database name and one user. The user's value wins over the database's, and that over the
+// general parameter. 0 = no limit.
+struct PoolSettings {
+    int pool_size;
+    int min_pool_size;
+    int reserve_pool_size;
+    int max_db_connections;
+    int max_user_connections;
+    int max_db_client_connections;
+    int max_user_client_connections;
+    std::chrono::milliseconds connection_max_age;
+    std::chrono::milliseconds query_wait_timeout;
+    std::chrono::milliseconds query_timeout;
+    std::chrono::milliseconds transaction_timeout;
+    std::chrono::milliseconds idle_transaction_timeout;
+    std::chrono::milliseconds client_idle_limit;
+};
+
+// Another instance on the same port, which gets the cancel requests of its own clients: a line of [peers].
+struct CancelPeerConfig {
+    int id = 0;
+    std::string hostname; // host name, address or socket directory
+    uint16_t port = 6432;
+    int pool_size = 0;
+    bool operator==(const CancelPeerConfig &) const = default;
+};
+
 // A node reported by backend_discovery; see discovery.h.
 struct DiscoveredNode {
     int number = -1; // the id of its BackendConfig; -1 = none yet
@@ -162,6 +245,9 @@ inline constexpr int kMaxPeers = 16; // peer numbers start at 0
 // Members without an initializer are empty by default, except where the table gives a default (with_default()).
 struct Config {
     std::string source_path; // absolute path of the file this was read from
+    // The file is a pgbouncer.ini. Log lines, error texts and signals are then pgbouncer's, and so are the rules for
+    // `trust`.
+    bool as_pgbouncer = false;
 
     // Connections
     std::vector<std::string> listen_addresses; // "*" = all IPv4 and IPv6; empty = no TCP
@@ -184,6 +270,45 @@ struct Config {
     std::vector<std::pair<std::string, PoolMode>> database_pool_mode; // first match wins, exact names
     std::vector<std::pair<std::string, PoolMode>> user_pool_mode;     // overrides database_pool_mode
 
+    bool so_reuseport = false;
+    int peer_id = 0; // this instance's id among cancel_peers; 0 = none
+    std::vector<CancelPeerConfig> cancel_peers;
+
+    // Databases and users with settings of their own, in ascending id. If `databases` has entries, or with
+    // as_pgbouncer, a name that no entry matches does not exist.
+    std::vector<DatabaseConfig> databases;
+    std::vector<UserConfig> users;
+
+    // Server connections of each pool, over all workers and nodes; 0 = no limit
+    int default_pool_size = 0;
+    int min_pool_size = 0;
+    int reserve_pool_size = 0; // beyond the pool's size, once a client has waited for reserve_pool_timeout
+    std::chrono::milliseconds reserve_pool_timeout{5000};
+    int max_db_connections = 0;
+    int max_user_connections = 0;
+    std::chrono::milliseconds pool_idle_timeout{0}; // the console stops listing a pool that is unused for this long
+
+    // Server connections between two clients
+    std::string server_reset_query = "DISCARD ALL"; // after a session in session mode; empty = none
+    bool server_reset_query_always = false;         // also after each transaction
+    std::optional<std::string> server_check_query;  // before lending a connection that was idle; unset = no check
+    std::chrono::milliseconds server_check_delay{30000};
+    bool server_fast_close = false; // an idle session ends if its server connection is to be replaced
+    std::chrono::milliseconds server_login_retry{15000}; // the longest pause after a plain server has refused a login
+
+    // Clients
+    std::vector<std::string> ignore_startup_parameters;
+    bool disable_pqexec = false;
+    std::string login_notify_message;               // empty = none
+    std::chrono::milliseconds query_wait_notify{0}; // a client that has waited this long gets a NOTICE; 0 = never
+
+    // The console
+    std::vector<std::string> admin_users;
+    std::vector<std::string> stats_users;
+    std::chrono::milliseconds stats_period{60000};
+    bool log_stats = false;
+    int console_version = 125; // the version of pgbouncer whose columns are shown: 125 or 126
+
     // Backends, loaded in ascending id. A reload keeps each node at its index (its slot), so an index means the same
     // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
@@ -196,6 +321,8 @@ struct Config {
     std::chrono::milliseconds query_wait_timeout{120000};    // waiting for a server connection
     std::chrono::milliseconds client_idle_limit{0};          // outside a transaction
     std::chrono::milliseconds idle_transaction_timeout{0};   // inside a transaction, also after a deferred BEGIN
+    std::chrono::milliseconds query_timeout{0};              // of a running statement; the session ends
+    std::chrono::milliseconds transaction_timeout{0};        // likewise, of a transaction
     std::chrono::milliseconds connection_life_time{0};       // idle time after which a server connection is closed
     std::chrono::milliseconds connection_max_age{0};         // age after which an unused server connection is closed
     std::chrono::milliseconds sleep_after_idle{0};           // time without clients' work after which checks stop
@@ -227,6 +354,7 @@ struct Config {
     std::chrono::milliseconds login_failure_delay{2000}; // the maximum delay; 0 = none
     ClientAuthMethod client_auth_method = ClientAuthMethod::scram_sha_256;
     bool allow_trust_remote = false;
+    std::string auth_ldap_options;                   // for ClientAuthMethod::ldap, written as in pool_hba_file
     std::vector<ServerUserEntry> server_user_map;    // first match wins
     std::string password_command;                    // for /bin/sh; see pgclient/logins.h
     std::vector<std::string> password_command_users; // server users; empty = all
@@ -236,6 +364,10 @@ struct Config {
     std::string backend_ssl_crl_file;
     std::string backend_ssl_cert;
     std::string backend_ssl_key;
+    std::optional<TlsVersion>
+        backend_ssl_min_protocol_version; // unset, like the next two if empty: the system's default
+    std::string backend_ssl_ciphers;
+    std::string backend_ssl_tls13_ciphers;
 
     // TLS towards clients
     ClientEncryption ssl = ClientEncryption::off;
@@ -393,7 +525,21 @@ struct Config {
     LogLevel log_min_messages = LogLevel::notice;
     bool log_connections = false;
     bool log_disconnections = false;
+    std::string syslog_ident = "pgbalancer";
+    std::string syslog_facility = "daemon";
 
+    // `database` is the name that the client gave, here and below. Returns its entry, else that of kOtherDatabases,
+    // else null.
+    const DatabaseConfig *find_database(std::string_view database) const;
+    const UserConfig *find_user(std::string_view name) const;
+    bool has_database(std::string_view database) const {
+        return (databases.empty() && !as_pgbouncer) || find_database(database) != nullptr;
+    }
+    // Without console users, `pgbouncer` is an ordinary database name.
+    bool is_console(std::string_view database) const {
+        return database == kConsoleName && (as_pgbouncer || !admin_users.empty() || !stats_users.empty());
+    }
+    PoolSettings pool_settings(const std::string &database, const std::string &user) const;
     PoolMode pool_mode_for(const std::string &database, const std::string &user) const;
     // Returns the user as which server connections log in for this client. `database` is empty for physical
     // replication.

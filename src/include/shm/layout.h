@@ -11,6 +11,7 @@
 
 #include "shm/catalog_layout.h"
 #include "shm/node_layout.h"
+#include "shm/pool_layout.h"
 #include "shm/primitives.h"
 #include "shm/watchdog_layout.h"
 
@@ -157,8 +158,9 @@ enum class ConnectionState : uint8_t { unused, connecting, idle, active, pinned,
 
 // The properties of a server connection that rarely change.
 struct ConnectionInfo {
-    int32_t node = -1; // index in the node table
+    int32_t node = -1; // index in the node table, or kPlainNode
     int32_t server_pid = 0;
+    int32_t pool = -1; // row of the pool; see pool_layout.h
     int64_t create_time_us = 0;
     FixedText<64> database;
     FixedText<64> user;          // the user that is logged in at the server
@@ -401,6 +403,7 @@ enum class Renewal : uint8_t {
     room,          // a role or a database has reached its connection limit, and a pool needs a connection
     configuration, // the server reloaded its configuration: connections stay valid, cached settings do not
     node,          // an operator has asked for new connections to a node
+    database,      // likewise, for the pools of one database name
 };
 
 struct RenewalShm {
@@ -484,6 +487,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     // State of the watchdog, which coordinates this instance with the other pgbalancers.
     WatchdogShm watchdog;
     SupervisionShm supervision;
+    alignas(kCacheLineBytes) PoolsShm pools;
 };
 
 struct SharedStateSizes {
@@ -498,11 +502,14 @@ struct SharedStateSizes {
     // Two names for each client (its user and database); one worker's session table is large enough for all clients.
     constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMaxLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
+    // A pool exists while it has a client or a server connection.
+    constexpr uint32_t pool_rows() const { return sessions_per_worker + workers * max_pool + 1024; }
 };
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
+    uint64_t pool_rows, pool_counters, pool_places, database_states;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
         failed_logins, operations, events, schedules, role_members, total;
 
@@ -534,6 +541,10 @@ struct SegmentLayout {
         layout.catalog_versions = place(kCatalogVersions * sizeof(CatalogVersionShm));
         layout.function_checks = place(sizeof(FunctionChecksShm));
         layout.clients = place(uint64_t{sizes.workers} * sizes.sessions_per_worker * sizeof(ClientShm));
+        layout.pool_rows = place(uint64_t{sizes.pool_rows()} * sizeof(PoolRowShm));
+        layout.pool_counters = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolCountersShm));
+        layout.pool_places = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolPlacesShm));
+        layout.database_states = place(kMaxFlaggedDatabases * sizeof(DatabaseStateShm));
         layout.total = offset;
         return layout;
     }

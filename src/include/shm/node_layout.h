@@ -11,6 +11,9 @@
 
 namespace pgbalancer {
 
+// Stands for a node index where a connection goes to a plain server (DatabaseConfig::hostnames), which is no node.
+inline constexpr int kPlainNode = -2;
+
 enum class NodeStatus : uint8_t {
     connecting, // not probed yet
     up,         // accepts connections

@@ -50,7 +50,7 @@ class SharedState {
     // Index of the node that accepts writes; -1 = none.
     int primary_node() const { return segment().primary_node.load(std::memory_order_acquire); }
     [[nodiscard]] bool read_node(int index, NodeSnapshot &snapshot) const {
-        return node(index).snapshot.read(snapshot);
+        return index >= 0 && node(index).snapshot.read(snapshot);
     }
     // How often an operator has detached the node, and attached it again.
     uint64_t detaches(int index) const { return node(index).detaches.load(std::memory_order_relaxed); }
@@ -149,6 +149,36 @@ class SharedState {
     bool is_connected(int node) const;
     // Frees this index for another node: clears its data and counters, and removes it from past events and operations.
     void free_node_index(int index);
+
+    // -- Pools, see pool_layout.h. Rows are numbered from 0 to pool_rows() - 1.
+    PoolsShm &pools() const { return segment().pools; }
+    int pool_rows() const { return static_cast<int>(pools().rows.load(std::memory_order_acquire)); }
+    PoolRowShm &pool_row(int row) const { return table<PoolRowShm>(layout_.pool_rows)[row]; }
+    PoolCountersShm &pool_counters(int worker, int row) const {
+        return table<PoolCountersShm>(layout_.pool_counters)[int64_t{row} * worker_count() + worker];
+    }
+    PoolPlacesShm &pool_places(int worker, int row) const {
+        return table<PoolPlacesShm>(layout_.pool_places)[int64_t{row} * worker_count() + worker];
+    }
+    uint64_t pool_total(int row, CounterShm PoolCountersShm::*counter) const; // the sum over all workers
+    bool is_pool_used(int row) const;
+    // The server connections of all workers: of this pool, or of all pools that share its limit.
+    uint32_t places_of(int row) const;
+    uint32_t places_under(int row, PlaceLimit limit) const;
+    bool shares_limit(int row, int other, PlaceLimit limit) const;
+    // The next four functions take the lock. join_pool() returns the pool's row, or -1 if all rows are in use.
+    [[nodiscard]] int join_pool(int worker, std::string_view database, std::string_view user) const;
+    bool unlist_pool(int row) const; // returns true if the pool was listed, and no worker uses it
+    // Returns PlaceLimit::none if the worker has got a place, or else the limit that is reached.
+    [[nodiscard]] PlaceLimit take_place(int worker, int row, const PlaceLimits &limits, bool uses_grant) const;
+    uint64_t transactions_total() const; // of all pools, since the service started
+    // Numbers clients and server connections in the order of their arrival.
+    uint32_t next_connection_number() const { return ++pools().last_connection_number; }
+
+    // -- DatabaseFlag bits of a database name. The empty name has the bits that apply to all databases.
+    uint32_t database_flags(std::string_view database) const;
+    // Takes the lock, and raises changes(). Returns false if kMaxFlaggedDatabases other names have flags.
+    [[nodiscard]] bool set_database_flags(std::string_view database, uint32_t flags, bool on);
 
     // -- Holding sessions. The supervisor sets the reasons for which transactions may not begin. Each worker reports
     // the hold that it complies with (WorkerShm::held).
@@ -357,6 +387,11 @@ class SharedState {
                 sizes_.limit_slots()};
     }
     uint64_t total(CounterShm WorkerCountersShm::*counter) const; // the sum over all workers
+    void clear_pool_totals(int row) const;
+    void clear_pools_of(int worker);
+    std::span<DatabaseStateShm> database_states() const {
+        return {table<DatabaseStateShm>(layout_.database_states), pools().databases.load(std::memory_order_acquire)};
+    }
     int slot_for(uint64_t key) const;
     bool count_client(int worker, int slot, uint32_t limit) const;
     std::atomic<uint32_t> &own_count(int worker, int slot) const;
