@@ -8,6 +8,7 @@
 #include "ipc/control_channel.h"
 #include "sql/parsed_commands.h"
 
+#include <set>
 #include <utility>
 
 namespace pgbalancer {
@@ -53,6 +54,12 @@ bool Worker::load_credentials() {
     } else {
         passwords_ = {};
     }
+    entry_passwords_.clear();
+    for (const DatabaseConfig &entry : config.databases) {
+        if (auto secret = parse_secret(entry.password); secret && !entry.password.empty()) {
+            entry_passwords_.emplace(entry.name, std::move(*secret));
+        }
+    }
     if (config.enable_pool_hba) {
         hba_.reload(config, problems);
     }
@@ -65,6 +72,34 @@ bool Worker::load_credentials() {
         log_at(LogLevel::error, "{}", text);
     }
     return problems.errors.empty();
+}
+
+const Secret *Worker::secret_of(std::string_view database, std::string_view user) const {
+    if (const DatabaseConfig *entry = entry_passwords_.empty() ? nullptr : config().find_database(database)) {
+        const auto own = entry_passwords_.find(entry->name);
+        if (own != entry_passwords_.end() && entry->user == user) {
+            return &own->second;
+        }
+    }
+    const Secret *listed = passwords_.find(user);
+    const Secret *proven = listed != nullptr ? listed : verified_passwords_.find(database, user);
+    return proven != nullptr ? proven : auth_query_.find(database, user);
+}
+
+std::vector<std::string> Worker::known_users() const {
+    std::set<std::string> names(passwords_.without_secret().begin(), passwords_.without_secret().end());
+    for (const auto &[name, secret] : passwords_) {
+        names.insert(name);
+    }
+    for (const UserConfig &user : config().users) {
+        names.insert(user.name);
+    }
+    for (const DatabaseConfig &entry : config().databases) {
+        names.insert({entry.user, entry.auth_user});
+    }
+    names.insert({std::string(kConsoleName), config().auth_user});
+    names.erase("");
+    return {names.begin(), names.end()};
 }
 
 void Worker::load_certificate(FileProblems &problems) {

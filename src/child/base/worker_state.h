@@ -27,6 +27,9 @@
 #include <algorithm>
 #include <cstdint>
 #include <memory>
+#include <string>
+#include <unordered_map>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -60,6 +63,10 @@ class Worker {
     const Config &config() const { return context_.config; }
     SharedState &shared() { return *context_.shared; }
     WorkerCountersShm &counters() { return counters_; }
+    // This worker's counters for a node. What is counted for kPlainNode goes nowhere.
+    NodeCountersShm &node_counters(int node) {
+        return node < 0 ? no_node_counters_ : shared().node_counters(index(), node);
+    }
     int index() const { return context_.index; }
     EventLoop &loop() { return loop_; }
     // Monotonic milliseconds, read between two turns of the loop. Accurate to one kernel tick (1 to 10 ms).
@@ -96,6 +103,8 @@ class Worker {
 
     KeyCache &keys() { return keys_; }
     const PasswordFile &passwords() const { return passwords_; }
+    // The users that pool_passwd or the configuration names, sorted.
+    std::vector<std::string> known_users() const;
     const HbaRules &hba() const { return hba_; }
     // How connections to a node are encrypted.
     const TlsConnectors &connectors() const { return connectors_; }
@@ -113,11 +122,8 @@ class Worker {
     // Returns the members of roles, or null if they are not known. The pointer is valid within one callback.
     const RoleMembers *members();
     // Returns the secret with which pgbalancer logs in to servers as this user, or null if none is known.
-    const Secret *secret_of(std::string_view database, std::string_view user) const {
-        const Secret *listed = passwords_.find(user);
-        const Secret *proven = listed != nullptr ? listed : verified_passwords_.find(database, user);
-        return proven != nullptr ? proven : auth_query_.find(database, user);
-    }
+    // `database` is the name that clients use.
+    const Secret *secret_of(std::string_view database, std::string_view user) const;
     // Clear-text passwords that LDAP, PAM or another worker has verified. They are kept for logins to servers.
     FetchedSecrets &proven() { return verified_passwords_; }
     const TlsAcceptorRef &tls() const { return tls_; } // null if TLS for clients is off
@@ -190,6 +196,7 @@ class Worker {
 
     WorkerContext context_;
     WorkerCountersShm &counters_;
+    NodeCountersShm no_node_counters_{};
     TableMarksShm &table_marks_;
     EventLoop loop_;
     ControlChannel control_;
@@ -208,6 +215,7 @@ class Worker {
     ParameterSetRef no_settings_;
     KeyCache keys_;
     PasswordFile passwords_;
+    std::unordered_map<std::string, Secret> entry_passwords_; // DatabaseConfig::password, by the entry's name
     HbaRules hba_;
     TlsConnectors connectors_;
     AuthQuery auth_query_;

@@ -4,6 +4,8 @@
 #include "common/passwords.h"
 
 #include <algorithm>
+#include <sys/socket.h>
+#include <unistd.h>
 
 namespace pgbalancer {
 
@@ -89,6 +91,12 @@ bool is_mapped_only_by_all(const Config &config, const StartupMessage &startup) 
     return config.server_user_for(has_database ? startup.database : std::string(), startup.user) != startup.user &&
            std::ranges::find(config.server_user_map, startup.user, &ServerUserEntry::user) ==
                config.server_user_map.end();
+}
+
+bool has_own_account(int socket) {
+    ucred peer{};
+    socklen_t size = sizeof peer;
+    return getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.uid == getuid();
 }
 
 } // namespace
@@ -184,6 +192,11 @@ Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     if (startup_.minor != 0 || !startup_.unknown_protocol_options.empty()) {
         append_negotiation(out, startup_);
     }
+    is_own_account_ = rules.config.is_console(startup_.database) && startup_.user == kConsoleName &&
+                      address_.is_local_socket() && has_own_account(rules.socket);
+    if (is_own_account_) {
+        return Outcome::authenticated;
+    }
     if (const std::string_view missing = missing_encryption(rules.config.ssl, address_, encrypted_.get());
         !missing.empty()) {
         return fail_authentication({"28000", std::string(missing)});
@@ -212,7 +225,8 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
         if (const Outcome outcome = apply_hba_rules(rules); outcome != Outcome::more) {
             return outcome;
         }
-    } else if (method_ == ClientAuthMethod::trust && !trust_allowed(address_, rules.config.allow_trust_remote)) {
+    } else if (method_ == ClientAuthMethod::trust &&
+               !trust_allowed(address_, rules.config.allow_trust_remote || rules.config.as_pgbouncer)) {
         return fail_authentication(
             {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
     }

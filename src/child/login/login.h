@@ -106,6 +106,8 @@ class Login {
     // Returns the password given to LDAP or PAM, which is correct once the login is authenticated. Null for other
     // methods.
     const SecretText *external_password() const { return password_.get(); }
+    // True if the client is the console's built-in user: it runs under this process's account, and needs no password.
+    bool is_own_account() const { return is_own_account_; }
     // True if the user's password was looked up with auth_query.
     bool used_auth_query() const { return fetched_ != nullptr; }
     // Records the completed TLS handshake. All further input from the client comes through TLS.
@@ -162,6 +164,7 @@ class Login {
     uint32_t encryption_code_ = 0; // code of the last encryption request
     int encryption_requests_ = 0;
     bool started_ = false;
+    bool is_own_account_ = false;
     bool scram_started_ = false;
     bool checks_spelling_ = false; // see PasswordCheckRequest
 };

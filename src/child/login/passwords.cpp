@@ -139,6 +139,8 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
         if (entry->secret) {
             file.kinds_.count(*entry->secret);
             file.users_.emplace(std::move(entry->user), std::move(*entry->secret));
+        } else {
+            file.without_secret_.insert(std::move(entry->user));
         }
     }
     return bad ? std::nullopt : std::optional(std::move(file));

@@ -16,6 +16,7 @@
 #include <functional>
 #include <list>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -63,6 +64,9 @@ class PasswordFile {
     // Returns null if the user has no entry. The secret lives as long as this object; copy it to keep it past a reload.
     const Secret *find(std::string_view user) const;
 
+    // The users of a userlist.txt whose password is empty. find() returns null for them.
+    const std::set<std::string, std::less<>> &without_secret() const { return without_secret_; }
+
     size_t size() const { return users_.size(); }
     const SecretKinds &kinds() const { return kinds_; }
     auto begin() const { return users_.begin(); }
@@ -74,6 +78,7 @@ class PasswordFile {
         size_t operator()(std::string_view text) const { return std::hash<std::string_view>{}(text); }
     };
     std::unordered_map<std::string, Secret, Hash, std::equal_to<>> users_;
+    std::set<std::string, std::less<>> without_secret_;
     SecretKinds kinds_;
 };
 

@@ -353,23 +353,65 @@ TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &ho
     return former || errors.size() == known_errors ? made : nullptr;
 }
 
+ServerTls plain_server_tls(const Config &config) {
+    BackendConfig server;
+    server.sslmode = config.backend_sslmode;
+    server.ssl_ca_cert = config.backend_ssl_ca_cert;
+    server.ssl_crl_file = config.backend_ssl_crl_file;
+    server.ssl_cert = config.backend_ssl_cert;
+    server.ssl_key = config.backend_ssl_key;
+    ServerTls how = server_tls_of(server);
+    if (config.as_pgbouncer && how.mode < SslMode::verify_ca) {
+        how.ca_cert.clear(); // pgbouncer does not verify in these modes
+    }
+    return how;
+}
+
+TlsConnectorRef TlsConnectors::make(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
+                                    std::vector<std::string> &errors) const {
+    TlsConnectorRef made = TlsConnector::reload(how, host, former, errors);
+    if (SSL_CTX *context = made && made != former ? made->context() : nullptr) {
+        set_list(context, SSL_CTX_set_cipher_list, "backend_ssl_ciphers", ciphers_, "", errors);
+        set_list(context, SSL_CTX_set_ciphersuites, "backend_ssl_tls13_ciphers", tls13_ciphers_, "", errors);
+        if (min_version_) {
+            SSL_CTX_set_min_proto_version(context, min_version_ == TlsVersion::v1_3 ? TLS1_3_VERSION : TLS1_2_VERSION);
+        }
+    }
+    return made;
+}
+
 std::vector<std::string> TlsConnectors::load(const Config &config) {
-    std::vector<std::string> problems;
+    min_version_ = config.backend_ssl_min_protocol_version;
+    ciphers_ = config.backend_ssl_ciphers;
+    tls13_ciphers_ = config.backend_ssl_tls13_ciphers;
+    std::vector<std::string> errors;
     connectors_.resize(std::max(connectors_.size(), config.backends.size()));
     for (size_t i = 0; i < config.backends.size(); i++) {
-        const BackendConfig &backend = config.backends[i];
-        if (backend.removed) {
-            continue;
+        if (const BackendConfig &backend = config.backends[i]; !backend.removed) {
+            connectors_[i] = make(server_tls_of(backend), backend.hostname, connectors_[i], errors);
         }
-        std::vector<std::string> errors;
-        connectors_[i] = TlsConnector::reload(server_tls_of(backend), backend.hostname, connectors_[i], errors);
-        for (std::string &error : errors) {
-            if (std::ranges::find(problems, error) == problems.end()) {
-                problems.push_back(std::move(error)); // report an error only once if several nodes share the file
-            }
+    }
+    by_host_.clear();
+    plain_tls_ = plain_server_tls(config);
+    if (!config.databases.empty()) {
+        plain_ = make(plain_tls_, "", plain_, errors);
+    }
+    std::vector<std::string> problems;
+    for (std::string &error : errors) {
+        if (std::ranges::find(problems, error) == problems.end()) {
+            problems.push_back(std::move(error)); // report an error only once if several servers share the file
         }
     }
     return problems;
+}
+
+TlsConnectorRef TlsConnectors::to_host(const std::string &host) const {
+    TlsConnectorRef &connector = by_host_[host];
+    if (!connector && plain_) {
+        std::vector<std::string> errors; // load() has reported them
+        connector = make(plain_tls_, host, plain_, errors);
+    }
+    return connector;
 }
 
 } // namespace pgbalancer

@@ -12,7 +12,9 @@
 #include <cstdint>
 #include <memory>
 #include <openssl/x509.h>
+#include <optional>
 #include <string>
+#include <unordered_map>
 #include <vector>
 
 namespace pgbalancer {
@@ -93,7 +95,10 @@ class TlsConnector {
     mutable bool needs_tls_ = false;
 };
 
-// The connectors of all nodes, by node index.
+// Returns the general backend_ssl* parameters, which apply to plain servers.
+ServerTls plain_server_tls(const Config &config);
+
+// The connectors of all nodes, by node index, and of the plain servers, by host.
 class TlsConnectors {
   public:
     // Loads all connectors and returns the errors. A file that cannot be used keeps its previous contents.
@@ -102,9 +107,21 @@ class TlsConnectors {
     TlsConnectorRef to(int node) const {
         return static_cast<size_t>(node) < connectors_.size() ? connectors_[static_cast<size_t>(node)] : nullptr;
     }
+    // Likewise for a plain server, to which the general backend_ssl* parameters apply. The first call for a host after
+    // load() reads the files.
+    TlsConnectorRef to_host(const std::string &host) const;
 
   private:
+    TlsConnectorRef make(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
+                         std::vector<std::string> &errors) const;
+
+    std::optional<TlsVersion> min_version_; // these three are the same for all servers
+    std::string ciphers_;
+    std::string tls13_ciphers_;
     std::vector<TlsConnectorRef> connectors_;
+    ServerTls plain_tls_;
+    TlsConnectorRef plain_; // for no host; it supplies the contents of files that have become unusable
+    mutable std::unordered_map<std::string, TlsConnectorRef> by_host_;
 };
 
 } // namespace pgbalancer

@@ -15,6 +15,21 @@ namespace pgbalancer {
 
 namespace {
 
+constexpr uint32_t kNoClientLimit = UINT32_MAX;
+
+// What the console reports at a login, in place of a server.
+constexpr std::pair<std::string_view, std::string_view> kConsoleParameters[] = {{"server_version", "1.25.2/bouncer"},
+                                                                                {"client_encoding", "UTF8"},
+                                                                                {"server_encoding", "UTF8"},
+                                                                                {"DateStyle", "ISO"},
+                                                                                {"TimeZone", "GMT"},
+                                                                                {"standard_conforming_strings", "on"},
+                                                                                {"is_superuser", "on"}};
+
+bool is_listed(const std::vector<std::string> &names, std::string_view name) {
+    return std::ranges::find(names, name) != names.end();
+}
+
 ParameterSet::Entries startup_entries(const StartupMessage &startup) {
     const bool other_encoding = std::ranges::any_of(startup.settings, [](const auto &setting) {
         const auto &[name, value] = setting;
@@ -47,13 +62,14 @@ bool awaits_lookup(const Session &session) {
 }
 
 // Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
-bool count_client(Session &session) {
+bool count_client(Session &session, bool for_console) {
     session.registration.show();
-    const auto max_clients = static_cast<uint32_t>(session.worker.config().max_client_conn);
+    const auto max_clients =
+        for_console ? kNoClientLimit : static_cast<uint32_t>(session.worker.config().max_client_conn);
     // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
     if (!session.registration.admit_to_slot(kAllClients, max_clients) &&
         !(session.worker.evict_slow_login(true) && session.registration.admit_to_slot(kAllClients, max_clients))) {
-        session.end(too_many_clients());
+        session.end(too_many_clients(), kNoMoreConnections);
         return false;
     }
     return true;
@@ -127,17 +143,21 @@ void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_v
 }
 
 void ClientLogin::begin_authentication(Session &session) {
-    if (session.worker.draining()) {
-        session.end({"57P03", "the database system is shutting down"});
+    const Config &config = session.worker.config();
+    const bool for_console = config.is_console(login_->startup().database);
+    if (session.worker.refuses_logins() && !for_console) {
+        session.end({"57P03", "the database system is shutting down"}, "pooler is shutting down");
         return;
     }
     const Pools &pools = session.worker.pools();
-    if ((pools.isolated() && login_->startup().replication) ||
-        (pools.cut_off() && !session.worker.topology().any_standby())) {
+    const DatabaseConfig *entry = config.find_database(login_->startup().database);
+    const bool needs_nodes = !for_console && (entry == nullptr || entry->hostnames.empty());
+    if (needs_nodes && ((pools.isolated() && login_->startup().replication) ||
+                        (pools.cut_off() && !session.worker.topology().any_standby()))) {
         session.end(session.worker.pools().unavailable_error()); // a driver with several hosts then tries the next host
         return;
     }
-    if (!count_client(session)) {
+    if (!count_client(session, for_console)) {
         return;
     }
     std::string out;
@@ -248,6 +268,20 @@ void ClientLogin::on_authenticated(Session &session) {
     login_->release_slot();
     const Config &config = session.worker.config();
     const StartupMessage &startup = login_->startup();
+    if (config.is_console(startup.database)) {
+        enter_console(session);
+        return;
+    }
+    if (!config.has_database(startup.database)) {
+        session.end({"3D000", fmt::format("database \"{}\" does not exist", startup.database)},
+                    fmt::format("no such database: {}", startup.database));
+        return;
+    }
+    if ((session.worker.shared().database_flags(startup.database) & kDatabaseDisabled) != 0) {
+        const std::string message = fmt::format("database \"{}\" is disabled", startup.database);
+        session.end({"55000", message}, message);
+        return;
+    }
     if (!count_for_user_and_database(session)) {
         return;
     }
@@ -287,6 +321,34 @@ void ClientLogin::on_authenticated(Session &session) {
     fetch_server_parameters(session);
 }
 
+void ClientLogin::enter_console(Session &session) {
+    const Config &config = session.worker.config();
+    const std::string &user = login_->startup().user;
+    is_admin_ = login_->is_own_account() || is_listed(config.admin_users, user);
+    const bool ignores_name = !config.enable_pool_hba && config.client_auth_method == ClientAuthMethod::any;
+    if (!is_admin_ && !is_listed(config.stats_users, user) && !ignores_name) {
+        session.end({"28000", fmt::format("user \"{}\" may not use the console", user),
+                     "The user is in neither admin_users nor stats_users."},
+                    "not allowed");
+        return;
+    }
+    if (!count_for_user_and_database(session)) {
+        return;
+    }
+    const std::string name(kConsoleName);
+    if (user != name) {
+        set_client_user(user);
+    }
+    session.pool_ = &session.worker.pools().find_or_make(name, name);
+    session.pool()->session_added();
+    session.settings.start_with(startup_settings(session));
+    std::string parameters;
+    for (const auto &[parameter, value] : kConsoleParameters) {
+        append_parameter_status(parameters, parameter, value);
+    }
+    greet(session, parameters, Phase::console);
+}
+
 // Counts the client against the limits of its user and database. Ends the session and returns false at a limit.
 bool ClientLogin::count_for_user_and_database(Session &session) {
     const Config &config = session.worker.config();
@@ -296,24 +358,27 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
         const std::string &name;
         int limit;
         const char *noun;
-        const char *detail;
+        const char *parameter;
     };
+    const PoolSettings settings = config.pool_settings(startup.database, startup.user);
     const Limit limits[] = {
-        {LimitKind::user, startup.user, config.max_user_client_connections, "role",
-         "The user has reached pgbalancer's max_user_client_connections."},
-        {LimitKind::database, startup.database, config.max_db_client_connections, "database",
-         "The database has reached pgbalancer's max_db_client_connections."},
+        {LimitKind::user, startup.user, settings.max_user_client_connections, "role", "max_user_client_connections"},
+        {LimitKind::database, startup.database, settings.max_db_client_connections, "database",
+         "max_db_client_connections"},
     };
     for (const Limit &limit : limits) {
-        if (limit.limit == 0) {
-            continue;
+        if (limit.limit == 0 && !config.is_console(kConsoleName)) {
+            continue; // without a limit, only the console reads the count
         }
-        const int slot = session.registration.admit_by_name(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
-        if (slot < 0) {
+        const uint32_t most = limit.limit == 0 || is_admin_ ? kNoClientLimit : static_cast<uint32_t>(limit.limit);
+        const int slot = session.registration.admit_by_name(limit.kind, limit.name, most);
+        if (slot < 0 && most != kNoClientLimit) {
             session.registration.release_limit_slots(); // at once, not only after the client has read the error
             if (slot == SharedState::kLimitReached) {
-                session.end(
-                    {"53300", fmt::format("too many connections for {} \"{}\"", limit.noun, limit.name), limit.detail});
+                session.end({"53300", fmt::format("too many connections for {} \"{}\"", limit.noun, limit.name),
+                             fmt::format("The {} has reached pgbalancer's {}.",
+                                         limit.kind == LimitKind::user ? "user" : "database", limit.parameter)},
+                            fmt::format("client connections exceeded ({})", limit.parameter));
             } else {
                 session.end(
                     {"53300", "too many different users and databases are connected",
@@ -407,11 +472,26 @@ void ClientLogin::complete(Session &session) {
             cache_parameters(session); // not from a stale connection, whose defaults may be outdated
         }
     }
-    std::string out;
-    MessageWriter(out).begin('R').u32(0).end(); // AuthenticationOk
+    std::string parameters;
     for (const auto &entry : session.settings.reported()->entries()) {
-        append_parameter_status(out, entry.name, entry.value);
+        append_parameter_status(parameters, entry.name, entry.value);
     }
+    greet(session, parameters, Phase::ready);
+    if (session.server() != nullptr) {
+        session.server()->publish_info(pin_reason_text(session.pins()));
+        session.server()->publish_lease();
+        if (session.pins() == kNotPinned) {
+            session.worker.to_clients().flush();
+            session.finish_lease();
+        }
+    }
+}
+
+// Sends everything from AuthenticationOk to the first ReadyForQuery, and ends the login.
+void ClientLogin::greet(Session &session, std::string_view parameters, Phase phase) {
+    std::string out;
+    MessageWriter(out).begin('R').u32(0).end();
+    out += parameters;
     // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(). Otherwise
     // it is random and positive, and higher than that of any server process.
     const uint64_t random = random_u64();
@@ -425,25 +505,16 @@ void ClientLogin::complete(Session &session) {
     w.begin('K').u32(pid).u32(secret).end();
     append_ready(out, 'I');
     session.reply(out);
-    session.phase_ = Phase::ready;
+    session.phase_ = phase;
     session.gather(session.worker.batched_sends());
     session.activity_ms_ = session.worker.now_ms();
-    if (session.worker.config().log_connections) {
+    if (session.worker.config().log_connections && !session.worker.config().as_pgbouncer) {
         log_at(LogLevel::log, "session {}: client {}, database \"{}\", user \"{}\"{}{}", session.index(),
-               session.client_address(), session.pool()->database(),
-               client_user_ ? *client_user_ : session.pool()->user(),
+               session.client_address(), session.pool()->name(), client_user_ ? *client_user_ : session.pool()->user(),
                client_user_ ? fmt::format(", server user \"{}\"", session.pool()->user()) : "",
                session.tls_ == nullptr ? "" : fmt::format(" SSL enabled ({})", session.tls_->description()));
     }
     login_.reset();
-    if (session.server() != nullptr) {
-        session.server()->publish_info(pin_reason_text(session.pins()));
-        session.server()->publish_lease();
-        if (session.pins() == kNotPinned) {
-            session.worker.to_clients().flush();
-            session.finish_lease();
-        }
-    }
 }
 
 // Publishes the client in shared memory. Other workers can find the entry once the session has a cancel key.
@@ -452,7 +523,9 @@ void publish_client(Session &session, int64_t active_us) {
     // The REST API pools its sessions. They are not counted for a database, so that they do not block DROP DATABASE.
     const std::string *application = session.settings.application_name();
     const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
-    info.database = session.is_replication() || of_api ? 0 : SharedState::name_key(session.pool()->database());
+    const bool for_console = session.worker.config().is_console(session.pool()->name());
+    info.database =
+        session.is_replication() || of_api || for_console ? 0 : SharedState::name_key(session.pool()->database());
     info.server_user.set(session.pool()->user());
     ClientShm &entry = session.worker.shared().client(session.worker.index(), session.index());
     entry.info.write(info);

@@ -23,6 +23,7 @@ namespace pgbalancer {
 
 class ServingWorker;
 class Session;
+enum class Phase : uint8_t;
 
 class ClientLogin {
   public:
@@ -35,6 +36,8 @@ class ClientLogin {
     // The names in the startup packet. They are empty before it, and after the login.
     std::string_view database_name() const { return login_ ? login_->startup().database : std::string_view(); }
     std::string_view user_name() const { return login_ ? login_->startup().user : std::string_view(); }
+    // Whether the client may give every command of the console, and not only SHOW. Decided at the login.
+    bool is_admin() const { return is_admin_; }
     // These three are valid only until the login is complete.
     int64_t connected_ms() const { return login_->connected_ms(); } // when the client connected
     int64_t refusal_due_ms() const { return login_->refusal_due_ms(); }
@@ -74,6 +77,8 @@ class ClientLogin {
     void check_password(Session &session);
     void resume_after_lookup(Session &session, Login::Outcome outcome, std::string_view answer);
     void on_authenticated(Session &session);
+    void enter_console(Session &session);
+    void greet(Session &session, std::string_view parameters, Phase phase);
     bool count_for_user_and_database(Session &session);
     void note_password(Session &session);
     void start_replication(Session &session, const std::string &server_user);
@@ -81,6 +86,7 @@ class ClientLogin {
 
     std::unique_ptr<Login> login_; // null once the client has logged in
     std::unique_ptr<const std::string> client_user_;
+    bool is_admin_ = false;
 };
 
 void publish_client(Session &session, int64_t active_us);

@@ -66,6 +66,8 @@ class ServingWorker : public Worker {
     uint64_t next_session_identity() { return ++last_identity_; }
     // Whether the worker is shutting down. Each session then ends when its transaction ends.
     bool draining() const { return draining_; }
+    // Whether a shutdown waits for clients to leave. Only the console takes new ones then.
+    bool refuses_logins() const { return refuses_logins_ || draining_; }
 
     // While clients should move to another worker (handover.h), each session offers itself when its transaction ends.
     using Offer = SessionId;
@@ -106,6 +108,7 @@ class ServingWorker : public Worker {
     void start_serving();
     void refresh_nodes(); // reads the state of all nodes, changed or not
     void start_draining() { draining_ = true; }
+    void refuse_logins() { refuses_logins_ = true; }
     void on_cancel_message(const CancelBody &body);
     void tick_cancels();
     void forget_closed_sessions() { closed_sessions_.clear(); }
@@ -151,9 +154,11 @@ class ServingWorker : public Worker {
     std::vector<Offer> tls_offers_;
     bool wants_offers_ = false;
     bool draining_ = false;
+    bool refuses_logins_ = false;
 };
 
 // The error of a client that exceeds max_client_conn.
 ClientError too_many_clients();
+inline constexpr std::string_view kNoMoreConnections = "no more connections allowed (max_client_conn)"; // pgbouncer's
 
 } // namespace pgbalancer
