@@ -127,12 +127,16 @@ dependency_flags = -MMD -MP -MT $@ -MT $(@:$(BUILD)/obj/%.o=$(BUILD)/tidy/%.ok) 
 SERVER_COMMAND := $(BUILD)/bin/pgbalancer-server
 
 .PHONY: all
-all: $(PROGRAMS) $(SERVER_COMMAND)
+all: $(PROGRAMS) $(SERVER_COMMAND) $(BUILD)/bin/pgbouncer
 
 # pgbalancer looks for it beside itself.
 $(BUILD)/bin/pgbalancer: | $(SERVER_COMMAND)
 $(SERVER_COMMAND): scripts/server_command
 	$(call say,COPY,$@)install -D -m 755 $< $@
+
+# Under this name the program takes pgbouncer's place.
+$(BUILD)/bin/pgbouncer: | $(BUILD)/bin/pgbalancer
+	$(call say,LINK,$@)ln -sf pgbalancer $@
 
 $(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/cli/main.o
 $(BUILD)/bin/bctl: $(BUILD)/obj/src/bctl/main.o

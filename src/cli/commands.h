@@ -1,5 +1,6 @@
 // commands.h: the commands of `pgbalancer`. Each run_*() function parses its own arguments, loads the configuration if
-// it needs one, prints its messages and returns the exit code. Only run_serve() runs inside the service.
+// it needs one, prints its messages and returns the exit code. Only run_serve() and run_as_pgbouncer() run inside the
+// service.
 #pragma once
 
 #include "cli/command_line.h"
@@ -21,6 +22,9 @@ int run_serve(const CommandLine &line, ProcessTitle &title);
 int run_stop(const CommandLine &line);   // 0 = stopped or not running; 1 = not signalled, or not stopped in time
 int run_reload(const CommandLine &line); // 0 = reloaded, or SIGHUP was sent
 int run_status(const CommandLine &line); // 0 = running; 3 = not running; 4 = unknown
+
+// pgbouncer_command.cpp: the whole program, if it is started under that name. `arguments` is argv.
+int run_as_pgbouncer(std::span<const char *const> arguments, ProcessTitle &title);
 
 // auth_commands.cpp
 int run_passwd(const CommandLine &line);

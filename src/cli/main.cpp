@@ -8,15 +8,20 @@
 #include "main/process/subprocess.h"
 
 #include <cstdio>
+#include <cstring>
 #include <span>
 
 int main(int argc, char **argv) {
     using namespace pgbalancer;
-    const auto line = parse_command_line(std::span(argv, static_cast<size_t>(argc)));
+    const std::span arguments(argv, static_cast<size_t>(argc));
+    ProcessTitle title(argc, argv);
+    if (argc > 0 && std::string_view(basename(argv[0])) == "pgbouncer") {
+        return run_as_pgbouncer(arguments, title);
+    }
+    const auto line = parse_command_line(arguments);
     if (!line) {
         return report_usage_error(line.error(), "--help");
     }
-    ProcessTitle title(argc, argv);
     switch (line->command) {
     case Command::serve: return run_serve(*line, title);
     case Command::stop: return run_stop(*line);

@@ -52,11 +52,10 @@ Result<std::optional<Instance>> find_instance(const Config &config) {
 
 int signal_of(ShutDownMode mode) {
     switch (mode) {
-    case ShutDownMode::smart: return SIGTERM;
     case ShutDownMode::fast: return SIGINT;
     case ShutDownMode::immediate: return SIGQUIT;
+    default: return SIGTERM;
     }
-    return SIGTERM;
 }
 
 bool send_signal(const Instance &instance, int signal) {

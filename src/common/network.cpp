@@ -52,15 +52,16 @@ std::string address_name(const addrinfo &address) {
 }
 
 // Returns 0 or errno.
-int bind_tcp(const addrinfo &address, bool free_bind, UniqueFd &out) {
+int bind_tcp(const addrinfo &address, BindOptions options, UniqueFd &out) {
     UniqueFd fd(socket(address.ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
     const int on = 1;
     const bool is_ipv6 = address.ai_family == AF_INET6;
-    if (free_bind) {
+    if (options.free_bind) {
         (void)setsockopt(fd.get(), is_ipv6 ? IPPROTO_IPV6 : IPPROTO_IP, is_ipv6 ? IPV6_FREEBIND : IP_FREEBIND, &on,
                          sizeof on);
     }
     if (!fd || setsockopt(fd.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
+        (options.reuse_port && setsockopt(fd.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on) != 0) ||
         // Otherwise [::] would take the IPv4 port as well.
         (is_ipv6 && setsockopt(fd.get(), IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on) != 0) ||
         bind(fd.get(), address.ai_addr, address.ai_addrlen) != 0 || listen(fd.get(), kBacklog) != 0) {
@@ -241,7 +242,7 @@ Error listen_error(const std::string &name, const std::string &why) {
 
 Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &address,
                                             std::chrono::milliseconds retry_time, const std::vector<std::string> &have,
-                                            bool free_bind) {
+                                            BindOptions options) {
     const auto deadline = monotonic_now() + retry_time;
     const bool any = address == "*";
     addrinfo hints{};
@@ -265,10 +266,10 @@ Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &ad
             bound = true;
             continue;
         }
-        int error = bind_tcp(*at, free_bind, listener.fd);
+        int error = bind_tcp(*at, options, listener.fd);
         while (error == EADDRINUSE && monotonic_now() < deadline) {
             poll(nullptr, 0, kBindRetryMs);
-            error = bind_tcp(*at, free_bind, listener.fd);
+            error = bind_tcp(*at, options, listener.fd);
         }
         reason = fmt::format("{}: {}", listener.name, strerror(error));
         if (error == 0) {

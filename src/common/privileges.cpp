@@ -212,4 +212,39 @@ int available_cpus() {
     return static_cast<int>(std::clamp(sysconf(_SC_NPROCESSORS_ONLN), 1L, 1024L));
 }
 
+namespace {
+
+std::string text_or_empty(const std::string &path) {
+    const auto text = read_file_text(path);
+    return text ? text->value_or("") : "";
+}
+
+// `text` is a quota and its period, separated by a blank or a newline. "max" and -1 mean no quota.
+int64_t within_quota(int64_t cpus, std::string text) {
+    std::ranges::replace(text, '\n', ' ');
+    std::string_view rest = text;
+    const auto quota = number_or_zero<int64_t>(take_until(rest, ' '));
+    const auto period = number_or_zero<int64_t>(take_until(rest, ' '));
+    return quota > 0 && period > 0 ? std::min(cpus, (quota + period - 1) / period) : cpus;
+}
+
+} // namespace
+
+int cpus_within_quota() {
+    const std::string root = "/sys/fs/cgroup";
+    // Version 1 of control groups, as a container sees it.
+    int64_t cpus = within_quota(available_cpus(), text_or_empty(root + "/cpu/cpu.cfs_quota_us") +
+                                                      text_or_empty(root + "/cpu/cpu.cfs_period_us"));
+    // Version 2: this process's group, and each group above it.
+    const std::string groups = "\n" + text_or_empty("/proc/self/cgroup");
+    if (const size_t line = groups.find("\n0::/"); line != std::string::npos) {
+        std::string_view rest = std::string_view(groups).substr(line + 4);
+        for (std::string path = root + std::string(take_until(rest, '\n')); path.size() >= root.size();
+             path.resize(path.rfind('/'))) {
+            cpus = within_quota(cpus, text_or_empty(path + "/cpu.max"));
+        }
+    }
+    return static_cast<int>(cpus);
+}
+
 } // namespace pgbalancer

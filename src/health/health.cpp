@@ -62,6 +62,9 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         if (!shared_.lets_servers_sleep()) {
             start_monitors();
         }
+        if (config_.backends.empty()) {
+            report_ready();
+        }
         discovery_.configure(config_);
         refusals_timer_.arm<&Health::log_refusals>(loop_, kRefusalsPollInterval, this, true);
         return run_loop(loop_, control_);

@@ -34,6 +34,9 @@ ControlSocket::~ControlSocket() {
 }
 
 Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
+    if (work_dir.empty()) {
+        return ControlSocket("", UniqueFd());
+    }
     const std::string path = path_in(work_dir);
     if (connect_control_socket(work_dir)) {
         return make_error("work_dir \"{}\" is in use by another running pgbalancer", work_dir);
@@ -90,7 +93,9 @@ class ControlServer::Client final : private ChildLink::Owner, public Requester {
 
 ControlServer::ControlServer(EventLoop &loop, const ControlSocket &socket, RequestHandler &requests, NodeTable &nodes)
     : loop_(loop), socket_(socket), requests_(requests), nodes_(nodes) {
-    accepting_.arm<&ControlServer::on_connection>(loop_, socket_.fd(), EV_READ, this);
+    if (socket_.fd() >= 0) {
+        accepting_.arm<&ControlServer::on_connection>(loop_, socket_.fd(), EV_READ, this);
+    }
 }
 
 ControlServer::~ControlServer() = default;

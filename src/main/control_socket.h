@@ -22,7 +22,7 @@ class RequestHandler;
 class ControlSocket {
   public:
     static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.control"; }
-    // Fails when another service uses this directory.
+    // Fails when another service uses this directory. Without a directory there is no socket, and fd() is -1.
     static Result<ControlSocket> open(const std::string &work_dir);
 
     ControlSocket(ControlSocket &&other) noexcept;

@@ -48,6 +48,7 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
     int early_exits = 0;     // consecutive exits soon after the fork
     int reloads_awaited = 0; // configurations sent to the child and not answered yet
     bool outdated = false;   // the child refused the latest configuration, or it could not be sent
+    bool drained = false;    // the worker has no more of what the shutdown waits for
     std::chrono::nanoseconds forked_at{0};
 
   private:

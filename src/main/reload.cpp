@@ -144,6 +144,23 @@ Result<ReloadResult> reload_configuration(const Config &running, const std::stri
     return reloaded;
 }
 
+// Like reload_configuration(), for the console's SET. Reads no configuration file: `text` is the text that `running`
+// was loaded from.
+Result<ReloadResult> reload_with_change(const Config &running, const std::string &text, const std::string &change) {
+    ConfigText parts = ConfigText::split(text);
+    parts.overrides = merge_overrides(parts.overrides, change);
+    parts.slots.clear();
+    const ConfigLoad load = load_config_text(parts.joined(), running.source_path);
+    if (!load.config) {
+        return first_error(load);
+    }
+    auto reloaded = seal_configuration(running, load);
+    if (reloaded && !log_configure(log_options(reloaded->config))) {
+        return system_error("could not open the log file", reloaded->config.log_file);
+    }
+    return reloaded;
+}
+
 // Like reload_configuration(), for a new list of discovered members (config/discovery.h). Reads no file: `text` is the
 // text that `running` was loaded from.
 Result<ReloadResult> reload_members(const Config &running, const std::string &text,
@@ -187,6 +204,15 @@ Status Supervisor::reload(const std::string &changes) {
     }
     notify_ready(fmt::format("serving on {}", parts_.listeners.description()));
     return reloaded ? Status(Ok{}) : Status(reloaded.error());
+}
+
+Status Supervisor::set(const std::string &change) {
+    auto reloaded = reload_with_change(config_, parts_.config_text, change);
+    if (!reloaded) {
+        return reloaded.error();
+    }
+    apply_configuration(std::move(*reloaded), EventType::configured);
+    return Ok{};
 }
 
 // Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.

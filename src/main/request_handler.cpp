@@ -182,13 +182,14 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute(const RequestBody
     case RequestKind::show_maintenance: return Outcome{.message = maintenance_text(shared_)};
     case RequestKind::unschedule: return save_schedules(scheduler_.remove(request.schedule));
     case RequestKind::reload:
+    case RequestKind::set:
     case RequestKind::configure: return reload(request, text, from);
     case RequestKind::reopen_logs: {
         const Status done = service_.reopen_logs();
         return done ? Outcome{.message = "log files were reopened"} : unavailable(done.error().message);
     }
     case RequestKind::stop:
-        if (request.mode > ShutDownMode::immediate) {
+        if (request.mode > ShutDownMode::wait_for_servers) {
             return invalid("unknown stop mode");
         }
         // Answer first, because the shutdown may end the requester's connection.
@@ -370,7 +371,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::reconnect(const RequestBo
 std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody &request, const UniqueFd &text,
                                                               Requester &from) {
     std::string changes;
-    if (request.kind == RequestKind::configure) {
+    if (request.kind != RequestKind::reload) {
         auto read = read_sealed_text(text);
         if (!read) {
             return invalid(read.error().message);
@@ -383,7 +384,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::reload(const RequestBody 
                         .node = -1,
                         .deadline = 0ns,
                         .configures = request.kind == RequestKind::configure});
-    const Status begun = service_.reload(changes);
+    const Status begun = request.kind == RequestKind::set ? service_.set(changes) : service_.reload(changes);
     if (begun) {
         return std::nullopt;
     }
@@ -521,6 +522,7 @@ bool RequestHandler::is_for_leader(RequestKind kind) const {
     switch (kind) {
     case RequestKind::stop:
     case RequestKind::reload:
+    case RequestKind::set:
     case RequestKind::reopen_logs:
     case RequestKind::reconnect:
     case RequestKind::show_maintenance: return false;

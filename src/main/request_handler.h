@@ -1,4 +1,4 @@
-// request_handler.h: carries out and answers operators' requests, from the REST API process or from `pgbalancer ctl`.
+// request_handler.h: carries out and answers operators' requests, from the REST API, `pgbalancer ctl` or the console.
 //
 // An answer means that the change is in effect: published in shared memory and, where needed, applied by every process.
 // An operation, such as a switchover, is answered once it has started or is scheduled. Some answers come later, so a
@@ -73,6 +73,8 @@ class RequestHandler {
         // before this call returns. `changes` are `name = value` lines to apply first, and to keep permanently. If the
         // configuration has errors, the call fails and nothing changes.
         virtual Status reload(const std::string &changes) = 0;
+        // Like reload(), but reads no configuration file, and keeps `change` only in memory.
+        virtual Status set(const std::string &change) = 0;
         virtual Status reopen_logs() = 0;
         virtual bool stopping() const = 0;
         // Called when a request has changed the nodes. Must save the state, because the answer follows.

@@ -41,7 +41,7 @@ bool is_encrypted(const std::string &path) {
 }
 
 Error account_error(const Config &config, const std::string &what) {
-    return make_error("pgbalancer_user = {}: {}", config.pgbalancer_user, what);
+    return make_error("{} = {}: {}", config.as_pgbouncer ? "user" : "pgbalancer_user", config.pgbalancer_user, what);
 }
 
 // Creates a directory for the account while still root, because the account may not write to the parent directory.
@@ -165,8 +165,9 @@ Status raise_descriptor_limit(const Config &config) {
     // A worker's other descriptors: spare sessions, listeners, log, control channel, epoll, connections that carry a
     // cancel request to a server, and the other workers' inboxes.
     const uint64_t others = kSessionMargin + 64 + static_cast<uint64_t>(config.num_init_children);
-    const uint64_t needed =
-        static_cast<uint64_t>(config.max_client_conn) + static_cast<uint64_t>(config.max_pool) + others;
+    // A pgbouncer.ini has no max_pool, and its clients need at most one server connection each.
+    const int servers = config.as_pgbouncer ? std::min(config.max_pool, config.max_client_conn) : config.max_pool;
+    const uint64_t needed = static_cast<uint64_t>(config.max_client_conn) + static_cast<uint64_t>(servers) + others;
     rlimit limit{};
     getrlimit(RLIMIT_NOFILE, &limit);
     limit.rlim_cur = limit.rlim_max;
@@ -175,10 +176,12 @@ Status raise_descriptor_limit(const Config &config) {
         if (setrlimit(RLIMIT_NOFILE, &raised) == 0) {
             return Ok{};
         }
+        setrlimit(RLIMIT_NOFILE, &limit);
         return make_error(
-            "a worker needs {} file descriptors (max_client_conn = {}, max_pool = {}, plus {}), but the limit is {}: "
+            "a worker needs {} file descriptors (max_client_conn = {}, {} {}, plus {}), but the limit is {}: "
             "raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn",
-            needed, config.max_client_conn, config.max_pool, others, limit.rlim_max);
+            needed, config.max_client_conn, config.as_pgbouncer ? "server connections:" : "max_pool =", servers, others,
+            limit.rlim_max);
     }
     setrlimit(RLIMIT_NOFILE, &limit);
     return Ok{};
@@ -226,7 +229,7 @@ Status become_service_account(const Config &config, AccountPurpose purpose) {
     if (serves) {
         const std::string pid_directory = std::filesystem::path(config.pid_file_name).parent_path();
         for (const std::string &path : {config.work_dir, pid_directory}) {
-            if (Status made = make_directory_for(*account, path); !made) {
+            if (Status made = path.empty() ? Ok{} : make_directory_for(*account, path); !made) {
                 return made;
             }
         }
@@ -240,7 +243,7 @@ Status become_service_account(const Config &config, AccountPurpose purpose) {
     }
     load_private_keys(config);
     const Status readable = check_files_readable(config);
-    return readable && serves ? check_work_dir(config) : readable;
+    return readable && serves && !config.work_dir.empty() ? check_work_dir(config) : readable;
 }
 
 // ---- Running the service ----
@@ -268,9 +271,12 @@ void hold_signals() {
 }
 
 SharedStateSizes sizes_for(const Config &config) {
+    // Under the name pgbouncer a reload may raise max_client_conn. Slots that are never used take no memory.
+    constexpr int kRoomForClients = 100'000;
+    const int clients = config.max_client_conn + (config.as_pgbouncer ? kRoomForClients : 0);
     return {.workers = static_cast<uint32_t>(config.num_init_children),
             .max_pool = static_cast<uint32_t>(config.max_pool),
-            .sessions_per_worker = static_cast<uint32_t>(config.max_client_conn) + kSessionMargin,
+            .sessions_per_worker = static_cast<uint32_t>(clients) + kSessionMargin,
             .nodes = static_cast<uint32_t>(config.backends.size()),
             .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size())};
 }
@@ -278,7 +284,7 @@ SharedStateSizes sizes_for(const Config &config) {
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
-    if (mkdir(config.work_dir.c_str(), 0750) != 0 && errno != EEXIST) {
+    if (!config.work_dir.empty() && mkdir(config.work_dir.c_str(), 0750) != 0 && errno != EEXIST) {
         return system_error("could not create work_dir", config.work_dir);
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
@@ -304,7 +310,30 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
     if (!config.use_watchdog) {
         drop_network_capabilities();
     }
-    return raise_descriptor_limit(config);
+    Status raised = raise_descriptor_limit(config);
+    if (!raised && config.as_pgbouncer) {
+        log_at(LogLevel::warning, "{}", raised.error().message);
+        return Ok{};
+    }
+    return raised;
+}
+
+// Returns nullopt if no pid file is configured.
+Result<std::optional<LockFile>> write_pid_file(const Config &config) {
+    if (config.pid_file_name.empty()) {
+        return std::optional<LockFile>();
+    }
+    auto file = LockFile::acquire(config.pid_file_name, 0644);
+    if (!file) {
+        return file.error();
+    }
+    if (const pid_t other = config.as_pgbouncer ? file->named_process() : 0; other != 0) {
+        return make_error("\"{}\" belongs to the running process {}", file->path(), other);
+    }
+    if (Status written = file->write(fmt::format("{}\n", getpid())); !written) {
+        return written.error();
+    }
+    return std::optional(std::move(*file));
 }
 
 } // namespace
@@ -314,12 +343,9 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     if (const Status prepared = prepare_process(config, load.problems); !prepared) {
         return refuse_to_start(prepared.error().message);
     }
-    auto pid_file = LockFile::acquire(config.pid_file_name, 0644);
+    const auto pid_file = write_pid_file(config);
     if (!pid_file) {
         return refuse_to_start(pid_file.error().message);
-    }
-    if (Status written = pid_file->write(fmt::format("{}\n", getpid())); !written) {
-        return refuse_to_start(written.error().message);
     }
     auto listeners = Listeners::open(config, kPredecessorWait);
     if (!listeners) {
@@ -349,7 +375,8 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     for (LeftoverFile &left : rest_listeners->leftover_files()) {
         leftover_files.push_back(std::move(left));
     }
-    leftover_files.push_back({.lock = pid_file->path(), .companions = {status_file.path(), control_socket->path()}});
+    leftover_files.push_back(
+        {.lock = config.pid_file_name, .companions = {status_file.path(), control_socket->path()}});
 
     Supervisor supervisor(std::move(config), {.shared = *shared,
                                               .listeners = *listeners,

@@ -54,6 +54,9 @@ Status become_owner_of(const std::string &owned, const Config &config);
 
 // ---- Running the service ----
 
+inline constexpr std::string_view kPgbouncerVersion =
+    "PgBouncer 1.25.2"; // what the program answers as, under that name
+
 struct ServiceExit {
     int exit_code = 0;
     std::string failure; // why the service could not start or continue; already logged

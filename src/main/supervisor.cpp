@@ -8,6 +8,7 @@
 #include "config/config_loader.h"
 #include "main/nodes/cluster_report.h"
 #include "main/process/daemon.h"
+#include "main/service.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -77,7 +78,7 @@ int Supervisor::run() {
             watchdog_->after_turn();
         }
         save_soon();
-        wake_workers();
+        wake_workers_after_change();
     }
     save_state();
     return exit_code_;
@@ -86,11 +87,18 @@ int Supervisor::run() {
 // ---- Signals ----
 
 void Supervisor::arm_signals() {
-    stop_smart_.arm<&Supervisor::on_stop_signal>(loop_, SIGTERM, this);
-    stop_fast_.arm<&Supervisor::on_stop_signal>(loop_, SIGINT, this);
-    stop_immediate_.arm<&Supervisor::on_stop_signal>(loop_, SIGQUIT, this);
-    reload_.arm<&Supervisor::on_reload_signal>(loop_, SIGHUP, this);
-    reopen_.arm<&Supervisor::on_reopen_signal>(loop_, SIGUSR1, this);
+    if (config_.as_pgbouncer) {
+        size_t next = 0;
+        for (const int signal : {SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2}) {
+            pgbouncer_signals_.at(next++).arm<&Supervisor::on_pgbouncer_signal>(loop_, signal, this);
+        }
+    } else {
+        stop_smart_.arm<&Supervisor::on_stop_signal>(loop_, SIGTERM, this);
+        stop_fast_.arm<&Supervisor::on_stop_signal>(loop_, SIGINT, this);
+        stop_immediate_.arm<&Supervisor::on_stop_signal>(loop_, SIGQUIT, this);
+        reload_.arm<&Supervisor::on_reload_signal>(loop_, SIGHUP, this);
+        reopen_.arm<&Supervisor::on_reopen_signal>(loop_, SIGUSR1, this);
+    }
     child_.arm<&Supervisor::on_child_signal>(loop_, SIGCHLD, this);
     // Unblock the signals, which hold_signals() blocked before any file was created.
     sigset_t none;
@@ -112,6 +120,56 @@ void Supervisor::on_reload_signal(int) {
     if (!stopping_) {
         (void)reload({});
     }
+}
+
+// The log lines are pgbouncer's, because scripts wait for them.
+void Supervisor::on_pgbouncer_signal(int signal) {
+    const auto log = [signal](std::string_view text) {
+        log_at(LogLevel::notice, "got SIG{}{}", sigabbrev_np(signal), text);
+    };
+    const uint32_t flags = shared_.database_flags({}) & (kDatabasePaused | kDatabaseSuspended);
+    const bool is_ending = waiting_ || stopping_;
+    switch (signal) {
+    case SIGHUP:
+        log(", re-reading config");
+        on_reload_signal(signal);
+        break;
+    case SIGUSR1:
+        log(flags == 0 ? ", pausing all activity" : ", but already paused/suspended");
+        if (flags == 0) {
+            pause_databases(true);
+        }
+        break;
+    case SIGUSR2:
+        log(is_ending                  ? " while shutting down, ignoring"
+            : flags == 0               ? ", but not paused/suspended"
+            : flags == kDatabasePaused ? ", continuing from PAUSE"
+                                       : ", continuing from SUSPEND");
+        if (!is_ending) {
+            pause_databases(false);
+        }
+        break;
+    default:
+        if (signal == SIGQUIT || is_ending) {
+            log(signal == SIGQUIT ? ", fast exit" : " while shutting down, fast exit");
+            begin_shutdown(ShutDownMode::immediate);
+        } else if ((flags & kDatabaseSuspended) != 0) { // no client could finish its work
+            log(" while suspended, going down immediately");
+            exit_code_ = 1;
+            begin_shutdown(ShutDownMode::immediate);
+        } else {
+            log(signal == SIGTERM ? ", shutting down, waiting for all clients disconnect"
+                                  : ", shutting down, waiting for all servers connections to be released");
+            begin_waiting(signal == SIGTERM ? ShutDownMode::wait_for_clients : ShutDownMode::wait_for_servers);
+        }
+    }
+}
+
+void Supervisor::pause_databases(bool on) {
+    if (!shared_.set_database_flags({}, on ? kDatabasePaused : kDatabasePaused | kDatabaseSuspended, on)) {
+        log_at(LogLevel::error, "could not pause: too many single databases are paused or disabled");
+    }
+    wake_workers();
 }
 
 void Supervisor::on_child_signal(int) {
@@ -159,7 +217,10 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     case ControlType::reload_refused: on_reload_answer(child, false); return message.body.empty();
     case ControlType::drained:
         log_at(LogLevel::info, "{}: the last session has ended", child.name());
+        child.drained = true;
+        check_drained();
         return message.body.empty();
+    case ControlType::wake_up: wake_workers(); return child.kind == ChildKind::worker && message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
     case ControlType::node_suspect: return forward_node_suspect(message);
     case ControlType::server_needed: check_sleep(); return message.body.empty();
@@ -203,7 +264,8 @@ void Supervisor::on_ready(ChildRecord &child) {
     if (!service_ready_ && !stopping_ && children_.all_ready()) {
         service_ready_ = true;
         const std::string where = fmt::format("serving on {}", parts_.listeners.description());
-        log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is {} with {} workers", where.c_str(),
+        log_at(LogLevel::notice, "{}pgbalancer " PGBALANCER_VERSION " is {} with {} workers",
+               config_.as_pgbouncer ? fmt::format("process up: {}, ", kPgbouncerVersion) : "", where,
                children_.worker_count());
         parts_.notice.report(0);
         notify_ready(where);
@@ -213,8 +275,10 @@ void Supervisor::on_ready(ChildRecord &child) {
 
 bool Supervisor::take_request(ChildRecord &child, const ControlMessage &message) {
     const auto request = RequestHandler::read(message);
-    // The REST API process is the only child that may send operators' requests.
-    if (child.kind != ChildKind::restapi || !request) {
+    // The REST API process may send every request, and a worker those of the console.
+    constexpr std::array kOfConsole{RequestKind::reload, RequestKind::set, RequestKind::resume, RequestKind::stop};
+    if (!request || (child.kind != ChildKind::restapi &&
+                     (child.kind != ChildKind::worker || std::ranges::count(kOfConsole, request->kind) == 0))) {
         return false;
     }
     requests_.handle(*request, message.fd, child);
@@ -253,7 +317,7 @@ bool Supervisor::forward_cancel_done(const ControlMessage &message) {
 
 // Called once per turn. Wakes the workers if nodes or holds have changed. A sleeping worker would otherwise notice only
 // with its next client, and its waiting sessions would keep waiting.
-void Supervisor::wake_workers() {
+void Supervisor::wake_workers_after_change() {
     const uint64_t nodes = shared_.nodes_generation();
     const uint64_t hold = shared_.hold();
     if (nodes == nodes_seen_ && hold == hold_seen_) {
@@ -263,6 +327,10 @@ void Supervisor::wake_workers() {
     if (std::exchange(hold_seen_, hold) != hold) {
         update_status();
     }
+    wake_workers();
+}
+
+void Supervisor::wake_workers() {
     for (const auto &child : children_.all()) {
         if (child->kind == ChildKind::worker && child->running()) {
             (void)child->link()->send(ControlType::wake_up); // if this fails, the worker has unread messages to wake it
@@ -274,8 +342,8 @@ void Supervisor::wake_workers() {
 
 void Supervisor::update_status() {
     const bool paused = (shared_.hold() & kHoldPause) != 0;
-    const char *state = stopping_ ? "shutting down"
-                        : paused  ? "paused: new transactions wait"
+    const char *state = stopping_ || waiting_ ? "shutting down"
+                        : paused              ? "paused: new transactions wait"
                         : (shared_.hold() & kHoldSleep) != 0
                             ? "serving; the servers are not checked until a client needs one"
                         : service_ready_ ? "serving"

@@ -64,6 +64,8 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void on_reload_signal(int signal);
     void on_reopen_signal(int signal);
     void on_child_signal(int signal);
+    void on_pgbouncer_signal(int signal);
+    void pause_databases(bool on);
 
     // Children
     void make_inboxes();
@@ -104,6 +106,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     bool take_members(const ControlMessage &message);
     std::vector<DiscoveredNode> dns_members_that_fit(const std::vector<DiscoveredNode> &listed);
     static void store_members(const Config &config);
+    void wake_workers_after_change();
     void wake_workers();
 
     // With other pgbalancers
@@ -123,14 +126,17 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void on_nodes_changed() override;
 
     // Operators' requests
-    void stop(ShutDownMode mode) override { begin_shutdown(mode); }
+    void stop(ShutDownMode mode) override { is_waiting(mode) ? begin_waiting(mode) : begin_shutdown(mode); }
     Status reload(const std::string &changes) override;
+    Status set(const std::string &change) override;
     void apply_configuration(ReloadResult reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
 
     // Shutdown
     void stop_service(int exit_code, const std::string &why);
+    void begin_waiting(ShutDownMode mode);
+    void check_drained();
     void begin_shutdown(ShutDownMode mode);
     void continue_shutdown();
     void stop_workers(ShutDownMode mode);
@@ -159,14 +165,16 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
+    std::array<SignalEvent, 6> pgbouncer_signals_;
     TimerEvent tick_;
     TimerEvent shutdown_timer_;
     TimerEvent save_timer_;
     TimerEvent node_timer_; // fires when a decision about nodes is due
 
     bool service_ready_ = false;
-    bool storage_failed_ = false;  // saving the state was failing at the last tick
-    bool status_outdated_ = false; // the status file could not be written
+    bool storage_failed_ = false;         // saving the state was failing at the last tick
+    bool status_outdated_ = false;        // the status file could not be written
+    std::optional<ShutDownMode> waiting_; // a mode with is_waiting(); the service runs as usual until stopping_ is set
     std::optional<ShutDownMode> stopping_;
     bool left_ = false; // the watchdog has been told to leave the other pgbalancers
     bool others_stopping_ = false;

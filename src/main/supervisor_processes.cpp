@@ -107,6 +107,9 @@ void Supervisor::spawn(ChildRecord &child) {
     child.start(loop_, *pid, std::move(ends->supervisor_end));
     if (child.kind == ChildKind::worker) {
         shared_.worker(child.index).pid.store(*pid, std::memory_order_relaxed);
+        if (waiting_) {
+            send_shutdown(child, *waiting_);
+        }
     }
     log_at(LogLevel::info, "{} started with PID {}", child.name(), *pid);
 }
@@ -177,6 +180,7 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
     } else {
         replace(child, decision);
     }
+    check_drained();
     update_status();
 }
 
@@ -393,12 +397,40 @@ void Supervisor::stop_service(int exit_code, const std::string &why) {
     begin_shutdown(ShutDownMode::fast);
 }
 
+// Begins one of pgbouncer's shutdowns. These can last for hours, so reloads and failovers go on meanwhile.
+void Supervisor::begin_waiting(ShutDownMode mode) {
+    if (stopping_ || (waiting_ && mode <= *waiting_)) {
+        return;
+    }
+    waiting_ = mode;
+    notify_stopping();
+    parts_.listeners.close_tcp();
+    if (mode == ShutDownMode::wait_for_servers) {
+        pause_databases(true);
+    }
+    stop_workers(mode);
+    update_status();
+    check_drained();
+}
+
+void Supervisor::check_drained() {
+    const auto is_busy = [](const auto &child) {
+        return child->kind == ChildKind::worker && child->running() && !child->drained;
+    };
+    if (waiting_ && !stopping_ && std::ranges::none_of(children_.all(), is_busy)) {
+        log_at(LogLevel::notice, "{} connections dropped, exiting",
+               waiting_ == ShutDownMode::wait_for_clients ? "client" : "server");
+        begin_shutdown(ShutDownMode::fast);
+    }
+}
+
 void Supervisor::begin_shutdown(ShutDownMode mode) {
     if (stopping_ && mode <= *stopping_) {
         return;
     }
     static constexpr const char *kNames[] = {"smart", "fast", "immediate"};
-    log_at(LogLevel::notice, "{} shutdown started", kNames[static_cast<size_t>(mode)]);
+    log_at(config_.as_pgbouncer ? LogLevel::info : LogLevel::notice, "{} shutdown started",
+           kNames[static_cast<size_t>(mode)]);
     const bool first = !stopping_;
     stopping_ = mode;
     operations_.stop();
@@ -468,7 +500,7 @@ void Supervisor::continue_shutdown() {
         break;
     case ShutdownStep::finish:
         finished_ = true;
-        log_at(LogLevel::notice, "pgbalancer has shut down");
+        log_at(config_.as_pgbouncer ? LogLevel::info : LogLevel::notice, "pgbalancer has shut down");
         break;
     }
 }
@@ -492,6 +524,7 @@ void Supervisor::stop_others(ShutDownMode mode) {
 }
 
 void Supervisor::send_shutdown(ChildRecord &child, ShutDownMode mode) {
+    child.drained = false;
     if (!child.link()->send_body(ControlType::shut_down, ShutDownBody{.mode = mode})) {
         log_at(LogLevel::warning, "could not ask {} to shut down", child.name());
     }

@@ -5,6 +5,7 @@ beside it.
 """
 
 import contextlib
+import functools
 import itertools
 import os
 
@@ -12,6 +13,7 @@ import pytest
 
 from support import comparison, encryption
 from support.balancer import DIRECT, Direct, PgBalancer
+from support.bouncer import ORACLE, Bouncer
 from support.installation import Installation
 from support.lab import namespaces
 from support.lab.laboratory import Laboratory
@@ -132,6 +134,31 @@ def make_balancer(session_directory, cluster):
     yield make
     for balancer in made:
         balancer.stop()
+
+
+@pytest.fixture
+def make_bouncer(session_directory, cluster):
+    """make_bouncer(databases, **settings) starts pgbalancer under the name pgbouncer; see Bouncer for the arguments."""
+    made = []
+
+    def make(*databases, start=True, **settings):
+        if settings.get("oracle") and not ORACLE.exists():
+            pytest.skip("pgbouncer is not installed")
+        made.append(Bouncer(session_directory, cluster, *databases, start=False, **settings))
+        if start:
+            made[-1].start()
+        return made[-1]
+
+    yield make
+    for bouncer in made:
+        bouncer.stop()
+        print(bouncer.log_text()[-10000:])  # shown if the test has failed
+
+
+@pytest.fixture(params=["pgbalancer", "pgbouncer"])
+def make_either(request, make_bouncer):
+    """As make_bouncer, once with each program: for tests of what both must do."""
+    return functools.partial(make_bouncer, oracle=request.param == "pgbouncer")
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ struct LogOptions {
     std::string file; // the log file; with standard_error, the file to redirect it to, or empty for no redirection
     LogLevel level = LogLevel::notice;
     std::string syslog_ident = "pgbalancer";
-    int syslog_facility = 3 << 3; // LOG_DAEMON
+    std::string syslog_facility = "daemon";
 };
 
 // Opens the destination. On failure the former destination stays in use and false is returned.
@@ -30,11 +30,14 @@ struct LogOptions {
 // For running in the foreground: from now on, this process and its children log to standard error, whatever destination
 // log_configure() gets.
 void log_keep_standard_error();
+// From now on, lines have pgbouncer's form, and go to several places at once: to LogOptions::file, to syslog if that is
+// the destination, and to standard error unless `quiet`. `verbose` overrides the level.
+void log_as_pgbouncer(bool quiet, bool verbose);
 // Reopens the log file, or the file that standard error goes to, after rotation. Keeps the old file on failure.
 [[nodiscard]] bool log_reopen();
 // Role and number of this process as shown in each line, such as "worker" and 0; set after fork.
 void log_set_role(std::string_view role, int number = -1);
-// Returns the descriptor that log lines are written to, so that a daemon can keep it open. Returns -1 with syslog.
+// Returns the descriptor that log lines are written to, so that a child can keep it open. Returns -1 with syslog alone.
 int log_descriptor();
 
 namespace log_detail {

@@ -105,13 +105,17 @@ struct TcpListener {
     std::string name; // "127.0.0.1:9999", "[::1]:9999"
 };
 
+struct BindOptions {
+    bool free_bind = false;  // the machine need not have the address yet
+    bool reuse_port = false; // other processes may listen on the same port
+};
+
 // Opens the listeners for `address`; "*" means every address. A name may resolve to several addresses. Those of a
 // protocol that this machine lacks are skipped, as long as one address works; any other failure is an error. Addresses
-// listed in `have` are skipped too. `retry_time` is how long to block while the port is in use. With `free_bind`, the
-// machine need not have the address yet.
+// listed in `have` are skipped too. `retry_time` is how long to block while the port is in use.
 Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &address,
                                             std::chrono::milliseconds retry_time = {},
-                                            const std::vector<std::string> &have = {}, bool free_bind = false);
+                                            const std::vector<std::string> &have = {}, BindOptions options = {});
 
 Error listen_error(const std::string &name, const std::string &why);
 

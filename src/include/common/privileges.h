@@ -58,5 +58,7 @@ void load_root_keys(std::string_view text);
 // The cores that this process may run on: its affinity mask, so containers and taskset count. At least 1.
 
 int available_cpus();
+// Also no more than the CPU quota of its control group allows, rounded up. A container's CPU limit is such a quota.
+int cpus_within_quota();
 
 } // namespace pgbalancer

@@ -563,10 +563,12 @@ inline LogOptions log_options(const Config &config) {
     LogOptions options;
     options.destination = config.log_destination;
     options.file = config.log_file;
-    if (config.log_destination == LogDestination::standard_error) {
+    if (config.log_destination == LogDestination::standard_error && !config.as_pgbouncer) {
         options.file = config.work_dir + "/pgbalancer.log"; // a daemon has no other standard error
     }
     options.level = config.log_min_messages;
+    options.syslog_ident = config.syslog_ident;
+    options.syslog_facility = config.syslog_facility;
     return options;
 }
 

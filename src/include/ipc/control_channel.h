@@ -34,20 +34,20 @@ enum class ControlType : uint16_t {
     reload = 2,      // no body; one descriptor (SCM_RIGHTS): a sealed memfd with the configuration's text
     reopen_logs = 3, // no body
     cancel = 4,      // CancelBody: also worker → supervisor, which passes it to the owner
-    wake_up = 5,     // no body: nodes, `hold` or lets_servers_sleep in shared memory have changed
+    wake_up = 5,     // no body: shared memory has changed. From a worker, it is passed on to all workers
     cancel_done = 6, // CancelSender: the reply to `cancel`, sent when the request has taken effect
     // child → supervisor
     ready = 16,          // no body: the child has started and is serving
     node_suspect = 17,   // NodeBody: a connection to the node failed; forwarded to health, which checks it at once
     facts_changed = 18,  // no body: DDL was seen. Reserved; the supervisor ignores it, as shared memory shows it
     reload_done = 19,    // text: the child has applied the latest configuration, except for what the text names
-    drained = 20,        // no body: during a smart shutdown, this worker's last session has ended
+    drained = 20,        // no body: this worker has no more of what the shutdown waits for
     node_report = 21,    // NodeBody, from health only: the node's observation in shared memory has changed
     sync_report = 22,    // no body, from health only: NodeShm::synchronous has changed
     reload_refused = 23, // no body, instead of reload_done: the child keeps its old configuration, and logs why
     members = 24,        // MembersBody, from health only: the member list from backend_discovery has changed
     server_needed = 25,  // no body: a client needs a server while the servers are left to sleep
-    // REST API process or `pgbalancer ctl` → supervisor, and back
+    // REST API process, `pgbalancer ctl` or a worker's console → supervisor, and back
     request = 32, // RequestBody; `configure` adds a sealed memfd: lines of `name = value`, or `name` to reset it
     answer = 33,  // AnswerBody: sent when the request has taken effect, or its operation has started
     // process of an operation → supervisor
@@ -72,7 +72,16 @@ enum class ControlType : uint16_t {
     leave = 63, // no body, supervisor → watchdog: leave the cluster for an orderly shutdown, then exit
 };
 
-enum class ShutDownMode : uint8_t { smart, fast, immediate };
+enum class ShutDownMode : uint8_t {
+    smart,
+    fast,
+    immediate,
+    // In pgbouncer's two modes the TCP listeners are closed, but a worker does not exit: it serves the console, and
+    // reports `drained` once it has no client, or no server connection. A fast shutdown follows the last report.
+    wait_for_clients,
+    wait_for_servers, // may follow wait_for_clients; all databases are paused
+};
+constexpr bool is_waiting(ShutDownMode mode) { return mode >= ShutDownMode::wait_for_clients; }
 
 struct ControlHeader {
     uint16_t type;
@@ -180,6 +189,9 @@ enum class RequestKind : uint16_t {
     // Removes a pgbalancer that will not return, so that the majority is counted without it. force does so even if too
     // many are gone for a majority to agree.
     remove_peer,
+    // The console's SET. A sealed memfd holds `name = value`, in the names of the configuration file. The value is kept
+    // in memory until the next reload.
+    set,
 };
 
 struct RequestBody {

@@ -300,6 +300,9 @@ SavedNodes StateFile::restore(SharedState &shared, const Config &config) const {
 }
 
 void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
+    if (path_.empty()) {
+        return;
+    }
     SavedState state{.nodes = nodes.saved_nodes(),
                      .events = {},
                      .operations = {},

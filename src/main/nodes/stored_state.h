@@ -40,8 +40,11 @@ Result<SavedState> read_state(const std::string &text);
 
 class StateFile {
   public:
-    static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.state"; }
+    static std::string path_in(const std::string &work_dir) {
+        return work_dir.empty() ? "" : work_dir + "/pgbalancer.state";
+    }
 
+    // With an empty path, the state is not stored.
     explicit StateFile(std::string path) : path_(std::move(path)) {}
 
     // Returns the saved nodes, and copies history, operations and schedules to shared memory. Call it before anything

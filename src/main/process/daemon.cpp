@@ -12,6 +12,7 @@
 #include <cerrno>
 #include <charconv>
 #include <climits>
+#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -150,7 +151,7 @@ void StartNotice::report(int exit_code, std::string_view message) {
     pipe_.reset();
 }
 
-Result<StartNotice> become_daemon() {
+Result<StartNotice> become_daemon(bool keeps_directory) {
     Pipe pipe;
     if (!pipe.open()) {
         return system_error("pipe");
@@ -171,7 +172,7 @@ Result<StartNotice> become_daemon() {
     if (daemon != 0) {
         _exit(daemon < 0 ? 1 : 0);
     }
-    if (chdir("/") != 0) {
+    if (!keeps_directory && chdir("/") != 0) {
         return system_error("chdir");
     }
     // Close all inherited descriptors: another process may be waiting for the last copy of one to be closed.
@@ -263,6 +264,11 @@ LockFile::~LockFile() {
     if (fd_ && ours_ && owner_ == getpid()) {
         unlink(path_.c_str());
     }
+}
+
+pid_t LockFile::named_process() const {
+    const pid_t pid = read_pid(fd_);
+    return pid > 0 && pid != getpid() && (kill(pid, 0) == 0 || errno != ESRCH) ? pid : 0;
 }
 
 Status LockFile::write(std::string_view text) {

@@ -32,7 +32,7 @@ class StartNotice {
 
 // Returns in the daemon, which has no terminal and no standard streams. The calling process waits for the StartNotice,
 // and then exits.
-Result<StartNotice> become_daemon();
+Result<StartNotice> become_daemon(bool keeps_directory = false);
 
 // The name that ps and /proc show for a process, such as "pgbalancer: worker 0".
 //
@@ -76,6 +76,8 @@ class LockFile {
     // Removes the file, but only in the process that acquired it. Keeps a file that it found and never wrote.
     ~LockFile();
 
+    // Returns the other running process that the file names, or 0. Finds owners that take no lock, as pgbouncer.
+    pid_t named_process() const;
     // Replaces the content. The text must begin with the process id.
     Status write(std::string_view text);
     const std::string &path() const { return path_; }
@@ -125,13 +127,15 @@ class OwnedFile {
     pid_t owner_;
 };
 
-// The file in work_dir where the supervisor keeps what `pgbalancer status` shows.
+// The file in work_dir where the supervisor keeps what `pgbalancer status` shows. Without a work_dir there is none.
 class StatusFile : public OwnedFile {
   public:
     using OwnedFile::OwnedFile;
-    static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.status"; }
+    static std::string path_in(const std::string &work_dir) {
+        return work_dir.empty() ? "" : work_dir + "/pgbalancer.status";
+    }
     // Replaces the file whole, so that a reader never sees half of it.
-    Status write(const std::string &text) const { return replace_file(path(), text, 0644); }
+    Status write(const std::string &text) const { return path().empty() ? Ok{} : replace_file(path(), text, 0644); }
 };
 
 // ---- The service manager ----

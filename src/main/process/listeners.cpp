@@ -62,7 +62,12 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     }
     for (const std::string &address : config.listen_addresses) {
         const bool free_bind = config.use_watchdog && address == config.delegate_ip; // only the leader has it
-        if (Status opened = listeners.open_tcp(config.port, address, deadline, free_bind); !opened) {
+        const Status opened = listeners.open_tcp(config.port, address, deadline,
+                                                 {.free_bind = free_bind, .reuse_port = config.so_reuseport});
+        const bool has_others = !listeners.sockets_.empty() || &address != &config.listen_addresses.back();
+        if (!opened && config.as_pgbouncer && has_others) {
+            log_at(LogLevel::warning, "{}", opened.error().message);
+        } else if (!opened) {
             return opened.error();
         }
     }
@@ -111,13 +116,13 @@ Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::mi
 }
 
 Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
-                           bool free_bind) {
+                           BindOptions options) {
     std::vector<std::string> have;
     for (const Socket &socket : sockets_) {
         have.push_back(socket.name);
     }
     const auto retry_time = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-    auto opened = listen_tcp(port, address, retry_time, have, free_bind);
+    auto opened = listen_tcp(port, address, retry_time, have, options);
     if (!opened) {
         return opened.error();
     }
@@ -136,6 +141,9 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
     address.sun_family = AF_UNIX;
     if (path.size() >= sizeof address.sun_path) {
         return listen_error(path, fmt::format("the path is longer than {} bytes", sizeof address.sun_path - 1));
+    }
+    if (path.starts_with('@')) {
+        return open_abstract(path);
     }
     memcpy(address.sun_path, path.c_str(), path.size() + 1);
     auto lock = LockFile::acquire(path + ".lock", 0600);
@@ -176,6 +184,21 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
     return Ok{};
 }
 
+// A socket in Linux's abstract namespace has no file, so it needs neither a lock nor permissions.
+Status Listeners::open_abstract(const std::string &path) {
+    sockaddr_un address{};
+    address.sun_family = AF_UNIX;
+    path.copy(address.sun_path + 1, path.size() - 1, 1);
+    const auto size = static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + path.size());
+    UniqueFd fd(socket(AF_UNIX, kSocketType, 0));
+    if (!fd || bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), size) != 0 ||
+        listen(fd.get(), kBacklog) != 0) {
+        return listen_error(path, strerror(errno));
+    }
+    sockets_.push_back(Socket{.fd = std::move(fd), .name = path});
+    return Ok{};
+}
+
 std::vector<int> Listeners::descriptors() const {
     std::vector<int> result;
     for (const Socket &socket : sockets_) {
@@ -200,6 +223,18 @@ void Listeners::close() {
     }
     sockets_.clear();
     unix_sockets_.clear();
+}
+
+void Listeners::close_tcp() {
+    std::erase_if(sockets_, [](const Socket &socket) {
+        int family = 0;
+        socklen_t size = sizeof family;
+        if (getsockopt(socket.fd.get(), SOL_SOCKET, SO_DOMAIN, &family, &size) == 0 && family == AF_UNIX) {
+            return false;
+        }
+        shutdown(socket.fd.get(), SHUT_RDWR);
+        return true;
+    });
 }
 
 std::vector<LeftoverFile> Listeners::leftover_files() const {

@@ -25,7 +25,7 @@ class Listeners {
   public:
     // Opens the listeners for SQL clients. Waits up to `retry_time` for a port or socket that is in use, because the
     // children of a killed predecessor may still be exiting. Fails if an address or a socket is unavailable, unless
-    // may_skip_socket_directory() allows skipping its directory.
+    // may_skip_socket_directory() allows skipping its directory. Under the name pgbouncer, one address is enough.
     static Result<Listeners> open(const Config &config, std::chrono::milliseconds retry_time);
     // Opens the REST API's listeners, if it is on. An unavailable Unix-domain socket is skipped with a warning.
     static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds retry_time);
@@ -40,6 +40,7 @@ class Listeners {
     // Removes the Unix-domain sockets and stops listening, in the children too: new connections are refused from now
     // on.
     void close();
+    void close_tcp();
     // Returns the socket files and lock files that would remain if this process were killed.
     std::vector<LeftoverFile> leftover_files() const;
 
@@ -52,7 +53,8 @@ class Listeners {
     using Socket = TcpListener; // also used for Unix-domain sockets, whose name is their path
 
     Status open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
-                    bool free_bind = false);
+                    BindOptions options = {});
+    Status open_abstract(const std::string &path);
     enum class Service : uint8_t { sql, rest_api };
     Status open_unix(const Config &config, Service service, const std::string &directory,
                      std::chrono::nanoseconds deadline);

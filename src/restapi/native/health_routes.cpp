@@ -60,7 +60,8 @@ struct HealthReport {
 
 HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &nodes) {
     const SharedState &shared = api.shared();
-    std::string reason = has_primary(nodes)        ? ""
+    const bool has_only_plain_servers = nodes.empty() && api.config().backend_discovery.empty();
+    std::string reason = has_primary(nodes) || has_only_plain_servers ? ""
                          : shared.in_maintenance() ? "there is no primary, and maintenance mode prevents a failover"
                                                    : "there is no primary";
     const auto add = [&reason](const std::string &why) { reason += (reason.empty() ? "" : "; ") + why; };
@@ -121,8 +122,9 @@ HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &node
     if (!watchdog.writes) {
         add("this pgbalancer refuses writes, because another node may have become the primary");
     }
-    const bool readable = (watchdog.writes || api.config().no_quorum_reads) &&
-                          (has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby));
+    const bool readable =
+        (watchdog.writes || api.config().no_quorum_reads) &&
+        (has_only_plain_servers || has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby));
     const bool serves = readable && any_worker_serves(shared);
     return {.status = !serves ? "down" : reason.empty() ? "ok" : "degraded", .reason = std::move(reason)};
 }

@@ -31,6 +31,7 @@ struct StubService final : RequestHandler::Service {
     bool ends = false;
     void stop(ShutDownMode) override { ends = true; }
     Status reload(const std::string &) override { return Ok{}; }
+    Status set(const std::string &) override { return Ok{}; }
     Status reopen_logs() override { return Ok{}; }
     bool stopping() const override { return ends; }
     void on_nodes_changed() override {}

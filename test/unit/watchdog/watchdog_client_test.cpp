@@ -71,6 +71,7 @@ struct Instance final : RequestHandler::Service, WatchdogClient::Host, Requester
     }
 
     void stop(ShutDownMode) override {}
+    Status set(const std::string &) override { return Ok{}; }
     Status reopen_logs() override { return Ok{}; }
     bool stopping() const override { return false; }
     void on_nodes_changed() override {}
