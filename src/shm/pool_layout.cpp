@@ -2,6 +2,7 @@
 #include "shm/shared_state.h"
 
 #include <boost/interprocess/sync/scoped_lock.hpp>
+#include <cstdlib>
 
 namespace pgbalancer {
 
@@ -34,7 +35,7 @@ int SharedState::join_pool(int worker, std::string_view database, std::string_vi
             for (row = 0; row < rows && is_pool_used(row); row++) {
             }
             if (row == rows) {
-                return -1;
+                abort(); // see SharedStateSizes::pool_rows()
             }
             clear_pool_totals(row);
         }
@@ -53,6 +54,9 @@ int SharedState::join_pool(int worker, std::string_view database, std::string_vi
 
 void SharedState::clear_pool_totals(int row) const {
     pools().earlier_transactions += pool_total(row, &PoolCountersShm::transactions);
+    for (size_t i = 0; i < std::size(kPoolTotals); i++) {
+        pool_row(row).older_totals[i] = pool_row(row).newer_totals[i] = 0;
+    }
     for (int worker = 0; worker < worker_count(); worker++) {
         for (const auto total : kPoolTotals) {
             pool_counters(worker, row).*total = 0;
@@ -124,19 +128,20 @@ uint32_t SharedState::places_under(int row, PlaceLimit limit) const {
 PlaceLimit SharedState::take_place(int worker, int row, const PlaceLimits &limits, bool uses_grant) const {
     const PoolsLock lock(segment().mutex);
     PoolPlacesShm &own = pool_places(worker, row);
-    if (uses_grant) {
-        own.granted = false;
-    }
-    if (limits.pool != 0 && places_of(row) >= limits.pool) {
+    const uint32_t reserved = uses_grant && own.granted ? 1 : 0;
+    if (limits.pool != 0 && places_of(row) >= limits.pool + reserved) {
         return PlaceLimit::pool;
     }
-    if (limits.database != 0 && places_under(row, PlaceLimit::database) >= limits.database) {
+    if (limits.database != 0 && places_under(row, PlaceLimit::database) >= limits.database + reserved) {
         return PlaceLimit::database;
     }
-    if (limits.user != 0 && places_under(row, PlaceLimit::user) >= limits.user) {
+    if (limits.user != 0 && places_under(row, PlaceLimit::user) >= limits.user + reserved) {
         return PlaceLimit::user;
     }
     own.taken++;
+    if (reserved != 0) {
+        own.granted = false;
+    }
     return PlaceLimit::none;
 }
 

@@ -3,6 +3,7 @@
 #include "child/base/worker_state.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"
+#include "child/session/connection_log.h"
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
 #include "child/state/statement_text.h"
@@ -20,16 +21,6 @@ constexpr int64_t kMaxSequenceWaitMs = 200;
 constexpr int64_t kFailureLastsMs = 1000;
 
 } // namespace
-
-Pool::Pool(std::string database, std::string user, Database &known, int nodes)
-    : database_(std::move(database)), user_(std::move(user)), known_(known), subpools_(static_cast<size_t>(nodes) + 1) {
-    for (int node = 0; node < nodes; node++) {
-        subpool(node).node = node;
-    }
-    for (Subpool &subpool : subpools_) {
-        subpool.pool = this;
-    }
-}
 
 bool Pool::unused() const {
     return sessions_ == 0 && std::ranges::all_of(subpools_, [](const Subpool &subpool) {
@@ -72,40 +63,34 @@ void Pool::forget_defaults() {
 
 Pools::Pools(ServingWorker &worker, int slots, int wakeup)
     : worker_(worker), resolver_(worker.loop()), cancels_(worker), shutdown_check_(worker),
-      held_replies_(*this, wakeup), slots_(static_cast<size_t>(slots)), closing_(*this, slots) {}
+      held_replies_(*this, wakeup), max_slots_(static_cast<size_t>(slots)), closing_(*this, slots),
+      slot_rows_(max_slots_), shared_claims_(worker.shared().pools().claims) {
+    slots_.reserve(max_slots_);
+}
 
 Pools::~Pools() { close_all(); }
 
 Session *Pools::session_at(uint32_t index) const { return static_cast<ServingWorker &>(worker_).session(index); }
 
-Pool &Pools::find_or_make(const std::string &database, const std::string &user) {
-    const auto key = std::make_pair(database, user);
-    const auto at = pools_.find(key);
-    if (at != pools_.end()) {
-        return *at->second;
-    }
-    auto &known = databases_[database];
-    if (known == nullptr) {
-        known = std::make_unique<Database>(++last_database_, database, worker_.shared().catalog_version(database));
-    }
-    auto pool = std::make_unique<Pool>(database, user, *known, worker_.shared().node_capacity());
-    pool->note_defaults_changed(worker_.shared().defaults_changed_us(user, database));
-    return *pools_.emplace(key, std::move(pool)).first->second;
+// Starts a query of the pool if one must run before a connection from the idle list is lent. Returns true if it did.
+inline bool Pools::needs_work_before_lease(ServerConnection &server, const Session &waiter) {
+    return save_sequences(server, &waiter) ||
+           (worker_.now_ms() - server.idle_since_ms() >= check_after_ms_ && check_server(server)) ||
+           (!server.pool().database_state().facts.loaded() && inspect_after_ddl(server));
 }
 
 ServerConnection *Pools::lease(Session &waiter, int node) {
     Subpool &subpool = waiter.pool()->subpool(node);
     subpool.pool->database_state().used = true;
     bool saving = false;
-    // A session may pass the waiters only if the pool's connections are not interchangeable (not plain()). An idle
+    // A session may pass the waiters only if the pool's connections are not interchangeable (not is_uniform()). An idle
     // connection then does not fit the waiters, or is kept for another session.
-    if ((subpool.waiters.empty() || !subpool.pool->plain()) && !subpool.idle.empty() && !is_held(node)) {
+    if ((subpool.waiters.empty() || !subpool.pool->is_uniform()) && !subpool.idle.empty() && !is_held(subpool)) {
         const size_t chosen = choose_idle(subpool, waiter);
         if (chosen < subpool.idle.size()) {
             ServerConnection *server = subpool.idle[chosen];
             subpool.idle.erase(subpool.idle.begin() + static_cast<std::ptrdiff_t>(chosen));
-            if (!save_sequences(*server, &waiter) &&
-                (subpool.pool->database_state().facts.loaded() || !inspect_after_ddl(*server))) {
+            if (!needs_work_before_lease(*server, waiter)) {
                 return server;
             }
             saving = true;
@@ -115,6 +100,8 @@ ServerConnection *Pools::lease(Session &waiter, int node) {
     subpool.waiters.insert(
         std::ranges::upper_bound(subpool.waiters, waiter.waiting_since_ms(), {}, &Session::waiting_since_ms), &waiter);
     waiting_++;
+    bump(subpool.pool->counters().waiting);
+    has_misplaced_waiters_ = has_misplaced_waiters_ || subpool.pool->is_replaced();
     if (unavailable_since_ms(node) != 0) {
         newly_held_.push_back(&waiter);
     }
@@ -139,16 +126,48 @@ void Pools::withdraw(Session &waiter) {
     }
     for (Subpool &subpool : waiter.pool()->subpools_) {
         if (std::erase(subpool.waiters, &waiter) > 0) {
-            waiting_--;
+            note_dequeued(subpool, 1);
             publish_counts();
             return;
         }
     }
 }
 
+void Pools::note_dequeued(Subpool &subpool, size_t count) {
+    waiting_ -= count;
+    drop(subpool.pool->counters().waiting, count);
+    if (subpool.lacks != PlaceLimit::none) {
+        update_claim(subpool);
+    }
+}
+
+std::vector<Session *> Pools::waiters_without_connections() {
+    std::vector<Session *> found;
+    for (const Pool *pool : limited_) {
+        const auto &subpools = pool->subpools_;
+        if (pool->places().lacks != PlaceLimit::none && std::ranges::none_of(subpools, &Subpool::open)) {
+            for (const Subpool &subpool : subpools) {
+                found.insert(found.end(), subpool.waiters.begin(), subpool.waiters.end());
+            }
+        }
+    }
+    return found;
+}
+
+void Pools::settle_claims() {
+    if (has_misplaced_waiters_) {
+        move_waiters_of_replaced_pools();
+    }
+    announce_claims();
+    if (claims_seen_ != shared_claims_) {
+        share_places();
+    }
+}
+
 bool Pools::is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const {
     const Subpool &subpool = pool.subpool(primary_);
-    if (!subpool.idle.empty() || free_slot() >= 0 || subpool.opening > 0 || idle_elsewhere(subpool) != nullptr) {
+    if (!subpool.idle.empty() || subpool.opening > 0 ||
+        (has_free_place(subpool) && (free_slot() >= 0 || idle_elsewhere(subpool) != nullptr))) {
         return false;
     }
     return std::ranges::any_of(slots_, [&](const auto &server) {
@@ -164,11 +183,15 @@ int Pools::free_slot() const {
             return static_cast<int>(i);
         }
     }
-    return -1;
+    return slots_.size() < max_slots_ ? slot_count() : -1;
 }
 
 void Pools::take_back(ServerConnection &server) {
     server.end_lease();
+    if (worker_.config().server_reset_query_always) {
+        server.inspection().discard_due = true;
+        server.inspection().next_ms = 0;
+    }
     give_back(server);
 }
 
@@ -181,6 +204,7 @@ void Pools::give_back(ServerConnection &server) {
         if (save_sequences(server, nullptr)) {
             return; // give_back() is called again when the sequence values are saved
         }
+        log_closing(server, server.stale_reason());
         server.close();
         if (waiting_ > subpool.waiters.size()) {
             open_for_all(); // the connection may have been closed for another subpool; see retire()
@@ -189,9 +213,11 @@ void Pools::give_back(ServerConnection &server) {
         }
         return;
     }
-    if (is_held(subpool.node)) {
+    if (is_held(subpool)) {
         if ((hold_ & kHoldsToStop) != 0 && subpool.node == primary_) {
             server.close(); // see close_idle_on_primary()
+        } else if ((subpool.pool->flags_ & kDatabasePaused) != 0) {
+            retire(server, "pause mode");
         } else {
             subpool.idle.push_back(&server);
         }
@@ -214,6 +240,9 @@ void Pools::give_back(ServerConnection &server) {
     if (waiting_ > 0 && give_up_slot(server, subpool) && !server.is_idle()) {
         return;
     }
+    if (!claimants_.empty() && give_up_place(server)) {
+        return;
+    }
     if (subpool.waiters.empty()) {
         subpool.idle.push_back(&server);
         return;
@@ -222,11 +251,12 @@ void Pools::give_back(ServerConnection &server) {
 }
 
 void Pools::give_to(ServerConnection &server, Subpool &subpool) {
-    const size_t chosen = subpool.pool->plain() ? 0 : choose_waiter(subpool, server);
+    const size_t chosen = subpool.pool->is_uniform() ? 0 : choose_waiter(subpool, server);
     if (chosen == subpool.waiters.size()) {
         if (first_unserved(subpool) == nullptr || could_open(subpool)) {
             subpool.idle.push_back(&server);
         } else {
+            log_closing(server, "evicted");
             server.close(); // makes room, in the worker or at the server, for a connection that fits
         }
         open_for(subpool);
@@ -241,7 +271,9 @@ void Pools::give_to(ServerConnection &server, Subpool &subpool) {
 void Pools::hand_over(ServerConnection &server, Subpool &subpool, size_t waiter_index) {
     Session *waiter = subpool.waiters[waiter_index];
     subpool.waiters.erase(subpool.waiters.begin() + static_cast<std::ptrdiff_t>(waiter_index));
-    waiting_--;
+    note_dequeued(subpool, 1);
+    bump(subpool.pool->counters().wait_ms,
+         static_cast<uint64_t>(std::max<int64_t>(worker_.turn_ms() - waiter->waiting_since_ms(), 0)));
     publish_counts();
     waiter->on_lease(server);
 }
@@ -255,8 +287,8 @@ SlotClaim Pools::claim_of(const Subpool &subpool) const {
 Subpool *Pools::neediest_subpool() {
     Subpool *neediest = nullptr;
     for_each_subpool([&](Subpool &subpool) {
-        if (!subpool.served() && subpool.node >= 0 && unavailable_since_ms(subpool.node) == 0 &&
-            worker_.now_ms() >= subpool.retry_ms &&
+        if (!subpool.served() && subpool.node != -1 && unavailable_since_ms(subpool.node) == 0 && !is_held(subpool) &&
+            worker_.now_ms() >= std::max(subpool.retry_ms, subpool.place_retry_ms) &&
             (neediest == nullptr || comes_before(claim_of(subpool), claim_of(*neediest)))) {
             neediest = &subpool;
         }
@@ -328,6 +360,9 @@ void Pools::on_closed(ServerConnection &server) {
         closed_.push_back(std::move(slots_[slot]));
         open_--;
         subpool.open--;
+        if (!closing_.holds(server.slot())) {
+            return_place(server.slot());
+        }
         publish_counts();
     }
     if (Session *owner = server.sequence_state().any() ? owner_of(server) : nullptr) {
@@ -344,6 +379,7 @@ void Pools::on_closed(ServerConnection &server) {
 
 void Pools::on_process_exited(int slot) {
     worker_.shared().connection(worker_.index(), slot).clear();
+    return_place(slot);
     publish_counts();
     if (waiting_ > 0) {
         open_for_all();
@@ -357,23 +393,15 @@ void Pools::reap() {
 }
 
 void Pools::tick(int64_t now_ms) {
+    if (!is_configured_) {
+        on_reload();
+    }
     held_replies().resume();
     closing_.tick(now_ms);
     lose_undelivered();
     avoid_silent_nodes(now_ms);
-    const auto life = worker_.config().connection_life_time.count();
-    const auto connect_limit = worker_.config().connect_timeout.count();
-    for_each_connection([&](ServerConnection &server) {
-        server.publish_session();
-        if (server.is_free() && life > 0 && now_ms - server.idle_since_ms() >= life &&
-            !worker_.topology()[server.node()].refuses_logins) {
-            retire(server);
-        } else if (server.is_opening() && connect_limit > 0 && now_ms - server.opened_ms() >= connect_limit) {
-            server.give_up_login("server did not respond within connect_timeout");
-        } else if (server.is_opening()) {
-            report_slow_login(server.node(), server.opened_ms(), now_ms);
-        }
-    });
+    for_each_connection([&](ServerConnection &server) { watch_connection(server, now_ms); });
+    watch_places(now_ms);
     for_each_subpool([&](Subpool &subpool) {
         if (!subpool.waiters.empty()) {
             serve_from_idle(subpool);
@@ -397,9 +425,35 @@ void Pools::tick(int64_t now_ms) {
     shutdown_check().tick(now_ms);
 }
 
+// Enforces the time limits of one connection.
+void Pools::watch_connection(ServerConnection &server, int64_t now_ms) {
+    const auto life = worker_.config().connection_life_time.count();
+    const auto connect_limit = worker_.config().connect_timeout.count();
+    const auto is_late = [&](int64_t since_ms) { return connect_limit > 0 && now_ms - since_ms >= connect_limit; };
+    const int minimum = server.pool().settings().min_pool_size;
+    server.publish_session();
+    if (server.is_free() && life > 0 && now_ms - server.idle_since_ms() >= life && !refuses_logins(server.node()) &&
+        (minimum == 0 || static_cast<int>(places_of(server.pool())) - closing_.count() > minimum)) {
+        retire(server, "server idle timeout");
+    } else if (server.is_opening() && is_late(server.opened_ms())) {
+        server.give_up_login("server did not respond within connect_timeout", "connect timeout");
+    } else if (server.is_opening()) {
+        report_slow_login(server.node(), server.opened_ms(), now_ms);
+    } else if (server.expected().owes(Purpose::server_check) && is_late(server.inspection().checked_ms)) {
+        log_closing(server, "server_check_query timeout");
+        server.give_up();
+    } else if (Session *session = server.session();
+               session != nullptr && server.close_needed() && worker_.config().server_fast_close &&
+               session->logged_in() &&
+               (session->is_replication() || ((session->pins() & kPinnedByMode) != 0 && at_boundary(*session)))) {
+        session->end({"57P01", "terminating connection because its server connection is to be replaced"},
+                     "database configuration changed");
+    }
+}
+
 // Reports the node as suspect if a login is slow, because another node may serve the waiting sessions sooner.
 void Pools::report_slow_login(int node, int64_t began_ms, int64_t now_ms) {
-    if (now_ms - began_ms >= kSlowLoginMs && now_ms - slow_login_ms_ >= kSlowLoginMs) {
+    if (node != kPlainNode && now_ms - began_ms >= kSlowLoginMs && now_ms - slow_login_ms_ >= kSlowLoginMs) {
         slow_login_ms_ = now_ms;
         worker_.report_suspect(node);
     }
@@ -431,15 +485,24 @@ void Pools::count_waiting() {
 
 // Publishes when the longest current wait began. Between ticks, that wait may already have ended.
 void Pools::find_longest_wait() {
-    const Session *first = nullptr;
-    for_each_subpool([&first](const Subpool &subpool) {
-        if (!subpool.waiters.empty() &&
-            (first == nullptr || subpool.waiters.front()->waiting_since_ms() < first->waiting_since_ms())) {
-            first = subpool.waiters.front();
+    const auto earlier = [](uint64_t one, uint64_t other) {
+        return one == 0 || (other != 0 && other < one) ? other : one;
+    };
+    uint64_t of_worker_us = 0;
+    for (const auto &[key, pool] : pools_) {
+        uint64_t of_pool_us = 0;
+        for (const Subpool &subpool : pool->subpools_) {
+            if (!subpool.waiters.empty()) {
+                of_pool_us =
+                    earlier(of_pool_us, static_cast<uint64_t>(subpool.waiters.front()->waiting_since_ms()) * 1000);
+            }
         }
-    });
-    const int64_t since_ms = first == nullptr ? 0 : first->waiting_since_ms();
-    worker_.counters().oldest_wait_us.store(static_cast<uint64_t>(since_ms) * 1000, std::memory_order_relaxed);
+        if (!pool->is_replaced()) {
+            pool->counters().oldest_wait_us.store(of_pool_us, std::memory_order_relaxed);
+        }
+        of_worker_us = earlier(of_worker_us, of_pool_us);
+    }
+    worker_.counters().oldest_wait_us.store(of_worker_us, std::memory_order_relaxed);
 }
 
 // Sends an error to the sessions that have waited for connect_timeout while no connection could be opened.
@@ -457,19 +520,12 @@ void Pools::fail_late_waiters(Subpool &subpool, int64_t now_ms) {
     }
     const ClientError error{"08001", "could not open a server connection within connect_timeout",
                             fmt::format("The last attempt failed: {}.", subpool.last_error),
-                            "Check the nodes with \"pgbalancer ctl nodes\", and see the server's log."};
+                            subpool.pool->is_plain()
+                                ? "Check the database's host and port, and see the server's log."
+                                : "Check the nodes with \"pgbalancer ctl nodes\", and see the server's log."};
     for (Session *waiter : late) {
         waiter->give_up_waiting(error);
     }
-}
-
-// Removes unused pools and databases. Clients choose the names, so keeping all of them would take unlimited memory.
-void Pools::forget_unused() {
-    std::erase_if(pools_, [](const auto &item) { return item.second->unused(); });
-    std::erase_if(databases_, [this](const auto &item) {
-        return std::none_of(pools_.begin(), pools_.end(),
-                            [&](const auto &pool) { return &pool.second->database_state() == item.second.get(); });
-    });
 }
 
 void Pools::close_all() {
@@ -507,7 +563,7 @@ bool Pools::sequence_connection_is_busy(const Subpool &subpool, const Session &w
 
 // Whether a new connection can probably be opened without closing another one.
 bool Pools::could_open(const Subpool &subpool) const {
-    return free_slot() >= 0 &&
+    return free_slot() >= 0 && has_free_place(subpool) &&
            (subpool.failing_since_ms == 0 || worker_.now_ms() - subpool.retry_ms >= kFailureLastsMs);
 }
 
@@ -517,7 +573,7 @@ bool Pools::could_open(const Subpool &subpool) const {
 size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
     const auto &idle = subpool.idle;
     const auto has_settings = [&](size_t i) { return idle[i]->settings() == waiter.settings.now(); };
-    if (subpool.pool->plain()) {
+    if (subpool.pool->is_uniform()) {
         size_t end = idle.size();
         while (end > 0 && !has_settings(end - 1)) {
             end--;
@@ -550,7 +606,7 @@ size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
     }
     // A connection that is reading catalog facts will be free in a moment.
     const bool another_will_do = could_open(subpool) || subpool.pool->database_state().facts_loading ||
-                                 (free_slot() < 0 && idle_elsewhere(subpool) != nullptr);
+                                 (free_slot() < 0 && has_free_place(subpool) && idle_elsewhere(subpool) != nullptr);
     return another_will_do ? free : owned;
 }
 
@@ -579,7 +635,7 @@ size_t Pools::choose_waiter(const Subpool &subpool, const ServerConnection &serv
 
 // Offers the idle connections to the waiters again. A connection that was reserved or did not fit may be usable by now.
 void Pools::serve_from_idle(Subpool &subpool) {
-    for (size_t i = 0; i < subpool.waiters.size() && !subpool.idle.empty() && !is_held(subpool.node);) {
+    for (size_t i = 0; i < subpool.waiters.size() && !subpool.idle.empty() && !is_held(subpool);) {
         Session *waiter = subpool.waiters[i];
         const size_t chosen = choose_idle(subpool, *waiter);
         if (chosen >= subpool.idle.size()) {
@@ -588,8 +644,7 @@ void Pools::serve_from_idle(Subpool &subpool) {
         }
         ServerConnection *server = subpool.idle[chosen];
         subpool.idle.erase(subpool.idle.begin() + static_cast<std::ptrdiff_t>(chosen));
-        if (save_sequences(*server, waiter) ||
-            (!subpool.pool->database_state().facts.loaded() && inspect_after_ddl(*server))) {
+        if (needs_work_before_lease(*server, *waiter)) {
             i++;
         } else {
             hand_over(*server, subpool, i);

@@ -1,15 +1,14 @@
 // pool.h: the server connections of one worker, and the sessions that wait for one.
 //
-// A Pool is shared by all sessions of one (database, server user). A Subpool is a pool's connections to one node. Pools
-// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a
-// subpool, waiting sessions are served in arrival order. Between subpools, an idle connection is closed when another
-// subpool needs its slot (yields_slot), and a busy subpool cannot starve a subpool without connections. Not every
-// connection fits every session (ServerConnection::fits), so a session whose connection is still being opened can be
-// overtaken by a session that fits an existing one. During a hold, all sessions that need the node wait
-// (pool_pause.cpp). Single-threaded; nothing blocks.
+// A Pool is shared by all sessions of one (database name, server user). A Subpool is a pool's connections to one node;
+// a pool of a plain server has a single Subpool, for kPlainNode. Pools owns all pools and the worker's slots: at most
+// max_pool server connections over all pools and nodes. Within a subpool, waiting sessions are served in arrival order.
+// Between subpools, an idle connection is closed when another subpool needs its slot (yields_slot), and a busy subpool
+// cannot starve a subpool without connections. Not every connection fits every session (ServerConnection::fits), so a
+// session whose connection is still being opened can be overtaken by a session that fits an existing one. During a
+// hold, all sessions that need the node wait (pool_pause.cpp). Single-threaded; nothing blocks.
 //
-// Pools has five source files, because all of its work changes the same slots and queues: pool.cpp (lending),
-// pool_opening.cpp, pool_pause.cpp, pool_login_checks.cpp and pool_queries.cpp.
+// Pools has several source files, because all of its work changes the same slots and queues; README.md lists them.
 #pragma once
 
 #include "child/base/write_right_policy.h"
@@ -27,7 +26,9 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -160,11 +161,15 @@ struct Subpool {
     std::deque<Session *> waiters;
     int open = 0; // number of connections, including those being opened
     int opening = 0;
-    int inspecting = 0;           // connections that are free again soon; see pool_queries.cpp
-    int64_t retry_ms = 0;         // no connection is opened before this time
-    int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
-    int64_t room_wanted_ms = 0;   // when request_room() last asked for room under a role's or database's limit
-    bool yields = false;          // until retry_ms, close the next released connection to make room
+    int inspecting = 0;                  // connections that are free again soon; see pool_queries.cpp
+    int64_t retry_ms = 0;                // no connection is opened before this time
+    int64_t failing_since_ms = 0;        // since when connecting fails; 0 if the last attempt succeeded
+    int64_t failed_ms = 0;               // when the last attempt failed
+    PlaceLimit lacks = PlaceLimit::none; // the limit that refused the last attempt to take a place
+    int64_t place_retry_ms = 0;          // no further attempt is made before this time, unless a place is returned
+    int64_t claimed_ms = 0;              // when a place was last claimed
+    int64_t room_wanted_ms = 0;          // when request_room() last asked for room under a role's or database's limit
+    bool yields = false;                 // until retry_ms, close the next released connection to make room
     std::string last_error;
     LoginCheck check;
 
@@ -172,18 +177,48 @@ struct Subpool {
     bool served() const { return static_cast<size_t>(opening) + static_cast<size_t>(inspecting) >= waiters.size(); }
 };
 
+// Where a pool's connections go, and what they begin with; see DatabaseConfig.
+struct PoolTarget {
+    std::string database;
+    std::vector<std::string> hosts = {}; // empty = the nodes
+    uint16_t port = 0;
+    std::string connect_query = {};
+    std::vector<std::pair<std::string, std::string>> settings = {};
+
+    // Returns a name for a database of this server that differs from the names of other servers' databases.
+    std::string qualified(std::string_view name) const;
+    bool operator==(const PoolTarget &) const = default;
+};
+
 // The connections of one database and user on all nodes, and what their sessions share.
 class Pool {
   public:
-    Pool(std::string database, std::string user, Database &known, int nodes);
+    Pool(std::string name, std::string user, PoolTarget target, Database &known, SharedState &shared, int worker,
+         int row);
     Pool(const Pool &) = delete;
     Pool &operator=(const Pool &) = delete;
 
-    const std::string &name() const { return database_; }     // the database name that clients use
-    const std::string &database() const { return database_; } // the database at the server
+    const std::string &name() const { return name_; }                // the database name that clients use
+    const std::string &database() const { return target_.database; } // the database at the server
     const std::string &user() const { return user_; }
     Database &database_state() { return known_; }
     const Database &database_state() const { return known_; }
+    const PoolTarget &target() const { return target_; }
+    bool is_plain() const { return is_plain_; }       // the pool has hosts of its own, and uses no node
+    bool is_replaced() const { return is_replaced_; } // see pool_entries.cpp
+    // Whether the console has paused or suspended the database.
+    bool is_paused() const { return (flags_ & (kDatabasePaused | kDatabaseSuspended)) != 0; }
+
+    // -- The configuration, for the server user.
+    const PoolSettings &settings() const { return settings_; }
+    const PlaceLimits &limits() const { return limits_; }
+    bool refuses_blocks() const { return refuses_blocks_; } // pool_mode = statement
+    bool has_forced_user() const { return has_forced_user_; }
+
+    // -- Shared memory; see shm/pool_layout.h.
+    int row() const { return row_; }
+    PoolCountersShm &counters() const { return counters_; }
+    PoolPlacesShm &places() const { return places_; }
 
     // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
     ParameterSetRef reported_for(const ParameterSetRef &startup) const;
@@ -192,8 +227,8 @@ class Pool {
 
     // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
     // startup settings, and no session needs a connection with startup settings.
-    bool plain() const { return plain_; }
-    void mark_not_plain() { plain_ = false; }
+    bool is_uniform() const { return is_uniform_; }
+    void mark_not_uniform() { is_uniform_ = false; }
 
     // The default_transaction_isolation that the pool's sessions start with, as read from the primary. The value is
     // `unspecified` until the primary has answered.
@@ -222,8 +257,15 @@ class Pool {
     void note_idle_timeout() { has_idle_timeout_ = true; }
 
     // Count the pool's sessions. The pool is kept as long as it has one.
-    void session_added() { sessions_++; }
-    void session_removed() { sessions_--; }
+    void session_added(bool is_login = true) {
+        sessions_++;
+        bump(counters_.clients);
+        bump(counters_.logins, is_login ? 1 : 0);
+    }
+    void session_removed() {
+        sessions_--;
+        drop(counters_.clients);
+    }
 
     // Notes the digest of the secret with which a client has logged in. Returns true if it differs from the last one.
     bool note_secret(size_t digest) { return std::exchange(secret_digest_, digest) != digest; }
@@ -234,8 +276,13 @@ class Pool {
 
   private:
     friend class Pools;
-    Subpool &subpool(int node) { return node < 0 ? subpools_.back() : subpools_[static_cast<size_t>(node)]; }
+    Subpool &subpool(int node) {
+        return node < 0 || is_plain_ ? subpools_.back() : subpools_[static_cast<size_t>(node)];
+    }
     bool unused() const;
+    void configure(const Config &config);
+    const std::string &next_host();
+    void note_host_failed(const std::string &host);
 
     struct Reported {
         ParameterSetRef startup;
@@ -243,15 +290,32 @@ class Pool {
     };
     static constexpr size_t kMaxReported = 64;
 
-    std::string database_;
+    std::string name_;
     std::string user_;
+    PoolTarget target_;
     Database &known_;
+    const int row_;
+    PoolCountersShm &counters_;
+    PoolPlacesShm &places_;
+    const bool is_plain_;
+    bool is_replaced_ = false;
+    bool refuses_blocks_ = false;
+    bool has_forced_user_ = false;
+    bool rotates_hosts_ = true;
+    uint32_t flags_ = 0; // DatabaseFlag
+    size_t next_host_ = 0;
+    PoolSettings settings_{};
+    PlaceLimits limits_;
+    int64_t announced_ms_ = 0;     // when this worker last announced a claim for a place
+    int64_t next_yield_ms_ = 0;    // no busy connection gives up its place before this time
+    int64_t granted_ms_ = 0;       // since when this worker has had a granted place; 0 = it has none
+    ParameterSetRef last_startup_; // the startup settings of the last connection that was opened for a session
     std::vector<Reported> reported_;
     std::string watched_settings_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
     const ServerConnection *isolation_reader_ = nullptr; // the connection that is reading the default isolation level
     int64_t defaults_us_ = 0;
-    bool plain_ = true;
+    bool is_uniform_ = true;
     bool has_idle_timeout_ = false;
     std::vector<Subpool> subpools_; // by node, and one more for node -1
     int sessions_ = 0;
@@ -278,15 +342,22 @@ class Pools {
     // The primary, or the last known primary. Connections to that node stay in use until a new primary is known.
     int primary() const { return primary_; }
 
-    Pool &find_or_make(const std::string &database, const std::string &user);
+    // The node that runs this pool's writes: the primary, or kPlainNode.
+    int primary_of(const Pool &pool) const { return pool.is_plain() ? kPlainNode : primary_; }
+    bool is_on_primary(const ServerConnection &server) const { return server.node() == primary_of(server.pool()); }
+
+    // -- Entries of databases (pool_entries.cpp). `name` is the database name that the client gave.
+    Pool &find_or_make(const std::string &name, const std::string &user);
+    void on_reload();
     bool has_pool_of(const std::string &user) const;
 
     // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
     // session then gets on_lease(), on_lease_failed(), or retry_wait() if nodes change or a standby is unreachable.
     ServerConnection *lease(Session &waiter, int node);
-    // Starts opening a replication connection for this session, which gets the outcome later. Returns null if no
-    // slot is free and no idle connection can be closed, or if no primary is known.
-    ServerConnection *open_replication(Session &waiter, std::string startup_packet);
+    // Starts opening a replication connection for this session, which gets the outcome later. If the pool is paused or
+    // has no place, the session gets retry_wait() instead. Returns false if no slot is free and no idle connection can
+    // be closed, or if no primary is known.
+    [[nodiscard]] bool open_replication(Session &waiter, std::string startup_packet);
     void withdraw(Session &waiter);
 
     // -- Whether the servers still accept the logins of a pool (pool_login_checks.cpp).
@@ -320,12 +391,16 @@ class Pools {
 
     // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
     bool is_held(int node) const {
-        return hold_scope_ != HoldScope::nowhere && (hold_scope_ == HoldScope::everywhere || node == primary_);
+        return hold_scope_ != HoldScope::nowhere &&
+               (node == kPlainNode ? (hold_ & kHoldPause) != 0
+                                   : hold_scope_ == HoldScope::everywhere || node == primary_);
     }
+    bool is_held(const Subpool &subpool) const { return subpool.pool->is_paused() || is_held(subpool.node); }
     // Returns since when the node has been unavailable, because of a hold or because there is no primary. Returns 0 if
     // the node is available, even if all its connections are in use.
     int64_t unavailable_since_ms(int node) const {
-        return node == primary_ || hold_scope_ == HoldScope::everywhere ? unavailable_since_ms_ : 0;
+        return node == primary_ || (hold_scope_ == HoldScope::everywhere && node != kPlainNode) ? unavailable_since_ms_
+                                                                                                : 0;
     }
     // For a shutdown: whether the node will stay unavailable. False if an operation in progress will bring it back.
     bool stays_unavailable(int node) const;
@@ -342,12 +417,24 @@ class Pools {
     // Resumes the frozen connections when this instance may use the primary again.
     void thaw();
     // Whether facts common to all nodes may be read from this node: from the primary, or from any node while isolated.
-    bool may_query_catalog_on(int node) const { return node == primary_ || isolated(); }
+    bool may_query_catalog_on(int node) const { return node == primary_ || node == kPlainNode || isolated(); }
     // Called when the hold or the primary has changed.
     void refresh_hold();
     // Called between two turns of the loop. Refuses newly waiting sessions that exceed the hold's limits, and reports
     // to the supervisor when no work is running on the held nodes any more.
     void enforce_hold();
+    // Called between two turns of the loop: enforce_hold(), and the work for claims and replaced pools.
+    void between_turns() {
+        enforce_hold();
+        if (!new_claims_.empty() || has_misplaced_waiters_ ||
+            (!limited_.empty() && claims_seen_ != shared_claims_.load(std::memory_order_relaxed))) {
+            settle_claims();
+        }
+    }
+    // Whether a pool has claimed a place in this turn of the loop.
+    bool has_new_claims() const { return !new_claims_.empty(); }
+    // Returns the sessions of these pools that wait, although this worker has no connection of their pool.
+    std::vector<Session *> waiters_without_connections();
 
     // Ends the lease of a connection that its session no longer needs, and returns the connection to the pool.
     void take_back(ServerConnection &server);
@@ -364,9 +451,10 @@ class Pools {
     void give_back(ServerConnection &server);
     void on_closed(ServerConnection &server);
     void on_process_exited(int slot); // a slot of closing() has become free
-    // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
-    // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
-    void suspect_primary_connections();
+    // Called when a connection to the primary or a plain server was lost while in use. The others may be broken without
+    // showing it yet, so none is lent again. New connections are opened after a delay, when the server's state is
+    // clearer.
+    void suspect_connections_beside(const ServerConnection &lost);
     // Receives the sequence values read from the connection before they are discarded, or the result of restoring such
     // values. `values` is null if the query failed. Returns false if another query for the values was sent.
     bool on_sequence_values(ServerConnection &server, const std::string *values);
@@ -374,6 +462,9 @@ class Pools {
     void on_sequence_query_ahead(ServerConnection &server, const SequenceQuery &answered);
     // Called when a Purpose::inspection query has ended. `error` is null if the query succeeded.
     void on_inspected(ServerConnection &server, const Error *error);
+    // Called when connect_query or server_check_query has ended.
+    void on_connect_query(ServerConnection &server, const Error *error);
+    void on_server_checked(ServerConnection &server, bool has_failed);
 
     // Takes the answer to the function check that was sent on this connection (pool_queries.cpp).
     void take_function_check_result(ServerConnection &server, FunctionCheckResult answer);
@@ -407,10 +498,10 @@ class Pools {
         return !subpool_of(server).waiters.empty() || subpool_taking_over(subpool_of(server)) != nullptr;
     }
     int open_connections() const { return open_; }
-    // Whether the primary was unreachable or full within the last second.
+    // Whether the primary was unreachable or full, or a pool was at its size, within the last second.
     bool is_refused() const;
     // Opens one connection to the primary for sessions that may arrive, unless the pool already has one.
-    void open_ahead(const std::string &database, const std::string &user);
+    void open_ahead(const std::string &name, const std::string &user);
     size_t waiting() const { return waiting_; }
     ServerConnection *at(int slot) { return slots_[static_cast<size_t>(slot)].get(); } // null if the slot is empty
     int slot_count() const { return static_cast<int>(slots_.size()); }
@@ -439,16 +530,22 @@ class Pools {
             }
         }
     }
-    // Empties the queues of the subpools for which `concerned` is true. Their sessions choose a node again.
-    template <class Concerned> void reroute_waiters(Concerned concerned) {
+    // Empties the queues of the subpools for which `concerned` is true, and returns their sessions.
+    template <class Concerned> std::vector<Session *> take_waiters(Concerned concerned) {
         std::vector<Session *> waiters;
         for_each_subpool([&](Subpool &subpool) {
             if (concerned(subpool)) {
                 waiters.insert(waiters.end(), subpool.waiters.begin(), subpool.waiters.end());
-                waiting_ -= subpool.waiters.size();
+                const size_t count = subpool.waiters.size();
                 subpool.waiters.clear();
+                note_dequeued(subpool, count);
             }
         });
+        return waiters;
+    }
+    // Like take_waiters(). The sessions choose a node again.
+    template <class Concerned> void reroute_waiters(Concerned concerned) {
+        std::vector<Session *> waiters = take_waiters(concerned);
         reroute(waiters);
     }
 
@@ -469,7 +566,10 @@ class Pools {
     }
     bool sequence_connection_is_busy(const Subpool &subpool, const Session &waiter) const;
     bool could_open(const Subpool &subpool) const;
-    void forget_unused();
+    void note_dequeued(Subpool &subpool, size_t count);
+    bool needs_work_before_lease(ServerConnection &server, const Session &waiter);
+    void watch_connection(ServerConnection &server, int64_t now_ms);
+    void settle_claims();
     void publish_counts();
     void find_longest_wait();
     void count_waiting();
@@ -478,7 +578,36 @@ class Pools {
     void report_slow_login(int node, int64_t began_ms, int64_t now_ms);
     void flush_output();
 
+    // pool_entries.cpp
+    void forget_unused();
+    void leave_replaced_pools();
+    void move_waiters_of_replaced_pools();
+    void refresh_database_flags();
+
+    // pool_places.cpp
+    bool take_place(Subpool &subpool, int64_t since_ms);
+    bool has_free_place(const Subpool &subpool) const;
+    uint32_t places_of(const Pool &pool) const;
+    void return_place(int slot);
+    void wake(int worker);
+    void claim_place(Subpool &subpool, int64_t since_ms);
+    void update_claim(Subpool &subpool);
+    static void withdraw_claim(Subpool &subpool);
+    void announce_claims();
+    void share_places();
+    bool give_up_place(ServerConnection &server);
+    void watch_places(int64_t now_ms);
+    void close_excess(Pool &pool);
+    bool keeps_minimum(const Pool &pool) const;
+    void open_minimum(Pool &pool);
+
     // pool_opening.cpp
+    bool may_open(const Subpool &subpool, NodeSnapshot &node);
+    void open_spare(Subpool &subpool, const PlaceLimits &limits);
+    void start_login(ServerConnection &server, NodeSnapshot &node, const ParameterSetRef &startup);
+    static void choose_host(Pool &pool, NodeSnapshot &node);
+    bool is_primary(const Subpool &subpool) const { return subpool.node == primary_of(*subpool.pool); }
+    bool refuses_logins(int node) const;
     void open_for(Subpool &subpool);
     bool open_one(Subpool &subpool);
     ServerConnection &open_slot(Subpool &subpool);
@@ -490,7 +619,7 @@ class Pools {
     void request_room(Subpool &subpool, const ServerReport &server_error) const;
     bool make_room(const Subpool &needy, bool force);
     void make_room_at_server(uint64_t whose);
-    void expire(ServerConnection &server);
+    void expire(ServerConnection &server, const char *why = "server connection is outdated");
     void expire_aged(int64_t now_ms);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
     void avoid_standby(Subpool &subpool);
@@ -537,6 +666,7 @@ class Pools {
     static void outdate_facts(Database &known);
     void want_outdated_facts();
     bool inspect(ServerConnection &server);
+    [[gnu::cold]] bool check_server(ServerConnection &server);
     [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
     void begin_inspection(ServerConnection &server, const std::string &sql, Purpose purpose = Purpose::inspection);
     void end_inspection(ServerConnection &server);
@@ -551,7 +681,7 @@ class Pools {
     }
     void on_restored(ServerConnection &server, const SequenceQuery &query, const std::string *text);
     bool save_sequences_for_owner(ServerConnection &server, const Session *next);
-    void retire(ServerConnection &idle);
+    void retire(ServerConnection &idle, const char *why = "evicted"); // `why` is for the log
     bool is_retiring() const;
     void run_query(ServerConnection &server, std::string_view sql, Purpose purpose);
 
@@ -563,10 +693,13 @@ class Pools {
     CancelRequests cancels_;
     ShutdownCheck shutdown_check_;
     HeldReplies held_replies_;
-    std::vector<std::unique_ptr<ServerConnection>> slots_;
+    const size_t max_slots_;
+    std::vector<std::unique_ptr<ServerConnection>> slots_; // grows up to max_slots_, and is never reallocated
     std::vector<std::unique_ptr<ServerConnection>> closed_;
     ClosingConnections closing_;
-    std::map<std::pair<std::string, std::string>, std::unique_ptr<Pool>, std::less<>> pools_;
+    // The name, the server user, and 0 or the serial number of a replaced pool.
+    using PoolKey = std::tuple<std::string, std::string, uint64_t>;
+    std::map<PoolKey, std::unique_ptr<Pool>> pools_;
     std::map<std::string, std::unique_ptr<Database>> databases_;
     HoldScope hold_scope_ = HoldScope::nowhere;
     uint32_t last_database_ = 0;
@@ -590,6 +723,25 @@ class Pools {
     bool any_awaits_replacement_ = false; // some connection may be ServerConnection::awaits_replacement()
     std::vector<Session *> newly_held_;   // sessions that began to wait for an unavailable node in this turn
     TimerEvent reconnect_timer_;
+
+    bool is_configured_ = false;         // on_reload() has run
+    bool has_misplaced_waiters_ = false; // a session waits in a replaced pool
+    uint64_t replaced_pools_ = 0;
+    uint64_t database_states_generation_ = 0;
+    int64_t check_after_ms_ = INT64_MAX; // a connection that was idle this long gets server_check_query
+
+    // A worker that uses a pool in which a place was claimed recently.
+    struct Claimant {
+        int worker;
+        int row;
+    };
+    std::vector<Pool *> limited_; // the pools that have PlaceLimits
+    std::vector<int> slot_rows_;  // by slot: the row of the pool whose place the connection has
+    std::vector<Claimant> claimants_;
+    std::vector<int> new_claims_;                // rows in which this worker has claimed a place in this turn
+    const std::atomic<uint64_t> &shared_claims_; // PoolsShm::claims
+    uint64_t claims_seen_ = 0;
+    int64_t lacked_place_ms_ = 0;
 
     std::vector<Subpool *> checking_; // the subpools whose login check is in progress
     std::vector<std::pair<uint32_t, uint64_t>>

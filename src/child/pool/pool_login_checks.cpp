@@ -37,6 +37,9 @@ constexpr const char *kMayLogIn =
 // -- New clients.
 
 Pools::Entry Pools::admit(Session &waiter, bool leases) {
+    if (waiter.pool()->is_plain() || waiter.pool()->is_paused() || waiter.pool()->is_replaced()) {
+        return Entry::admitted;
+    }
     const Entry entry = decide_entry(*waiter.pool(), waiter.waiting_since_ms(), leases);
     if (entry == Entry::waits) {
         awaiting_check_.emplace_back(waiter.index(), waiter.identity());
@@ -48,7 +51,7 @@ Pools::Entry Pools::admit(Session &waiter, bool leases) {
 
 // Reads avoid a standby during its check only if a primary is available, because otherwise they have no other node.
 void Pools::check_standbys(Pool &pool) {
-    for (int node = 0; node < worker_.topology().size(); node++) {
+    for (int node = 0; !pool.is_plain() && node < worker_.topology().size(); node++) {
         Subpool &subpool = pool.subpool(node);
         if (node != primary_ && subpool.is_connected() && !has_recent_result(subpool, worker_.now_ms())) {
             subpool.check.blocks_reads = subpool.check.stage != LoginCheck::Stage::none && may_check(primary_);
@@ -88,7 +91,7 @@ Pools::Entry Pools::decide_entry(Pool &pool, int64_t connected_ms, bool leases) 
 
 Pools::Entry Pools::decide_at_primary(Subpool &subpool, int64_t connected_ms, bool leases) {
     const LoginCheck &check = subpool.check;
-    if (leases && !subpool.is_connected()) {
+    if ((leases || subpool.pool->limits().any()) && !subpool.is_connected()) {
         return Entry::by_lease; // the connection that is opened for the client is the check
     }
     if (check.result == LoginCheck::Result::refused) {
@@ -137,6 +140,18 @@ bool Pools::may_check(int node) const {
 // Does nothing if the check cannot begin now. The caller tries again at the next tick.
 void Pools::begin_check(Subpool &subpool) {
     if (subpool.check.stage != LoginCheck::Stage::none || !may_check(subpool.node)) {
+        return;
+    }
+    if (subpool.pool->limits().any()) { // one more connection would exceed the pool's size
+        checking_.push_back(&subpool);
+        subpool.check.stage = LoginCheck::Stage::awaits_connection;
+        subpool.check.began_ms = worker_.now_ms();
+        std::string refusal;
+        append_error(refusal, "FATAL", "28000",
+                     fmt::format("role \"{}\" is not permitted to connect to database \"{}\"", subpool.pool->user(),
+                                 subpool.pool->database()));
+        subpool.check.failure = refusal.substr(kHeaderBytes);
+        find_connection_for_check(subpool);
         return;
     }
     const auto logs_in_there = [&subpool](const Subpool *other) {

@@ -4,6 +4,7 @@
 #include "child/pool/pool.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"
+#include "child/session/connection_log.h"
 #include "child/session/session.h"
 #include "common/log.h"
 #include "pgclient/optional_functions.h"
@@ -16,6 +17,7 @@ namespace {
 
 // The delay before the next attempt to connect to a standby. Its reads go to the primary meanwhile.
 constexpr int64_t kRetryStandbyMs = 1000;
+constexpr int64_t kLongestRetryMs = 1000;
 // A subpool opens at most this many connections at a time, or as many as it already has if that is more. So a newly
 // promoted primary does not get the logins of all waiting sessions at once.
 constexpr int kFirstOpenings = 8;
@@ -37,7 +39,9 @@ bool has_name(const Pool &pool, uint64_t key) {
 
 void Pools::open_for(Subpool &subpool) {
     // Open one connection for each waiter that no connection being opened or inspected will serve.
-    while (!subpool.served() && subpool.opening < std::max(kFirstOpenings, subpool.open - subpool.opening)) {
+    // The first connection of a pool with several hosts finds one that answers.
+    const int first = subpool.pool->target().hosts.size() > 1 && !subpool.is_connected() ? 1 : kFirstOpenings;
+    while (!subpool.served() && subpool.opening < std::max(first, subpool.open - subpool.opening)) {
         if (!open_one(subpool)) {
             return;
         }
@@ -46,7 +50,7 @@ void Pools::open_for(Subpool &subpool) {
 
 // Returns the first waiter for which no connection is being opened, or null if there is none.
 const Session *Pools::first_unserved(const Subpool &subpool) const {
-    if (subpool.pool->plain()) {
+    if (subpool.pool->is_uniform()) {
         return subpool.served() ? nullptr : subpool.waiters[static_cast<size_t>(subpool.opening)];
     }
     std::vector<const ServerConnection *> opening;
@@ -68,44 +72,87 @@ const Session *Pools::first_unserved(const Subpool &subpool) const {
     return nullptr;
 }
 
-bool Pools::open_one(Subpool &subpool) {
-    NodeSnapshot snapshot;
-    if (worker_.now_ms() < subpool.retry_ms || !serves(subpool.node) || unavailable_since_ms(subpool.node) != 0 ||
-        !worker_.shared().read_node(subpool.node, snapshot)) {
+// Whether the subpool's server may be connected to now. For a node, also reads where it is.
+bool Pools::may_open(const Subpool &subpool, NodeSnapshot &node) {
+    if (worker_.now_ms() < subpool.retry_ms || subpool.pool->is_paused() || subpool.pool->is_replaced()) {
         return false;
     }
-    const Session *waiter = first_unserved(subpool);
+    return subpool.node == kPlainNode ? !is_held(kPlainNode)
+                                      : serves(subpool.node) && unavailable_since_ms(subpool.node) == 0 &&
+                                            worker_.shared().read_node(subpool.node, node);
+}
+
+bool Pools::open_one(Subpool &subpool) {
+    if (worker_.now_ms() < subpool.place_retry_ms && subpool.idle.empty()) {
+        claim_place(subpool, subpool.waiters.front()->waiting_since_ms());
+        return false;
+    }
+    NodeSnapshot node;
+    const Session *waiter = may_open(subpool, node) ? first_unserved(subpool) : nullptr;
     if (waiter == nullptr || (free_slot() < 0 && !make_room(subpool, false))) {
         return false;
     }
-    ServerConnection &server = open_slot(subpool);
-    if (lacks_defaults(subpool)) {
-        server.mark_for_replacement();
-        any_awaits_replacement_ = true;
+    if (!take_place(subpool, waiter->waiting_since_ms())) {
+        if (closing_.count() == 0) {
+            close_unsuitable(subpool); // its place is free in a moment
+        }
+        return false;
     }
-    server.open(snapshot, required_startup_settings(*waiter));
+    subpool.pool->last_startup_ = required_startup_settings(*waiter);
+    start_login(open_slot(subpool), node, subpool.pool->last_startup_);
     return true;
 }
 
-// Creates a connection object for the subpool. The caller must have checked that a slot is free.
+// Opens a connection that no session waits for, if a slot and a place are free.
+void Pools::open_spare(Subpool &subpool, const PlaceLimits &limits) {
+    const Pool &pool = *subpool.pool;
+    NodeSnapshot node;
+    if (may_open(subpool, node) && free_slot() >= 0 &&
+        worker_.shared().take_place(worker_.index(), pool.row(), limits, false) == PlaceLimit::none) {
+        const bool for_sessions =
+            pool.last_startup_ && worker_.config().pool_mode_for(pool.name(), pool.user()) == PoolMode::session;
+        start_login(open_slot(subpool), node, for_sessions ? pool.last_startup_ : worker_.no_settings());
+        publish_counts();
+    }
+}
+
+void Pools::choose_host(Pool &pool, NodeSnapshot &node) {
+    if (pool.is_plain()) {
+        node.hostname.set(pool.next_host());
+        node.port = pool.target().port;
+    }
+}
+
+void Pools::start_login(ServerConnection &server, NodeSnapshot &node, const ParameterSetRef &startup) {
+    if (lacks_defaults(subpool_of(server))) {
+        server.mark_for_replacement();
+        any_awaits_replacement_ = true;
+    }
+    choose_host(server.pool(), node);
+    server.open(node, startup);
+}
+
+// Creates a connection object for the subpool. The caller must have checked that a slot is free, and taken a place.
 ServerConnection &Pools::open_slot(Subpool &subpool) {
     const int slot = free_slot();
+    slots_.resize(std::max(slots_.size(), static_cast<size_t>(slot) + 1));
     slots_[static_cast<size_t>(slot)] = std::make_unique<ServerConnection>(*this, *subpool.pool, slot, subpool.node);
+    slot_rows_[static_cast<size_t>(slot)] = subpool.pool->row();
     open_++;
     subpool.open++;
     subpool.opening++;
     return *at(slot);
 }
 
-void Pools::open_ahead(const std::string &database, const std::string &user) {
-    NodeSnapshot snapshot;
-    if (primary_ < 0 || unavailable_since_ms_ != 0 || !worker_.shared().read_node(primary_, snapshot)) {
+void Pools::open_ahead(const std::string &name, const std::string &user) {
+    if (!worker_.config().has_database(name)) {
         return;
     }
-    Subpool &subpool = find_or_make(database, user).subpool(primary_);
-    if (subpool.open == 0 && worker_.now_ms() >= subpool.retry_ms && (free_slot() >= 0 || make_room(subpool, false))) {
-        open_slot(subpool).open(snapshot, worker_.no_settings());
-        publish_counts();
+    Pool &pool = find_or_make(name, user);
+    Subpool &subpool = pool.subpool(primary_);
+    NodeSnapshot node;
+    if (subpool.open == 0 && may_open(subpool, node) && (free_slot() >= 0 || make_room(subpool, false))) {
+        open_spare(subpool, pool.limits());
     }
 }
 
@@ -113,21 +160,38 @@ bool Pools::has_pool_of(const std::string &user) const {
     return std::ranges::any_of(pools_, [&user](const auto &pool) { return pool.second->user() == user; });
 }
 
-bool Pools::is_refused() const { return refused_ms_ != 0 && worker_.now_ms() - refused_ms_ < kRefusedMs; }
+bool Pools::is_refused() const {
+    const int64_t last_ms = std::max(refused_ms_, lacked_place_ms_);
+    return last_ms != 0 && worker_.now_ms() - last_ms < kRefusedMs;
+}
 
-ServerConnection *Pools::open_replication(Session &waiter, std::string startup_packet) {
-    NodeSnapshot snapshot;
-    if (primary_ < 0 || !worker_.shared().read_node(primary_, snapshot)) {
-        return nullptr;
+bool Pools::refuses_logins(int node) const { return node != kPlainNode && worker_.topology()[node].refuses_logins; }
+
+bool Pools::open_replication(Session &waiter, std::string startup_packet) {
+    if (waiter.pool()->is_replaced()) {
+        waiter.change_pool(find_or_make(waiter.pool()->name(), waiter.pool()->user()));
+        awaiting_check_.emplace_back(waiter.index(), waiter.identity()); // the packet names the former database
+        return true;
     }
-    Subpool &subpool = waiter.pool()->subpool(primary_);
-    if (free_slot() < 0 && !make_room(subpool, true)) {
-        return nullptr;
+    Pool &pool = *waiter.pool();
+    Subpool &subpool = pool.subpool(primary_);
+    NodeSnapshot node;
+    if ((!pool.is_plain() && !worker_.shared().read_node(primary_, node)) ||
+        (free_slot() < 0 && !make_room(subpool, true))) {
+        return false;
+    }
+    if (pool.is_paused() || !take_place(subpool, waiter.waiting_since_ms())) {
+        if (!pool.is_paused() && !subpool.idle.empty() && closing_.count() == 0) {
+            retire(*subpool.idle.front());
+        }
+        awaiting_check_.emplace_back(waiter.index(), waiter.identity());
+        return true;
     }
     ServerConnection &server = open_slot(subpool);
+    choose_host(pool, node);
     server.bind_replication(waiter);
-    server.open_replication(snapshot, std::move(startup_packet));
-    return &server;
+    server.open_replication(node, std::move(startup_packet));
+    return true;
 }
 
 // Whether "too many connections" is due to CONNECTION LIMIT 0. That is a refusal: neither waiting nor closing other
@@ -138,6 +202,9 @@ bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &server_error
         return std::ranges::any_of(keys,
                                    [wanted](const auto &key) { return key.load(std::memory_order_relaxed) == wanted; });
     };
+    if (pool.is_plain()) {
+        return false;
+    }
     return (server_error.routine == kChecksRole && lists(worker_.shared().closed_roles(), pool.user())) ||
            (server_error.routine == kChecksDatabase && lists(worker_.shared().closed_databases(), pool.database()));
 }
@@ -158,14 +225,15 @@ void Pools::request_room(Subpool &subpool, const ServerReport &server_error) con
     }
 }
 
-// Called when the server is full. Closes an idle connection that fits no waiter, to make room for one that does.
+// Called when the server or the pool is full. Closes an idle connection that fits no waiter, to make room for one that
+// does.
 void Pools::close_unsuitable(const Subpool &subpool) {
     ServerConnection *oldest = oldest_idle([&subpool](const ServerConnection &server) {
         return &subpool_of(server) == &subpool &&
                std::ranges::none_of(subpool.waiters, [&server](const Session *waiter) { return server.fits(*waiter); });
     });
     if (oldest != nullptr) {
-        oldest->close();
+        retire(*oldest);
     }
 }
 
@@ -205,7 +273,7 @@ bool Pools::make_room(const Subpool &needy, bool force) {
     if (!force && is_retiring()) {
         return false;
     }
-    const bool own_too = !needy.pool->plain() && !needy.pool->database_state().facts_loading;
+    const bool own_too = !needy.pool->is_uniform() && !needy.pool->database_state().facts_loading;
     ServerConnection *oldest = idle_elsewhere(needy);
     if (oldest == nullptr && (own_too || force)) {
         oldest = oldest_idle([&](const ServerConnection &server) { return force || &subpool_of(server) == &needy; });
@@ -230,14 +298,14 @@ void Pools::on_opened(ServerConnection &server) {
     }
     subpool.opening--;
     bump(worker_.counters().openings);
-    bump(worker_.shared().node_counters(worker_.index(), server.node()).openings);
+    bump(worker_.node_counters(server.node()).openings);
     if (Session *waiter = server.session()) { // a replication connection, opened for this session
         waiter->on_lease(server);
         return;
     }
     subpool.check.note(LoginCheck::Result::accepted, server.opened_ms());
     const Topology &nodes = worker_.topology();
-    if (subpool.node != primary_ && nodes.is_measured(nodes[subpool.node]) && can_ask_server_id(subpool.node)) {
+    if (!is_primary(subpool) && nodes.is_measured(nodes[subpool.node]) && can_ask_server_id(subpool.node)) {
         begin_inspection(server, fmt::format("SELECT {}", kServerId), Purpose::server_id);
     } else {
         give_back(server);
@@ -288,12 +356,16 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     Session *own = server.session();
     const ParameterSetRef startup = server.startup_settings();
     subpool.opening--;
+    subpool.failed_ms = worker_.now_ms();
+    if (unreachable && subpool.pool->is_plain()) {
+        subpool.pool->note_host_failed(server.host());
+    }
     server.close_unopened();
     // The error is temporary if the server is starting, shutting down or full. Any other error from the server (no such
     // database, wrong password) would only repeat.
     const bool full = server_error.sqlstate == "53300" && !has_limit_of_zero(*subpool.pool, server_error);
     const bool temporary = unreachable || server_error.is_server_going_down() || full;
-    if (own == nullptr && subpool.node == primary_ && !temporary && !startup->empty()) {
+    if (own == nullptr && is_primary(subpool) && !temporary && !startup->empty()) {
         fail_waiters(subpool, report, startup); // the cause may be their startup settings, so other waiters stay
         open_for(subpool);
         return;
@@ -315,12 +387,15 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     if (!temporary && subpool.check.result == LoginCheck::Result::accepted) {
         subpool.check.result = LoginCheck::Result::none; // the next client waits for a check
     }
-    if (subpool.node != primary_) {
+    if (!is_primary(subpool)) {
         avoid_standby(subpool);
         return;
     }
     if (temporary || subpool.open > subpool.opening) {
-        subpool.retry_ms = worker_.now_ms() + (temporary ? kRetryConnectMs : kRetryRefusedMs);
+        // No health check says when a plain server is back. The pause grows while the server stays away.
+        const int64_t away_ms = subpool.pool->is_plain() ? worker_.now_ms() - subpool.failing_since_ms : 0;
+        subpool.retry_ms = worker_.now_ms() +
+                           (temporary ? std::clamp(away_ms / 4, kRetryConnectMs, kLongestRetryMs) : kRetryRefusedMs);
         serve_from_idle(subpool);
         if (full && !subpool.waiters.empty()) {
             close_unsuitable(subpool);
@@ -341,7 +416,7 @@ void Pools::fail_waiters(Subpool &subpool, std::string_view report_body, const P
         failed.push_back(waiter);
         return true;
     });
-    waiting_ -= failed.size();
+    note_dequeued(subpool, failed.size());
     publish_counts();
     for (Session *waiter : failed) {
         waiter->on_lease_failed(report_body);
@@ -352,15 +427,15 @@ void Pools::fail_waiters(Subpool &subpool, std::string_view report_body, const P
 // operator wants renewed. An idle connection is closed at once, a leased one when its lease ends. No client is
 // disconnected: a session that needs a connection gets a new one.
 
-void Pools::expire(ServerConnection &server) {
-    if (worker_.topology()[server.node()].refuses_logins) {
+void Pools::expire(ServerConnection &server, const char *why) {
+    if (refuses_logins(server.node()) && !server.pool().is_replaced()) {
         server.mark_for_replacement(); // keep the connection for now, because no replacement could log in
         any_awaits_replacement_ = true;
         return;
     }
-    server.mark_stale();
+    server.mark_stale(why);
     if (server.is_free()) {
-        retire(server);
+        retire(server, why);
     }
 }
 
@@ -408,11 +483,20 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
             if (server == nullptr || server->opened_ms() > renewal.time_us / 1000) {
                 continue;
             }
+            if (renewal.why == Renewal::database) {
+                if (renewal.whose == SharedState::kAllNames ||
+                    renewal.whose == SharedState::name_key(server->pool().name())) {
+                    server->mark_close_needed();
+                    expire(*server, "database configuration changed");
+                }
+                continue;
+            }
             // After a change of a role, also close connections with SET ROLE: the server remembers the role's OID, and
             // the name may now belong to another role. Close pinned ones too, because their settings are not known.
             const bool concerned =
                 renewal.why == Renewal::node
-                    ? renewal.whose == SharedState::kAllNames || renewal.whose == SharedState::node_key(server->node())
+                    ? server->node() != kPlainNode && (renewal.whose == SharedState::kAllNames ||
+                                                       renewal.whose == SharedState::node_key(server->node()))
                     : is_named(server->pool()) ||
                           (role && (server->settings()->find("role") != nullptr ||
                                     (server->session() != nullptr && server->session()->pins() != kNotPinned)));
@@ -427,7 +511,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
 // If the standby's replay position is not known, that is assumed for kAssumedBehindMs.
 bool Pools::lacks_defaults(const Subpool &subpool) const {
     const int64_t changed_us = subpool.pool->defaults_us();
-    if (changed_us == 0 || subpool.node == primary_) {
+    if (changed_us == 0 || is_primary(subpool)) {
         return false;
     }
     const int64_t fresh_until_us = worker_.topology()[subpool.node].fresh_until_us;
@@ -458,15 +542,17 @@ bool Pools::predates_config_reload(const ServerConnection &server) const {
 
 // Closes connections that are past connection_max_age or their replace_ms, but only if a new one can be opened.
 void Pools::expire_aged(int64_t now_ms) {
-    const int64_t max_age_ms = worker_.config().connection_max_age.count();
     for (const auto &server : slots_) {
         if (server == nullptr || server->stale() || server->is_opening() || is_held(server->node())) {
             continue;
         }
-        const int64_t aged_ms = max_age_ms == 0 ? INT64_MAX : server->opened_ms() + server->age_limit(max_age_ms);
+        const int64_t max_age_ms = server->pool().settings().connection_max_age.count();
+        const int64_t aged_ms = max_age_ms == 0 || max_age_ms == kOneUse.count()
+                                    ? INT64_MAX
+                                    : server->opened_ms() + server->age_limit(max_age_ms);
         const int64_t due_ms = std::min(aged_ms, server->inspection().replace_ms);
         if (now_ms >= due_ms && can_be_replaced(*server, due_ms)) {
-            expire(*server);
+            expire(*server, "server lifetime over");
         }
     }
 }

@@ -74,6 +74,7 @@ int Pools::node_for_logins() const {
 }
 
 void Pools::refresh_hold() {
+    refresh_database_flags();
     const Topology &nodes = worker_.topology();
     const bool was_away = unavailable_since_ms_ != 0;
     const WriteRight right_before = std::exchange(right_, worker_.write_lease().right());
@@ -96,14 +97,14 @@ void Pools::refresh_hold() {
     if ((hold_ & ~before & kHoldIsolated) != 0 || gives_up) {
         for_each_connection_to(primary_, [](ServerConnection &server) { server.freeze(); });
         // The waiters choose a node again: reads go elsewhere, and others keep waiting or are refused by the limits.
-        reroute_waiters([this](const Subpool &subpool) { return subpool.node == primary_ || subpool.node < 0; });
+        reroute_waiters([this](const Subpool &subpool) { return subpool.node == primary_ || subpool.node == -1; });
     } else if ((before & ~hold_ & kHoldIsolated) != 0) {
         outdate_facts(); // the facts may have come from a standby
     }
     if ((hold_ & ~before & kHoldsToStop) != 0) {
         close_idle_on_primary();
     }
-    if (old_scope != hold_scope_ || (was_away && unavailable_since_ms_ == 0)) {
+    if (old_scope != hold_scope_ || ((before ^ hold_) & kHoldPause) != 0 || (was_away && unavailable_since_ms_ == 0)) {
         release();
     }
 }
@@ -136,13 +137,13 @@ void Pools::release() {
     std::vector<ServerConnection *> free;
     std::vector<Session *> kept; // sessions that have a server connection and may be waiting for the hold to end
     for_each_subpool([&](Subpool &subpool) {
-        if (!is_held(subpool.node) && !subpool.waiters.empty()) {
+        if (!is_held(subpool) && !subpool.waiters.empty()) {
             free.insert(free.end(), subpool.idle.begin(), subpool.idle.end());
             subpool.idle.clear();
         }
     });
     for (const auto &server : slots_) {
-        if (server != nullptr && server->session() != nullptr && !is_held(server->node())) {
+        if (server != nullptr && server->session() != nullptr && !is_held(subpool_of(*server))) {
             kept.push_back(server->session());
         }
     }
@@ -283,7 +284,7 @@ void Pools::on_nodes_changed() {
         }
     });
     // The other sessions choose a node again. Their standby may be out of use, or may now be other servers.
-    reroute_waiters([this](const Subpool &subpool) { return subpool.node != primary_; });
+    reroute_waiters([this](const Subpool &subpool) { return !is_primary(subpool); });
     abort_reads_on_unused_nodes();
 }
 
@@ -304,6 +305,9 @@ void Pools::follow_primary_server(int former) {
 
 // Ends a connection if its node is out of use, or if the node's name no longer leads to the connection's server.
 void Pools::check_server_of(ServerConnection &server) {
+    if (server.node() == kPlainNode) {
+        return;
+    }
     const Topology &nodes = worker_.topology();
     const RoutingNode &node = nodes[server.node()];
     NodeSnapshot now;
@@ -358,8 +362,8 @@ void Pools::abort_reads_on_unused_nodes() {
 // until there is a new one.
 bool Pools::serves(int node) const {
     // Subpools also exist for nodes that may be added later, so check the index.
-    return node >= 0 && node < worker_.topology().size() && !worker_.topology()[node].leaving &&
-           (node == primary_ || worker_.topology()[node].standby);
+    return node == kPlainNode || (node >= 0 && node < worker_.topology().size() && !worker_.topology()[node].leaving &&
+                                  (node == primary_ || worker_.topology()[node].standby));
 }
 
 // Closes all connections to the node, including those in use. Their sessions handle that as a lost connection.
@@ -377,15 +381,20 @@ void Pools::give_up(ServerConnection &server) {
     }
 }
 
-void Pools::suspect_primary_connections() {
-    for_each_connection_to(primary_, [](ServerConnection &server) {
-        server.mark_stale(); // a connection in use may die a moment later, when the next session has it
-        if (server.is_free()) {
-            server.close();
+void Pools::suspect_connections_beside(const ServerConnection &lost) {
+    const auto is_concerned = [&](const Subpool &subpool) {
+        return subpool.node == lost.node() && (subpool.node != kPlainNode || subpool.pool == &lost.pool());
+    };
+    for_each_connection([&](ServerConnection &server) {
+        if (is_concerned(subpool_of(server))) {
+            server.mark_stale(); // a connection in use may die a moment later, when the next session has it
+            if (server.is_free()) {
+                server.close();
+            }
         }
     });
-    for_each_subpool([this](Subpool &subpool) {
-        if (subpool.node == primary_) {
+    for_each_subpool([&](Subpool &subpool) {
+        if (is_concerned(subpool)) {
             subpool.retry_ms = worker_.now_ms() + kRetryConnectMs;
         }
     });
@@ -394,7 +403,7 @@ void Pools::suspect_primary_connections() {
 
 void Pools::resume_connecting() {
     for_each_subpool([this](Subpool &subpool) {
-        if (subpool.node == primary_) {
+        if (is_primary(subpool)) {
             subpool.retry_ms = 0;
             open_for(subpool);
         }

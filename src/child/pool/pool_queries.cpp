@@ -3,9 +3,11 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/connection_log.h"
 #include "child/session/sequence_values.h"
 #include "child/session/session.h"
 #include "child/state/sequences.h"
+#include "child/state/statement_text.h"
 #include "common/clock.h"
 #include "common/log.h"
 
@@ -27,7 +29,8 @@ constexpr int64_t kCheckLateMs = 1000;
 
 // Returns the key under which workers share this result of a function check; see FunctionChecksShm.
 uint64_t check_result_key(const ServerConnection &server, const std::string &digest) {
-    return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().database(), '\0', server.node(), digest));
+    return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().target().qualified(server.pool().database()),
+                                             '\0', server.node(), digest));
 }
 
 std::array<PreparedStatementRef, 2> quick_sequence_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
@@ -45,7 +48,7 @@ void Pools::run_query(ServerConnection &server, std::string_view sql, Purpose pu
 
 // Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::query_default_isolation(ServerConnection &server) {
-    if (!server.pool().wants_default_isolation() || !may_query_catalog_on(server.node()) ||
+    if (!server.pool().wants_default_isolation() || server.pool().is_plain() || !may_query_catalog_on(server.node()) ||
         server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
@@ -113,14 +116,11 @@ void Pools::outdate_facts(Database &known) {
 // Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
 void Pools::want_outdated_facts() {
     const auto expire = worker_.config().relcache_expire.count();
-    if (primary_ < 0 || is_held(primary_)) {
-        return;
-    }
     for (const auto &[key, pool] : pools_) {
         Database &known = pool->database_state();
         Subpool &subpool = pool->subpool(primary_);
         const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
-        if (known.facts.loaded() ? !expired : !known.facts_wanted) {
+        if (subpool.node == -1 || is_held(subpool) || (known.facts.loaded() ? !expired : !known.facts_wanted)) {
             continue;
         }
         known.facts_wanted = true;
@@ -145,15 +145,20 @@ bool Pools::inspect(ServerConnection &server) {
     if (inspection.discard_due) {
         if (!save_sequences(server, nullptr)) { // otherwise inspect() runs again after the values are saved
             inspection.discard_due = false;
-            run_query(server, "DISCARD ALL", Purpose::discard);
+            server.send_reset();
+            worker_.to_servers().flush();
         }
+        return true;
+    }
+    if (std::exchange(inspection.connect_query_due, false)) {
+        begin_inspection(server, server.pool().target().connect_query, Purpose::connect_query);
         return true;
     }
     const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
     const uint64_t result_key = check_result_key(server, known.functions.digest(server.node()));
     known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(result_key), generation);
     inspection.question =
-        known.functions.check_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
+        known.functions.check_before_lease(server.node(), is_on_primary(server), worker_.now_ms(), generation);
     if (inspection.question) {
         begin_inspection(server, inspection.question.sql());
         return true;
@@ -167,6 +172,10 @@ bool Pools::inspect(ServerConnection &server) {
         }
         return true;
     }
+    if (std::exchange(inspection.connect_query_ran, false)) {
+        begin_inspection(server, probe_query({.custom_settings = known.custom_settings}));
+        return true;
+    }
     inspection.next_ms = known.functions.due_ms(server.node());
     return false;
 }
@@ -175,12 +184,12 @@ bool Pools::inspect(ServerConnection &server) {
 // is open. So after DDL for a function there is a check before the next lease, too. Returns true if a check is running.
 bool Pools::inspect_after_ddl(ServerConnection &server) {
     Inspection &inspection = server.inspection();
-    if (server.node() != primary_ || inspection.just_checked) {
+    if (!is_on_primary(server) || inspection.just_checked) {
         return false;
     }
     Database &known = server.pool().database_state();
     const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-    inspection.question = known.functions.check_after_ddl(primary_, worker_.now_ms(), generation);
+    inspection.question = known.functions.check_after_ddl(server.node(), worker_.now_ms(), generation);
     if (inspection.question) {
         begin_inspection(server, inspection.question.sql());
     }
@@ -201,10 +210,42 @@ void Pools::end_inspection(ServerConnection &server) {
     }
 }
 
+// What connect_query sets counts as the state after the login, like the work of a login trigger. A probe finds it.
+void Pools::on_connect_query(ServerConnection &server, const Error *error) {
+    if (error != nullptr) {
+        log_at(LogLevel::warning, "database {}: connect_query failed: {}", server.pool().name(), error->message);
+    }
+    for (const std::string &name : custom_settings_in_ddl(server.pool().target().connect_query)) {
+        (void)server.pool().database_state().add_custom_setting(name);
+    }
+    server.inspection().connect_query_ran = true;
+    on_server_checked(server, server.transaction_status() != 'I');
+}
+
+// Sends server_check_query on a connection that was idle for server_check_delay. Returns true.
+bool Pools::check_server(ServerConnection &server) {
+    server.inspection().checked_ms = worker_.now_ms();
+    begin_inspection(server, worker_.config().server_check_query.value_or(""), Purpose::server_check);
+    return true;
+}
+
+void Pools::on_server_checked(ServerConnection &server, bool has_failed) {
+    Subpool &subpool = subpool_of(server);
+    end_inspection(server);
+    server.end_lease();
+    if (has_failed) {
+        server.mark_stale("test query failed");
+    }
+    if (!std::exchange(server.inspection().sequences_wanted, false) || !save_sequences(server, nullptr)) {
+        give_back(server);
+    }
+    open_for(subpool);
+}
+
 // Runs the function checks in idle databases too, because a client may connect at any time.
 void Pools::inspect_idle(int64_t now_ms) {
     for_each_subpool([&](Subpool &subpool) {
-        if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool.node) ||
+        if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool) ||
             now_ms < subpool.pool->database_state().functions.due_ms(subpool.node)) {
             return;
         }
@@ -222,7 +263,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     const bool complete = inspection.question.asks == FunctionCheckQuery::Asks::details ||
                           found.functions.digest == inspection.question.known_digest;
     if (error != nullptr) {
-        log_at(LogLevel::warning, "node {}, database {}: could not check {}: {}", server.node_number(),
+        log_at(LogLevel::warning, "{}, database {}: could not check {}: {}", server.server_name(),
                server.pool().database(),
                inspection.question ? "whether functions have changed" : "the state of a new server connection",
                error->message);
@@ -230,7 +271,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     if (!inspection.question) {
         inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
                                       server.pool().database_state().functions.details().login_trigger_keeps_state;
-        if (!found.settings.empty()) {
+        if (!found.settings.empty() && server.pool().database_state().functions.details().login_trigger) {
             inspection.replace_ms = server.opened_ms() + kLoginSettingsValidMs;
         }
         server.connection_settings().note_login_settings(std::move(found.settings));
@@ -244,7 +285,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     server.end_inspection();
     if (!std::exchange(inspection.sequences_wanted, false) || !save_sequences(server, nullptr)) {
         // A session that began to wait after the check was sent may call a function that the check has not seen.
-        const size_t next = subpool.pool->plain() ? 0 : choose_waiter(subpool, server);
+        const size_t next = subpool.pool->is_uniform() ? 0 : choose_waiter(subpool, server);
         inspection.just_checked = complete && (next == subpool.waiters.size() ||
                                                subpool.waiters[next]->waiting_since_ms() < inspection.question.sent_ms);
         give_back(server);
@@ -255,7 +296,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
 
 void Pools::take_function_check_result(ServerConnection &server, FunctionCheckResult answer) {
     Database &known = server.pool().database_state();
-    const bool primary = server.node() == primary_;
+    const bool primary = is_on_primary(server);
     const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
     worker_.shared().function_checks().note(check_result_key(server, answer.digest),
                                             server.inspection().question.sent_ms);
@@ -288,8 +329,8 @@ void Pools::take_function_check_result(ServerConnection &server, FunctionCheckRe
 // sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
 void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
     const Database &known = checked.pool().database_state();
-    log_at(LogLevel::debug, "node {}, database {}: functions have changed; renewing server connections",
-           checked.node_number(), checked.pool().database());
+    log_at(LogLevel::debug, "{}, database {}: functions have changed; renewing server connections",
+           checked.server_name(), checked.pool().database());
     for (const auto &server : slots_) {
         if (server == nullptr || &server->pool().database_state() != &known || server->node() != checked.node() ||
             server->is_opening()) {
@@ -464,12 +505,13 @@ bool Pools::fetch_sequence_values(const Session &waiter) {
 }
 
 // Closes an idle connection, after its sequence values have been saved for their owner.
-void Pools::retire(ServerConnection &idle) {
+void Pools::retire(ServerConnection &idle, const char *why) {
     if (!save_sequences(idle, nullptr)) {
+        log_closing(idle, why);
         idle.close();
         return;
     }
-    idle.mark_stale();
+    idle.mark_stale(why);
     std::erase(subpool_of(idle).idle, &idle);
 }
 
@@ -508,7 +550,7 @@ bool Pools::on_sequence_values(ServerConnection &server, const std::string *text
     if (saved) {
         server.sequence_state().forget();
     } else {
-        log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
+        log_at(LogLevel::info, "{}: could not read the sequence values of server process {}", server.server_name(),
                server.server_pid());
         server.sequence_state().disown();
     }
@@ -536,7 +578,7 @@ void Pools::disown(const Session &waiter, const ServerConnection *own) {
 // If all slots are taken, asks sessions to release connections that they keep only for currval() and do not use now.
 // One connection is released for each waiter for which none is being opened.
 void Pools::release_sequence_pins(const Subpool &needy) {
-    if (free_slot() >= 0 || !serves(needy.node) || unavailable_since_ms(needy.node) != 0) {
+    if ((free_slot() >= 0 && has_free_place(needy)) || !serves(needy.node) || unavailable_since_ms(needy.node) != 0) {
         return;
     }
     constexpr int64_t kLongWaitMs = 1000;

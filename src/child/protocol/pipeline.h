@@ -49,7 +49,7 @@ enum class Purpose : uint8_t {
     compare,         // like `prepare`, and comparing the result type with the one the client knows
     evict,           // closing a statement to make room
     probe,           // looking for session state after an opaque statement
-    cleanup,         // ROLLBACK after the session has ended
+    cleanup,         // ROLLBACK or server_reset_query after the session has ended
     discard,         // DISCARD ALL after the session has ended
     facts,           // reading catalog facts
     defaults,        // reading the defaults that the pool's sessions start with
@@ -58,6 +58,8 @@ enum class Purpose : uint8_t {
     sequence_values, // reading or restoring what currval() and lastval() would answer
     ticket,          // reading the primary's WAL position
     inspection,      // the pool's function check, or its probe of a new connection
+    connect_query,   // the entry's connect_query
+    server_check,    // server_check_query
     check,           // asking whether the session may do something to other clients
 };
 

@@ -92,8 +92,17 @@ class Topology {
     // Marks all nodes' settings as unknown at once. The next refresh() learns of the reload from shared memory.
     void note_server_reload();
 
-    void lease_begins(int index) { nodes_[static_cast<size_t>(index)].active++; }
-    void lease_ends(int index) { nodes_[static_cast<size_t>(index)].active--; }
+    // `index` may be kPlainNode.
+    void lease_begins(int index) {
+        if (index >= 0) {
+            nodes_[static_cast<size_t>(index)].active++;
+        }
+    }
+    void lease_ends(int index) {
+        if (index >= 0) {
+            nodes_[static_cast<size_t>(index)].active--;
+        }
+    }
 
     // Builds a Topology from the given nodes, without shared memory. Used by tests.
     static Topology of(std::vector<RoutingNode> nodes, int primary, bool positions_expected, uint32_t version = 1);

@@ -26,6 +26,9 @@ constexpr int64_t kCancelAgainMs = 500;
 // standby miss the right one in one of 50 cases.
 constexpr size_t kCancelsPerServer = 4;
 
+// An idle server process exits within this time, unless its machine no longer answers.
+constexpr int64_t kExitTakesMs = 2000;
+
 // Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
 constexpr size_t kMaxErrorBytes = 4096;
 
@@ -34,13 +37,13 @@ constexpr size_t kMaxErrorBytes = 4096;
 // -- Cancel requests.
 
 bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) {
-    const TlsConnectorRef connector = server.encrypted() ? worker_.connectors().to(server.node()) : nullptr;
+    const TlsConnectorRef connector = server.encrypted() ? server.connector() : nullptr;
     if (!start(server.node(), server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
         return false;
     }
     requests_.back().sender = sender;
     server.cancel_started();
-    const ServerIds &servers = worker_.topology()[server.node()].servers;
+    const ServerIds servers = server.node() == kPlainNode ? ServerIds() : worker_.topology()[server.node()].servers;
     for (size_t sent = 1; servers.has_several() && sent < kCancelsPerServer * servers.size(); sent++) {
         if (start(server.node(), server.descriptor(), server.server_pid(), server.server_secret(), connector,
                   &server)) {
@@ -230,23 +233,25 @@ void CancelRequests::reap() {
 
 // -- Connections that were closed while their server process was busy.
 
-void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, bool finishes) {
+void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, Work work) {
     auto &entry = slots_[static_cast<size_t>(server.slot())];
     entry.reset(new ClosingConnection{.all = this,
                                       .slot = server.slot(),
                                       .node = server.node(),
                                       .pid = server.server_pid(),
                                       .secret = server.server_secret(),
-                                      .encrypted = server.encrypted(),
-                                      .cancelled = !finishes,
-                                      .cancelled_ms = 0,
+                                      .connector = server.encrypted() ? server.connector() : nullptr,
+                                      .work = work,
+                                      .since_ms = pools_.worker().now_ms(),
                                       .fd = std::move(fd),
                                       .io = {}});
     count_++;
-    log_at(LogLevel::debug, "node {}: server process {} {}", entry->node, entry->pid,
-           finishes ? "keeps running although no session is waiting for it"
-                    : "is canceled because no session is waiting for it");
-    if (entry->cancelled) {
+    if (work != Work::none) {
+        log_at(LogLevel::debug, "{}: server process {} {}", server.server_name(), entry->pid,
+               work == Work::finishes ? "keeps running although no session is waiting for it"
+                                      : "is canceled because no session is waiting for it");
+    }
+    if (work == Work::cancelled) {
         cancel(*entry);
     }
     shutdown(entry->fd.get(), SHUT_WR);
@@ -254,9 +259,9 @@ void ClosingConnections::add(const ServerConnection &server, UniqueFd fd, bool f
 }
 
 void ClosingConnections::cancel(ClosingConnection &connection) {
-    connection.cancelled_ms = pools_.worker().now_ms();
+    connection.since_ms = pools_.worker().now_ms();
     pools_.cancels().send(connection.node, connection.fd.get(), connection.pid, connection.secret,
-                          connection.encrypted ? pools_.worker().connectors().to(connection.node) : nullptr);
+                          connection.connector);
 }
 
 void ClosingConnections::ClosingConnection::on_io(short) {
@@ -294,9 +299,12 @@ void ClosingConnections::drop_silent(SilenceWatch &silence) {
 
 void ClosingConnections::tick(int64_t now_ms) {
     finished_.clear();
-    for (const auto &entry : slots_) {
-        if (entry != nullptr && entry->cancelled && now_ms - entry->cancelled_ms >= kCancelAgainMs) {
+    for (size_t slot = 0; count_ > 0 && slot < slots_.size(); slot++) {
+        ClosingConnection *entry = slots_[slot].get();
+        if (entry != nullptr && entry->work == Work::cancelled && now_ms - entry->since_ms >= kCancelAgainMs) {
             cancel(*entry);
+        } else if (entry != nullptr && entry->work == Work::none && now_ms - entry->since_ms >= kExitTakesMs) {
+            finish(entry->slot);
         }
     }
 }
@@ -305,7 +313,7 @@ void ClosingConnections::tick(int64_t now_ms) {
 
 void ShutdownCheck::ask(ServerConnection &server) {
     for (Attempt &attempt : attempts_) {
-        if (!attempt.done && attempt.node == server.node()) {
+        if (!attempt.done && attempt.server == server.server_name()) {
             attempt.late.push_back(&server);
             return;
         }
@@ -318,7 +326,7 @@ void ShutdownCheck::begin(std::vector<ServerConnection *> waiting) {
     const ResolvedAddress &address = first.address();
     Attempt &attempt = attempts_.emplace_back();
     attempt.check = this;
-    attempt.node = first.node();
+    attempt.server = first.server_name();
     attempt.waiting = std::move(waiting);
     attempt.deadline_ms = worker_.now_ms() + kTimeoutMs;
     attempt.fd.reset(socket(address.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));

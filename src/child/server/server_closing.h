@@ -102,8 +102,10 @@ class ClosingConnections {
     ClosingConnections(const ClosingConnections &) = delete;
     ClosingConnections &operator=(const ClosingConnections &) = delete;
 
-    // Takes over the socket of a connection that is being closed. Its work is cancelled unless `finishes` is set.
-    void add(const ServerConnection &server, UniqueFd fd, bool finishes);
+    // What the server process is doing. With `none`, it only has to exit, and is awaited for a short time.
+    enum class Work : uint8_t { none, finishes, cancelled };
+    // Takes over the socket of a connection that is being closed.
+    void add(const ServerConnection &server, UniqueFd fd, Work work);
     bool holds(int slot) const { return slots_[static_cast<size_t>(slot)] != nullptr; }
     int count() const { return count_; }
     // Frees the slots of a lost node, whose processes may never be seen to exit.
@@ -119,9 +121,9 @@ class ClosingConnections {
         int node;
         uint32_t pid;
         uint32_t secret;
-        bool encrypted;
-        bool cancelled; // the process's work must be cancelled
-        int64_t cancelled_ms;
+        TlsConnectorRef connector; // null if the connection is not encrypted
+        Work work;
+        int64_t since_ms; // when the connection was closed, or its work was last cancelled
         UniqueFd fd;
         IoEvent io;
         void on_io(short what);
@@ -157,7 +159,7 @@ class ShutdownCheck {
 
     struct Attempt {
         ShutdownCheck *check;
-        int node;
+        std::string server; // ServerConnection::server_name()
         std::vector<ServerConnection *> waiting;
         std::vector<ServerConnection *> late; // asked during this test, so they need another if this one succeeds
         UniqueFd fd;

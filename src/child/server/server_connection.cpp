@@ -3,6 +3,7 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/statement_replay.h"
+#include "child/session/connection_log.h"
 #include "child/session/session.h"
 #include "common/clock.h"
 #include "common/descriptors.h"
@@ -42,7 +43,9 @@ ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
       copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), settings_(worker_.no_settings()),
       unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
       published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
-      created_us_(wall_now_us()), number_(worker_.shared().next_connection_number()) {}
+      created_us_(wall_now_us()), number_(worker_.shared().next_connection_number()) {
+    inspection_.connect_query_due = !pool.target().connect_query.empty();
+}
 
 ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
@@ -168,15 +171,20 @@ void ServerConnection::on_nothing_read(ssize_t n) {
 void ServerConnection::time_out() {
     if (!stale()) {
         // A firewall that has forgotten this connection has probably forgotten the others too, in every worker.
-        log_at(LogLevel::warning, "node {}: server connection (process {}) timed out; replacing the node's connections",
-               node_number(), server_pid_);
-        worker_.shared().renew(Renewal::node, SharedState::node_key(node_));
+        log_at(LogLevel::warning, "{}: server connection (process {}) timed out; replacing the node's connections",
+               server_name(), server_pid_);
+        if (node_ == kPlainNode) {
+            worker_.shared().renew(Renewal::database, SharedState::name_key(pool_.name()));
+        } else {
+            worker_.shared().renew(Renewal::node, SharedState::node_key(node_));
+        }
     }
     broken_ = true;
     on_broken();
 }
 
 void ServerConnection::on_input(std::string_view fresh) {
+    bump(pool_.counters().server_bytes, fresh.size());
     if (cancel_in_flight() && state_ == State::leased) {
         // Hold the reply until cancel_finished(). Otherwise the signal could cancel the client's next statement.
         in_.append(fresh);
@@ -253,6 +261,15 @@ int ServerConnection::node_number() const {
     return index < nodes.size() ? nodes[index].id : node_;
 }
 
+std::string ServerConnection::server_name() const {
+    return node_ == kPlainNode ? "server " + host_and_port(node_host_, node_port_)
+                               : fmt::format("node {}", node_number());
+}
+
+TlsConnectorRef ServerConnection::connector() const {
+    return node_ == kPlainNode ? worker_.connectors().to_host(node_host_) : worker_.connectors().to(node_);
+}
+
 std::string ServerConnection::address_text() const {
     const std::string host = address_.size == 0             ? node_host_
                              : address_.family() == AF_UNIX ? "unix"
@@ -262,7 +279,7 @@ std::string ServerConnection::address_text() const {
 }
 
 void ServerConnection::change_node(int node, uint32_t moves) {
-    bump(worker_.shared().node_counters(worker_.index(), node_).closings);
+    bump(worker_.node_counters(node_).closings);
     bump(worker_.shared().node_counters(worker_.index(), node).openings);
     worker_.topology().lease_ends(std::exchange(node_, node));
     worker_.topology().lease_begins(node);
@@ -313,13 +330,15 @@ void ServerConnection::on_broken() {
         return;
     }
     if (state_ != State::idle) {
-        log_at(LogLevel::warning, "node {}: server connection (process {}) lost while in use", node_number(),
-               server_pid_);
-        worker_.report_suspect(node_);
-        if (node_ == pools_.primary()) { // reads on a lost standby are simply retried
-            pools_.suspect_primary_connections();
+        log_at(LogLevel::warning, "{}: server connection (process {}) lost while in use", server_name(), server_pid_);
+        if (node_ != kPlainNode) {
+            worker_.report_suspect(node_);
+        }
+        if (pools_.is_on_primary(*this)) { // reads on a lost standby are simply retried
+            pools_.suspect_connections_beside(*this);
         }
     }
+    log_closing(*this, "server conn crashed?");
     if (end_ == End::fatal_reported) {
         close(); // the server's fatal error has already been handled
         return;
@@ -338,7 +357,7 @@ void ServerConnection::lose() {
 }
 
 void ServerConnection::protocol_violation(const char *what) {
-    log_at(LogLevel::error, "node {}: protocol violation by server process {}: {}", node_number(), server_pid_, what);
+    log_at(LogLevel::error, "{}: protocol violation by server process {}: {}", server_name(), server_pid_, what);
     const std::string message = fmt::format("protocol violation by server: {}", what);
     if (state_ == State::authenticating) {
         fail_login(message, "08P01");
@@ -364,7 +383,7 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     const bool is_working = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
     const bool finishes = is_working && last != nullptr && last->should_finish_after_disconnect(*this);
     if (state_ >= State::idle && !is_login_check()) {
-        bump(worker_.shared().node_counters(worker_.index(), node_).closings);
+        bump(worker_.node_counters(node_).closings);
     }
     state_ = State::closed;
     if (opening_ != nullptr) {
@@ -378,9 +397,15 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     }
     io_.disarm();
     unread_.disarm();
-    if (is_working) {
+    // The place of a pool with a size is free only when the server process has ended.
+    const bool is_awaited =
+        is_working || (sends_terminate && pool_.limits().any() && end_ == End::none && !is_login_check());
+    if (is_awaited) {
         publish_lease();
-        pools_.closing().add(*this, std::move(fd_), finishes);
+        pools_.closing().add(*this, std::move(fd_),
+                             !is_working ? ClosingConnections::Work::none
+                             : finishes  ? ClosingConnections::Work::finishes
+                                         : ClosingConnections::Work::cancelled);
     }
     tls_.reset();
     fd_.reset();
@@ -396,7 +421,7 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     pending_.clear();
     in_.clear();
     undo_all(clients());
-    if (!is_working) {
+    if (!is_awaited) {
         published_.clear();
     }
     Session *session = std::exchange(session_, nullptr);
@@ -419,8 +444,11 @@ void ServerConnection::lease_to(Session &session) {
     unanswered_ = false;
     input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     state_ = State::leased;
+    bump(pool_.counters().assignments);
     if (leases_++ > 0) {
         bump(worker_.counters().reuses);
+    } else if (pool_.settings().connection_max_age == kOneUse) {
+        mark_stale("server lifetime over");
     }
     publish_lease();
 }
@@ -452,7 +480,7 @@ void ServerConnection::end_lease() {
     }
     state_ = State::idle;
     idle_since_ms_ = worker_.now_ms();
-    batch_began_ms_ = 0;
+    batch_began_ms_ = block_began_ms_ = 0;
     reset_lease_state();
     resume_reading();
     publish_lease();
@@ -477,6 +505,7 @@ void ServerConnection::abandon() {
     const bool settled = quiet() && settings_ahead_ == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
     if (pass_through_ || !settled || broken() || session == nullptr || session->buffer.forwards()) {
         // Work is in progress, so close the connection. The server would see the same with a directly connected client.
+        log_closing(*this, "client disconnected while server was not ready");
         close_after(session, {});
         return;
     }
@@ -485,7 +514,10 @@ void ServerConnection::abandon() {
     resume_reading();
     const bool discards =
         session->pins() != 0 || session->this_lease.may_leave_state() || !(settings() == session->settings.now());
-    if (session->leaves_unknown_state() || (discards && settings_.has_login_settings())) {
+    // DISCARD ALL also removes the settings of a login trigger. Those of connect_query are made again.
+    const bool only_connect_query =
+        !pool_.target().connect_query.empty() && !pool_.database_state().functions.details().login_trigger;
+    if (session->leaves_unknown_state() || (discards && settings_.has_login_settings() && !only_connect_query)) {
         close(); // no statement can undo the session's state
         return;
     }
@@ -493,7 +525,7 @@ void ServerConnection::abandon() {
         send_internal_query("ROLLBACK", Purpose::cleanup);
     }
     if (discards) {
-        send_internal_query("DISCARD ALL", Purpose::discard);
+        send_reset();
     }
     if (quiet()) {
         return_to_pool();
@@ -525,6 +557,16 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     expect(Reply::query, purpose);
     set_unnamed({}); // a Query destroys the unnamed statement
     begin_own_query(purpose);
+}
+
+// DISCARD ALL runs whatever server_reset_query is, because pgbalancer must know the connection's state afterwards.
+void ServerConnection::send_reset() {
+    constexpr std::string_view kDiscardAll = "DISCARD ALL";
+    const std::string &own = worker_.config().server_reset_query;
+    if (!own.empty() && !equals_ignoring_case(own, kDiscardAll)) {
+        send_internal_query(own, Purpose::cleanup);
+    }
+    send_internal_query(kDiscardAll, Purpose::discard);
 }
 
 void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose) {
@@ -588,7 +630,7 @@ bool ServerConnection::has_sequences_of(const Session &session) const {
 
 void ServerConnection::note_temp_schema() {
     settings_.note_temp_schema();
-    pool_.mark_not_plain();
+    pool_.mark_not_uniform();
 }
 
 void ServerConnection::publish_session() {
@@ -599,13 +641,13 @@ void ServerConnection::publish_session() {
 
 void ServerConnection::set_settings(ParameterSetRef settings) {
     if (settings_.set(std::move(settings))) {
-        pool_.mark_not_plain();
+        pool_.mark_not_uniform();
     }
 }
 
 void ServerConnection::note_custom_setting(const std::string &name) {
     if (settings_.note_custom(name)) {
-        pool_.mark_not_plain();
+        pool_.mark_not_uniform();
     }
 }
 
@@ -614,6 +656,7 @@ void ServerConnection::note_custom_setting(const std::string &name) {
 void ServerConnection::publish_info(std::string_view pinned_reason) {
     ConnectionInfo info;
     info.node = node_;
+    info.pool = pool_.row();
     info.server_pid = static_cast<int32_t>(server_pid_);
     info.create_time_us = created_us_;
     info.database.set(pool_.database());

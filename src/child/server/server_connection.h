@@ -9,6 +9,7 @@
 #pragma once
 
 #include "child/protocol/endpoint.h"
+#include "child/protocol/tls_context.h"
 #include "child/protocol/wire.h"
 #include "child/server/connection_state.h"
 #include "child/server/owed_replies.h"
@@ -45,7 +46,10 @@ struct Inspection {
     bool discard_due = false;       // a changed function may have left state on the connection
     bool just_checked = false;      // lend it even if more DDL has run, so that sessions do not wait for the DDL to end
     bool login_probed = false;
-    bool login_left_state = false; // a login trigger has left more than settings: only one session may use it
+    bool connect_query_due = false;
+    bool connect_query_ran = false; // the probe that follows connect_query is due
+    int64_t checked_ms = 0;         // when server_check_query was sent
+    bool login_left_state = false;  // a login trigger has left more than settings: only one session may use it
 };
 
 class ServerConnection final : public Endpoint, public OwedReplies {
@@ -67,7 +71,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Closes the connection without notifying a session. The pool calls it when a login has failed or is abandoned.
     void close_unopened();
     // Makes the login fail with this reason. Does nothing if the connection has already logged in.
-    void give_up_login(const char *why);
+    void give_up_login(const char *why, const char *pgbouncer_reason = "connect canceled");
     // Closes the connection now. Its session receives `why`, a whole ErrorResponse or an empty string.
     void close(std::string_view why = {});
     // Closes the connection because its server is down or is treated as down. The session decides what that means for
@@ -112,7 +116,14 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     int64_t idle_since_ms() const { return idle_since_ms_; }
     // True if the connection must be closed instead of reused.
     bool stale() const { return reuse_ == Reuse::no; }
-    void mark_stale() { reuse_ = Reuse::no; }
+    void mark_stale(const char *why = "server connection is outdated") {
+        reuse_ = Reuse::no;
+        stale_reason_ = why;
+    }
+    const char *stale_reason() const { return stale_reason_; } // for the log
+    // True if RECONNECT or a changed entry has asked for a new connection.
+    bool close_needed() const { return close_needed_; }
+    void mark_close_needed() { close_needed_ = true; }
     // True if the connection is to be replaced as soon as a new one can be opened. Either its standby had not replayed
     // the latest defaults of the role or database at login, or it has expired while its server refuses logins.
     bool awaits_replacement() const { return reuse_ == Reuse::until_replaced; }
@@ -130,6 +141,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Makes this a connection of another node, which leads to the same server. The pool adjusts its own counts.
     void change_node(int node, uint32_t moves);
     bool encrypted() const { return tls_ != nullptr; }
+    TlsConnectorRef connector() const; // how connections to this server are encrypted; null if the files are unusable
+    std::string server_name() const;   // "node 1", or a plain server's address; for the log
     bool cancel_in_flight() const { return cancels_in_flight_ > 0; }
     void cancel_started() { cancels_in_flight_++; }
     void cancel_finished();
@@ -152,6 +165,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Called before a client's Query or batch is sent. Its duration is measured from now or, if an earlier batch is
     // still running, from the end of that batch.
     void note_batch_begin(int64_t turn_ms) { batch_began_ms_ = batch_began_ms_ == 0 ? turn_ms : batch_began_ms_; }
+    // When the client's running batch and its open transaction block began; 0 if there is none.
+    int64_t batch_began_ms() const { return batch_began_ms_; }
+    int64_t block_began_ms() const { return block_began_ms_; }
     // Sends the client the replies that pgbalancer gives itself and that are next in the queue. Used for Flush.
     void deliver_local_replies();
     // True if the server is running something, or a transaction is open.
@@ -192,6 +208,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // Sends a Query of pgbalancer's own.
     void send_internal_query(std::string_view sql, Purpose purpose);
+    // Sends server_reset_query and DISCARD ALL, which remove the state that sessions have left.
+    void send_reset();
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
     // Returns the result of the last probe.
@@ -314,6 +332,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause = {},
                     std::string_view hint = {});
     void login_refused(std::string_view report);
+    void log_failed_login(const std::string &message, std::string_view pgbouncer_reason) const;
     void logged_in();
     bool has_reached_demoted_primary(const ParameterSet::Entries &reported) const;
 
@@ -383,6 +402,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Life cycle
     State state_ = State::resolving;
     Reuse reuse_ = Reuse::yes;
+    bool close_needed_ = false;
+    const char *stale_reason_ = "";
     End end_ = End::none;
     Termination termination_ = Termination::none;
     uint8_t age_share_;
@@ -392,12 +413,13 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::string fatal_error_;
 
     // Traffic
-    bool pass_through_ = false;                  // replication: bytes are forwarded without tracking replies
-    bool forward_rest_ = false;                  // the rest of the current message goes to the client
-    bool unanswered_ = false;                    // the client has no reply yet to kept_read_ or input_
-    bool timed_out_ = false;                     // the server's idle_session_timeout has ended the connection
-    uint64_t rest_bytes_ = 0;                    // bytes of the current message that are still to come
-    int64_t batch_began_ms_ = 0;                 // 0 if no batch of a client is running
+    bool pass_through_ = false;  // replication: bytes are forwarded without tracking replies
+    bool forward_rest_ = false;  // the rest of the current message goes to the client
+    bool unanswered_ = false;    // the client has no reply yet to kept_read_ or input_
+    bool timed_out_ = false;     // the server's idle_session_timeout has ended the connection
+    uint64_t rest_bytes_ = 0;    // bytes of the current message that are still to come
+    int64_t batch_began_ms_ = 0; // 0 if no batch of a client is running
+    int64_t block_began_ms_ = 0;
     std::unique_ptr<SequenceQuery> query_ahead_; // set until that query's ReadyForQuery arrives
     uint32_t settings_ahead_ = 0;                // statements sent by send_settings_ahead() that have not completed
     Buffer in_;

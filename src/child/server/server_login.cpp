@@ -5,6 +5,7 @@
 #include "child/pool/pool.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"
+#include "child/session/connection_log.h"
 #include "child/session/session.h"
 #include "common/clock.h"
 #include "common/log.h"
@@ -230,6 +231,9 @@ std::string make_startup_packet(const Pool &pool, const ParameterSet &settings) 
     MessageWriter w(packet);
     w.begin_untyped().u32(3 << 16);
     w.string("user").string(pool.user()).string("database").string(pool.database());
+    for (const auto &[name, value] : pool.target().settings) { // the session's own come later, and so win
+        w.string(name).string(value);
+    }
     for (const auto &entry : settings.entries()) {
         ParameterSet::Entry given = setting_in_statement(entry.value);
         if (is_startup_field(given.name)) {
@@ -248,7 +252,7 @@ void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &sta
     if (!startup->empty()) {
         settings_.set_startup_settings(startup);
         set_settings(startup);
-        pool_.mark_not_plain();
+        pool_.mark_not_uniform();
     }
     begin_opening(node, make_startup_packet(pool_, *startup), {});
 }
@@ -265,7 +269,7 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
     expected_server_ = node.server;
     node_moves_ = node.moves;
     opening_ = make_opening(std::move(startup_packet));
-    opening_->connector = worker_.connectors().to(node_);
+    opening_->connector = connector();
     opening_->host = opening_->connector != nullptr ? opening_->connector->host() : node.hostname.view();
     opening_->encrypts = opening_->connector != nullptr && opening_->connector->begins_encrypted();
     publish_info(pinned_reason);
@@ -278,7 +282,7 @@ void ServerConnection::begin_opening(const NodeSnapshot &node, std::string start
 }
 
 std::unique_ptr<Opening> ServerConnection::make_opening(std::string startup_packet) const {
-    return std::make_unique<Opening>(pool_.user(), worker_.secret_of(pool_.database(), pool_.user()), worker_.keys(),
+    return std::make_unique<Opening>(pool_.user(), worker_.secret_of(pool_.name(), pool_.user()), worker_.keys(),
                                      std::move(startup_packet));
 }
 
@@ -351,6 +355,7 @@ void ServerConnection::resolve_host() {
             opening_->other_addresses = *found;
             try_next_address();
         } else if (state_ == State::resolving) {
+            opening_->failure = "server DNS lookup failed";
             fail_login(found.error().message, "08001");
         }
     };
@@ -387,6 +392,7 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
 
 void ServerConnection::on_connect_failed(int error) {
     if (!try_next_address()) {
+        opening_->failure = "connect failed";
         fail_login(fmt::format("could not connect to server: {}", strerror(error)), "08001");
     }
 }
@@ -421,6 +427,13 @@ void ServerConnection::on_slow_address() {
 void ServerConnection::on_connected() {
     pools_.resolver().note_accepted(node_host_, node_port_, address_);
     const bool network = address_.family() != AF_UNIX;
+    if (worker_.config().as_pgbouncer && worker_.config().log_connections && !opening_->second) {
+        sockaddr_storage own{};
+        socklen_t size = sizeof own;
+        getsockname(fd_.get(), reinterpret_cast<sockaddr *>(&own), &size);
+        const std::string from = socket_text(PeerSocket::from_sockaddr(reinterpret_cast<sockaddr *>(&own), size));
+        log_server(LogLevel::log, *this, "new connection to server" + (network ? " (from " + from + ")" : ""));
+    }
     if (network && opening_->connector == nullptr) {
         fail_login("could not set up SSL for the server connection", "F0000",
                    "a file named in a backend_ssl parameter could not be loaded",
@@ -440,6 +453,9 @@ void ServerConnection::encrypt() {
     case TlsNegotiation::Step::wants_to_write: wait_for(EV_WRITE); return;
     case TlsNegotiation::Step::encrypted:
         tls_ = opening_->encryption->take();
+        if (worker_.config().as_pgbouncer && worker_.config().log_connections) {
+            log_server(LogLevel::log, *this, fmt::format("SSL established: {}", tls_->description()));
+        }
         log_in();
         return;
     case TlsNegotiation::Step::plain: log_in(); return;
@@ -473,7 +489,10 @@ bool ServerConnection::retry_with_other_encryption(std::string_view refusal) {
     return true;
 }
 
-void ServerConnection::give_up_login(const char *why) {
+void ServerConnection::give_up_login(const char *why, const char *pgbouncer_reason) {
+    if (is_opening()) {
+        opening_->failure = pgbouncer_reason;
+    }
     if (is_opening() && opening_->asking.armed()) {
         fail_login("password_command did not finish within connect_timeout", "28000");
     } else if (is_opening()) {
@@ -483,13 +502,12 @@ void ServerConnection::give_up_login(const char *why) {
 
 void ServerConnection::fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause,
                                   std::string_view hint) {
-    log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: {}{}{}", node_number(), node_host_, node_port_,
-           pool_.database(), pool_.user(), message, cause.empty() ? "" : ": ", cause);
+    log_failed_login(cause.empty() ? message : message + ": " + cause, opening_->failure);
     std::string report;
     append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
     // Only a network failure makes the node suspect. A missing password is pgbalancer's own problem.
     const bool unreachable = sqlstate == "08001" || sqlstate == "08006";
-    if (unreachable) {
+    if (unreachable && node_ != kPlainNode) {
         worker_.report_suspect(node_);
     }
     pools_.on_open_failed(*this, std::string_view(report).substr(kHeaderBytes), unreachable);
@@ -497,9 +515,22 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
 
 void ServerConnection::login_refused(std::string_view report) {
     const ServerReport server_error = read_report(report);
-    log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: server refused the login: {}", node_number(),
-           node_host_, node_port_, pool_.database(), pool_.user(), server_error.message);
+    log_failed_login(worker_.config().as_pgbouncer
+                         ? fmt::format("server login failed: {} {}", server_error.severity, server_error.message)
+                         : fmt::format("server refused the login: {}", server_error.message),
+                     "login failed");
     pools_.on_open_failed(*this, report, false);
+}
+
+void ServerConnection::log_failed_login(const std::string &message, std::string_view pgbouncer_reason) const {
+    if (worker_.config().as_pgbouncer) {
+        log_server(LogLevel::warning, *this, message);
+        log_closing(*this, pgbouncer_reason);
+    } else {
+        log_at(LogLevel::warning, "{}{}, database {}, user {}: {}", server_name(),
+               node_ == kPlainNode ? "" : fmt::format(" ({}:{})", node_host_, node_port_), pool_.database(),
+               pool_.user(), message);
+    }
 }
 
 size_t ServerConnection::process_login(std::string_view data) {
@@ -580,7 +611,7 @@ void ServerConnection::logged_in() {
     idle_since_ms_ = worker_.now_ms();
     publish_info(pass_through_ ? pin_reason_text(kPinnedByReplication) : std::string_view());
     publish_lease();
-    log_at(LogLevel::debug, "node {}: connected as {} to {}, server process {}", node_number(), pool_.user(),
+    log_at(LogLevel::debug, "{}: connected as {} to {}, server process {}", server_name(), pool_.user(),
            pool_.database(), server_pid_);
     pools_.on_opened(*this);
 }

@@ -124,6 +124,7 @@ struct Opening {
 
     std::string startup_packet;
     LoginToServer login;
+    const char *failure = "login failed"; // pgbouncer's words for the step that has failed
 
     // -- Encryption.
     TlsConnectorRef connector; // null if the configured TLS files cannot be used

@@ -3,6 +3,7 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/connection_log.h"
 #include "child/session/session.h"
 #include "common/log.h"
 #include "common/text.h"
@@ -296,9 +297,17 @@ bool ServerConnection::on_ready(std::string_view body) {
 void ServerConnection::count_batch() {
     if (batch_began_ms_ != 0) {
         const int64_t now = worker_.turn_ms();
-        worker_.shared()
-            .node_counters(worker_.index(), node_)
-            .durations.add(static_cast<uint64_t>(now - batch_began_ms_));
+        worker_.node_counters(node_).durations.add(static_cast<uint64_t>(now - batch_began_ms_));
+        PoolCountersShm &counters = pool_.counters();
+        bump(counters.queries);
+        if (now != batch_began_ms_) {
+            bump(counters.query_ms, static_cast<uint64_t>(now - batch_began_ms_));
+        }
+        const int64_t began_ms = block_began_ms_ != 0 ? block_began_ms_ : batch_began_ms_;
+        block_began_ms_ = transaction_status() != 'I' ? began_ms : 0;
+        if (block_began_ms_ == 0 && now != began_ms) {
+            bump(counters.transaction_ms, static_cast<uint64_t>(now - began_ms));
+        }
         batch_began_ms_ = expected().empty() ? 0 : now;
     }
     if (take_rolled_back() && !muted()) { // a read that is retried is counted on the other node
@@ -317,8 +326,8 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
         return on_fatal_error(report, body);
     }
     if (expected().empty()) {
-        log_at(LogLevel::warning, "node {}: server process {} sent an error while no request was pending: {}",
-               node_number(), server_pid_, report.message);
+        log_at(LogLevel::warning, "{}: server process {} sent an error while no request was pending: {}", server_name(),
+               server_pid_, report.message);
         return for_client;
     }
     const Expectation failed = fail_first();
@@ -344,9 +353,10 @@ bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_vi
     // A terminated idle connection suggests that all sessions of the database were terminated. DROP DATABASE then does
     // not wait for idle clients.
     if (report.sqlstate == "57P01" && session_ == nullptr) {
-        worker_.shared().note_termination(pool_.database());
+        worker_.shared().note_termination(pool_.target().qualified(pool_.database()));
     }
     if (session_ == nullptr) {
+        log_closing(*this, report.message);
         close(); // close now, before a session leases the connection
         return false;
     }
@@ -356,11 +366,11 @@ bool ServerConnection::on_fatal_error(const ServerReport &report, std::string_vi
         lose();
         return false;
     }
-    NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), node_);
+    NodeCountersShm &counters = worker_.node_counters(node_);
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
     const bool outlived = report.is_server_going_down() && session_->outlives_server();
     if (outlived) {
-        log_at(LogLevel::info, "node {}: server process {} is exiting: {}", node_number(), server_pid_, report.message);
+        log_at(LogLevel::info, "{}: server process {} is exiting: {}", server_name(), server_pid_, report.message);
     }
     if (outlived && report.sqlstate == "57P01") {
         termination_ = Termination::with_server_shutdown; // unless the shutdown check finds the server running
@@ -543,6 +553,8 @@ void ServerConnection::on_own_query_end(Purpose purpose) {
         return;
     case Purpose::facts: on_facts(failed); return;
     case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_result_.error() : nullptr); return;
+    case Purpose::connect_query: pools_.on_connect_query(*this, failed ? &own_result_.error() : nullptr); return;
+    case Purpose::server_check: pools_.on_server_checked(*this, failed || transaction_status() != 'I'); return;
     case Purpose::sequence_values: on_sequence_values(failed); return;
     case Purpose::ticket:
     case Purpose::check: {
@@ -577,6 +589,10 @@ void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
         sequence_state_.forget();
         sequence_state_.note_temporary(false);
         forget_statements();
+        if (!pool_.target().connect_query.empty()) {
+            inspection_.connect_query_due = true;
+            inspection_.next_ms = 0;
+        }
     }
     publish_info({});
     return_to_pool();
@@ -655,8 +671,7 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
         release_held();
         return false;
     }
-    log_at(LogLevel::debug, "node {}: retrying a read on the primary after this error: {}", node_number(),
-           report.message);
+    log_at(LogLevel::debug, "{}: retrying a read on the primary after this error: {}", server_name(), report.message);
     guard_->refuse(ours ? Refusal::temporary : refusal);
     return true;
 }
@@ -664,7 +679,7 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
 // Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
 // the server connection and not the session.
 std::string_view ServerConnection::client_visible_value(std::string_view name, std::string_view value) const {
-    return name == "in_hot_standby" && node_ != pools_.primary() ? std::string_view("off") : value;
+    return name == "in_hot_standby" && !pools_.is_on_primary(*this) ? std::string_view("off") : value;
 }
 
 } // namespace pgbalancer

@@ -1,6 +1,8 @@
 #include "child/server/statement_replay.h"
 
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/connection_log.h"
 #include "sql/statement_text.h"
 
 #include <algorithm>
@@ -29,6 +31,7 @@ bool is_analyzed(const Classification &what) { return what.runs_query || takes_p
 
 void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
                 uint32_t note) {
+    bump(server.pool().counters().server_parses, name.empty() ? 0 : 1);
     std::string message;
     message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
     MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
@@ -158,6 +161,8 @@ StatementReplay::Parsed StatementReplay::parse_named(std::string_view name, cons
         // Parse the text first: an error in the statement takes precedence over the duplicate name.
         send_parse(server_, kNoStatement, statement, Purpose::prepare, 0);
         send_close(server_, kNoStatement, Purpose::evict, 0);
+        log_client(LogLevel::error, *server_.session(),
+                   fmt::format("prepared statement '{}' was already prepared", name));
         force_error(server_, "42P05", fmt::format("prepared statement \"{}\" already exists", name));
         return Parsed::sent;
     }

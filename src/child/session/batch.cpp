@@ -327,6 +327,9 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
     case StatementReplay::Parsed::waits: session.buffer.await(Wait::outcome); return false;
     case StatementReplay::Parsed::pins_session: session.this_lease.traces.add(kPinSession); break;
     }
+    if (!name.empty()) {
+        bump(session.pool()->counters().client_parses);
+    }
     return true;
 }
 
@@ -391,6 +394,9 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
         return 0; // wait for sequence values, as in on_parse()
     }
     open_deferred_transaction(session);
+    if (!bind.name.empty()) {
+        bump(session.pool()->counters().binds);
+    }
     return statement != nullptr ? bind_known(session, bind, *named, next) : bind_unknown(session, bind);
 }
 

@@ -417,7 +417,7 @@ void ClientLogin::start_replication(Session &session, const std::string &server_
         w.string(name).string(value);
     }
     w.u8(0).end();
-    if (session.worker.pools().open_replication(session, std::move(packet)) == nullptr) {
+    if (!session.worker.pools().open_replication(session, std::move(packet))) {
         session.pins_ = kNotPinned;
         session.end({"53300", "no server connection is free for replication",
                      "All server connections of this worker are in use, or there is no primary.",

@@ -96,7 +96,8 @@ bool DeferredTransaction::run_command(Session &session, const StatementRef &stat
     const Classification &what = statement->what();
     if (none()) {
         if (what.kind != StatementKind::begin || !session.worker.config().lazy_begin ||
-            !DeferredTransaction::keeps(text) || session.pins() != kNotPinned) {
+            !DeferredTransaction::keeps(text) || session.pins() != kNotPinned || session.pool()->refuses_blocks() ||
+            limits_of(session).transaction_timeout.count() != 0) { // these two rules look at the server's transaction
             return false;
         }
         begin(intern_statement(session, text, std::string_view("\0\0", 2)));
@@ -134,8 +135,9 @@ bool DeferredTransaction::answer_query(Session &session, const StatementRef &sta
     note_bound(false);
     send_answer(session, std::move(out), status());
     if (none()) {
-        bump(session.worker.counters().transactions);
+        bump(session.pool()->counters().transactions);
     }
+    bump(session.pool()->counters().queries);
     return true;
 }
 

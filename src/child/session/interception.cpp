@@ -328,7 +328,7 @@ Step check_signal(Session &session, const BackendSignal &signal, std::string_vie
     if (session.server() == nullptr && may_anyway && !session.settings.has_role()) {
         const bool all_taken = session.worker.counters().active_connections.load(std::memory_order_relaxed) >=
                                session.worker.shared().sizes().max_pool;
-        if (all_taken || session.worker.pools().is_held(session.worker.pools().primary())) {
+        if (all_taken || session.pool()->is_paused() || session.worker.pools().is_held(session.primary())) {
             session.interception->checked = kAllowed;
             return retry_after(session, {});
         }
@@ -356,6 +356,9 @@ Step intercept_signal(Session &session, const SingleStatement &single, const Bac
     if (!target) {
         // The target may be moving between workers, so look again. If it is still missing, the server answers.
         return std::exchange(state.lookup_retried, true) ? Step::next : retry_after(session, kHandoverTime);
+    }
+    if (target->info.server != SharedState::name_key(session.pool()->target().qualified({}))) {
+        return Step::next; // the target is a client of another server, whose roles this server does not know
     }
     if (!state.checked) {
         return check_signal(session, signal, target->info.server_user.view());
@@ -387,10 +390,11 @@ Step intercept_database_command(Session &session, const SingleStatement &single,
         if (awaits_answers(session) || !ensure_server(session)) {
             return Step::wait;
         }
-        session.this_lease.make_pending().dropped_by_force = command.database;
+        session.this_lease.make_pending().dropped_by_force = session.pool()->target().qualified(command.database);
         return Step::next;
     }
-    const uint32_t clients = session.worker.shared().count_clients(command.database, session.registration.cancel_key());
+    const uint32_t clients = session.worker.shared().count_clients(session.pool()->target().qualified(command.database),
+                                                                   session.registration.cancel_key());
     const bool in_block =
         session.transaction_status() != 'I' || session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
     const bool server_refuses = (in_block && command.action != CommandKind::rename) ||

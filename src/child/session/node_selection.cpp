@@ -182,7 +182,7 @@ bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size
 [[gnu::noinline]] bool route_batch(Session &session, std::string_view data) {
     if (session.server() == nullptr) {
         session.node_choice.reconsider();
-        if (session.worker.topology().any_standby()) {
+        if (session.has_standbys()) {
             RoutingNeed need;
             size_t bytes = 0;
             if (!scan_batch(session, data, need, bytes)) {
@@ -225,8 +225,7 @@ bool ensure_server(Session &session) {
     }
     session.node_choice.reconsider();
     session.node_choice.set_route(
-        {.node = session.worker.pools().primary(),
-         .reason = session.worker.topology().any_standby() ? RouteReason::unreadable : RouteReason::single});
+        {.node = session.primary(), .reason = session.has_standbys() ? RouteReason::unreadable : RouteReason::single});
     return session.request_server();
 }
 
@@ -246,13 +245,13 @@ void route_query(Session &session, const StatementRef &statement, std::string_vi
     choose_route(session, need, bytes);
     // Run such a SHOW outside the deferred transaction, so that later reads can still go to standbys.
     if (session.node_choice.route().reason == RouteReason::not_shown && session.transaction.deferred() &&
-        shows_no_transaction_state(statement->what()) && session.worker.pools().primary() >= 0) {
+        shows_no_transaction_state(statement->what()) && session.primary() >= 0) {
         session.node_choice.choose_as_read(bytes);
     }
 }
 
 void choose_only_node(Session &session) {
-    session.node_choice.set_route({.node = session.worker.pools().primary(), .reason = RouteReason::single});
+    session.node_choice.set_route({.node = session.primary(), .reason = RouteReason::single});
 }
 
 // Sets the route of the next Query or batch, which stays on the current server connection.
@@ -260,7 +259,7 @@ void keep_route(Session &session) {
     if (session.server() == nullptr || session.node_choice.is_read() || !session.node_choice.was_sent()) {
         return;
     }
-    if (session.worker.topology().any_standby()) {
+    if (session.has_standbys()) {
         RouteSession tied;
         tied.stay_reason = stay_reason_of(session);
         session.node_choice.set_route(
@@ -289,7 +288,7 @@ CommandContext console_context(Session &session) {
 
 // Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
 NodeCountersShm &count_route(Session &session) {
-    NodeCountersShm &counters = session.worker.shared().node_counters(session.worker.index(), session.server()->node());
+    NodeCountersShm &counters = session.worker.node_counters(session.server()->node());
     if (session.node_choice.note_sent()) {
         bump(counters.routed[static_cast<size_t>(session.node_choice.route().reason)]);
         session.server()->note_batch_begin(session.worker.turn_ms());

@@ -228,9 +228,11 @@ void PoolerOptions::note_node(Session &session) {
     }
     NodeSnapshot node;
     // The entry is rarely being written. Limit the retries, because a killed writer would never finish.
-    for (int tries = 10000; tries > 0 && !session.worker.shared().read_node(session.server()->node(), node); tries--) {
+    for (int tries = 10000;
+         tries > 0 && !session.pool()->is_plain() && !session.worker.shared().read_node(session.server()->node(), node);
+         tries--) {
     }
-    wanted->note_executing_node(address_of(node),
+    wanted->note_executing_node(session.pool()->is_plain() ? session.server()->address_text() : address_of(node),
                                 name_of(session.node_choice.is_read() ? NodeRole::standby : NodeRole::primary),
                                 route_reason(session));
 }

@@ -16,7 +16,7 @@ void send_probe(Session &session) {
     FunctionCheckQuery &check = server.inspection().question;
     check = {};
     if (pending != nullptr && (pending->unread_code || !pending->opaque_names.empty()) &&
-        server.node() == session.worker.pools().primary()) {
+        session.worker.pools().is_on_primary(server)) {
         const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
         check = known.functions.check_with_probe(server.node(), session.worker.now_ms(), generation);
     }

@@ -342,7 +342,7 @@ const ParameterSetRef &required_startup_settings(const Session &session) {
 
 void require_startup_settings(Session &session) {
     if (session.settings.require_startup_settings()) {
-        session.pool()->mark_not_plain();
+        session.pool()->mark_not_uniform();
     }
 }
 

@@ -371,7 +371,7 @@ void SessionSequences::end_transaction(Session &session) {
         uses_++;
         session.server()->sequence_state().note_sequence_use(user(session));
         on_servers_ = true;
-        session.pool()->mark_not_plain();
+        session.pool()->mark_not_uniform();
     }
 }
 

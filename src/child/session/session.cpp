@@ -172,6 +172,8 @@ void Session::on_nothing_read(ssize_t n) {
     on_client_gone();
 }
 
+void Session::note_activity() { activity_ms_ = worker.now_ms(); }
+
 void Session::reply(std::string_view bytes) { worker.to_clients().add_copy(*this, bytes); }
 
 std::optional<PeerSocket> Session::client_socket() const {
@@ -251,8 +253,30 @@ int Session::wanted_node() const {
     if (node_choice.is_chosen()) {
         return node_choice.route().node;
     }
-    const int standby = phase_ == Phase::login && pins_ == kNotPinned ? worker.pools().node_for_logins() : -1;
-    return standby >= 0 ? standby : worker.pools().primary();
+    const int standby =
+        phase_ == Phase::login && pins_ == kNotPinned && !pool_->is_plain() ? worker.pools().node_for_logins() : -1;
+    return standby >= 0 ? standby : primary();
+}
+
+int Session::primary() const { return worker.pools().primary_of(*pool_); }
+
+bool Session::has_standbys() const { return worker.topology().any_standby() && !pool_->is_plain(); }
+
+void Session::change_pool(Pool &successor) {
+    if (sequences.any_on_servers()) {
+        worker.pools().disown(*this);
+    }
+    sequences.forget();
+    for (const std::string &name : database().custom_settings) {
+        (void)successor.database_state().add_custom_setting(name); // as in SessionTransfer::restore()
+    }
+    pool_->session_removed();
+    pool_ = &successor;
+    pool_->session_added(false);
+    node_choice.end();
+    if (phase_ == Phase::ready) {
+        publish_client(*this, worker.now_ms() * 1000);
+    }
 }
 
 void Session::on_lease(ServerConnection &server) {
@@ -359,7 +383,9 @@ bool must_finish_first(const Session &session) {
 
 // Called when the client has hung up, or the connection has broken.
 void Session::on_client_gone() {
-    if (worker.config().log_disconnections && registration.shown()) {
+    if (worker.config().as_pgbouncer && registration.shown()) {
+        log_closing(*this, "client close request");
+    } else if (worker.config().log_disconnections && registration.shown()) {
         log_at(LogLevel::log, "session {}: client {} disconnected", index_, client_address());
     }
     worker.to_clients().flush(); // send the answers that are already queued
@@ -497,6 +523,7 @@ void Session::end_with(std::string_view messages) {
 
 // Ends the session with the fields of a server's ErrorResponse, at severity FATAL.
 void end_with_report(Session &session, std::string_view report_body) {
+    log_closing(session, read_report(report_body).message);
     std::string out;
     append_error_as(out, "FATAL", report_body);
     session.end_with(out);
@@ -522,9 +549,13 @@ bool Session::cancel(const CancelSender &sender) {
            worker.pools().cancels().send(*server_, sender);
 }
 
-void Session::terminate() {
+void Session::terminate(std::string_view pgbouncer_reason) {
+    abort({"57P01", "terminating connection due to administrator command"}, pgbouncer_reason);
+}
+
+void Session::abort(const ClientError &error, std::string_view pgbouncer_reason) {
     terminated_ = true;
-    end({"57P01", "terminating connection due to administrator command"});
+    end(error, pgbouncer_reason);
 }
 
 // A cancel request's connection is closed only here, after the request has taken effect. PostgreSQL does the same, and

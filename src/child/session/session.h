@@ -87,6 +87,7 @@ class Session final : public Endpoint {
         return server_ != nullptr ? server_->transaction_status() : transaction.status();
     }
     int64_t activity_ms() const { return activity_ms_; }
+    void note_activity();
     uint32_t number() const { return number_; }            // see SharedState::next_connection_number()
     int64_t connected_us() const { return connected_us_; } // wall clock
     // The names that the client gave. They are empty until its startup packet has arrived.
@@ -118,7 +119,9 @@ class Session final : public Endpoint {
     void end_with(std::string_view messages);
     void close();
     // Ends this session because pg_terminate_backend() or a forced DROP DATABASE asks for it.
-    void terminate();
+    void terminate(std::string_view pgbouncer_reason = {});
+    // Like end(), and the running statement is cancelled even if it would commit.
+    void abort(const ClientError &error, std::string_view pgbouncer_reason = {});
     // Forwards a cancel request to the server, or handles it here if the session is only waiting. Returns true if the
     // request was forwarded; `sender` is then notified when the request has arrived.
     bool cancel(const CancelSender &sender);
@@ -133,6 +136,10 @@ class Session final : public Endpoint {
     void set_pins(uint16_t pins);
     ServerConnection *detach();
     void finish_lease();
+    // The node that runs the session's writes: the primary, or kPlainNode.
+    int primary() const;
+    // Whether a standby may get the session's reads. If not, there is no routing decision to make.
+    bool has_standbys() const;
 
     // -- Called by the pools.
     bool waiting() const { return buffer.is_waiting_for(Wait::lease); }
@@ -141,6 +148,8 @@ class Session final : public Endpoint {
     void on_lease(ServerConnection &server);
     // The session decides again what it waits for, such as after a change of nodes. It keeps its waiting time.
     void retry_wait();
+    // Moves a session without a server connection to the successor of its pool (Pool::is_replaced()).
+    void change_pool(Pool &successor);
     // Ends the wait: the session's statement, or its login, fails with `error`.
     void give_up_waiting(ClientError error);
     // No server connection can be opened. `report_body` is an ErrorResponse body from the server or from pgbalancer.
@@ -204,7 +213,7 @@ class Session final : public Endpoint {
     uint16_t pins_ = kNotPinned;
     Phase phase_ = Phase::startup;
     bool repeats_request_ = false; // the session repeats its request for a connection, and keeps its waiting time
-    bool terminated_ = false;      // set by terminate(): the running statement is cancelled, even a write
+    bool terminated_ = false;      // set by abort(): the running statement is cancelled, even a write
     uint64_t identity_;
     Pool *pool_ = nullptr;
     ServerConnection *server_ = nullptr;
@@ -226,6 +235,7 @@ void end_with_report(Session &session, std::string_view report_body);
 
 // -- Time limits (time_limits.cpp).
 void check_limits(Session &session, int64_t now_ms);
+PoolSettings limits_of(const Session &session); // for the user that the client has logged in as
 bool is_active_since(const Session &session, int64_t ms);
 bool is_kept_waiting(const Session &session);
 bool at_boundary(const Session &session);

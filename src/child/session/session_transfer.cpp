@@ -20,6 +20,8 @@ constexpr size_t kMaxTransferredStatements =
 struct PlainState {
     PeerSocket client; // the addresses from the proxy's header, if `proxied`
     bool proxied;
+    uint32_t number;
+    int64_t connected_us;
     int64_t activity_ms;
     int64_t waiting_since_ms; // since when the session waits for a server connection; 0 if it does not wait
     RouteSession route;
@@ -158,6 +160,8 @@ std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
     const bool chosen = session.node_choice.memory().chosen_version == session.worker.topology().version();
     out.plain(PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
                          .proxied = proxied != nullptr,
+                         .number = session.number(),
+                         .connected_us = session.connected_us(),
                          .activity_ms = session.activity_ms(),
                          .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
                          .route = session.node_choice.memory(),
@@ -170,7 +174,7 @@ std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
                          .ticket = own ? own->ticket : CommitTicket(),
                          .encryption = session.tls_ != nullptr ? *session.tls_->kernel_description() : TlsDescription(),
                          .logging_in = session.phase() == Phase::login});
-    out.text(session.pool()->database());
+    out.text(session.pool()->name());
     out.text(session.pool()->user());
     out.text(session.login.client_user() ? *session.login.client_user() : std::string());
     out.text(session.buffer.kept());
@@ -248,9 +252,11 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     while (in.ok() && !in.complete()) {
         session.statements.define(in.statement(session.worker));
     }
-    if (!in.complete()) {
+    if (!in.complete() || !session.worker.config().has_database(database_name)) {
         return false;
     }
+    session.number_ = plain.number;
+    session.connected_us_ = plain.connected_us;
     session.activity_ms_ = plain.activity_ms;
     if (plain.proxied) {
         session.worker.proxied().add(session.index(), plain.client);
@@ -268,7 +274,7 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     session.pool_ = &session.worker.pools().find_or_make(database_name, user);
     publish_client(session, session.worker.now_ms() * 1000);
     session.registration.show();
-    session.pool()->session_added();
+    session.pool()->session_added(false);
     session.worker.pools().check_standbys(*session.pool());
     if (plain.reads_sequence_values) {
         session.database().sequence_readers.note_reader(session.settings.at_start());

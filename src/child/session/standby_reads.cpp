@@ -203,7 +203,7 @@ bool end_read(Session &session) {
         return false;
     }
     if (session.transaction.none()) {
-        bump(session.worker.counters().transactions);
+        bump(session.pool()->counters().transactions);
         end_transaction(session, !failed);
         return true;
     }

@@ -49,6 +49,9 @@ bool must_yield(const Session &session, char type) {
 // Handles bytes that have just been read from the client. Bytes that cannot be handled yet stay in the buffer.
 void Session::receive(std::string_view fresh) {
     bump(worker.counters().client_bytes_in, fresh.size());
+    if (pool_ != nullptr) {
+        bump(pool_->counters().client_bytes, fresh.size());
+    }
     activity_ms_ = worker.now_ms();
     worker.catch_up();
     const auto handler = [this](std::string_view bytes) {
@@ -154,6 +157,11 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
     case 'd': return on_copy_data(*this, header, data);
     case 'F': return on_function_call(*this, header, data);
     case 'Q':
+        if (worker.config().disable_pqexec) {
+            end({"08P01", "PQexec disallowed", "The simple query protocol is turned off by disable_pqexec."});
+            return 0;
+        }
+        [[fallthrough]];
     case 'P':
         if (header.total() > kMaxBufferedBytes) {
             return on_large_message(*this, header, data);
@@ -193,9 +201,12 @@ bool Session::must_wait(char type) {
         buffer.await(Wait::ready);
         return true;
     }
-    // During a hold, a pinned session keeps its server connection, but starts nothing new on it.
-    if (server_ != nullptr && worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply() &&
-        starts_work(type)) {
+    // During a hold, a pinned session keeps its server connection, but starts nothing new on it. The console's PAUSE
+    // lets sessions in session mode continue.
+    if (server_ != nullptr &&
+        (worker.pools().is_held(server_->node()) ||
+         (pool_->is_paused() && pins_ != kNotPinned && (pins_ & kPinnedByMode) == 0)) &&
+        !server_->busy() && !server_->mid_reply() && starts_work(type)) {
         waiting_since_ms_ = worker.now_ms();
         buffer.await(Wait::hold);
         return true;
@@ -284,7 +295,7 @@ inline Step Session::answer_here(const StatementRef &statement, std::string_view
 // Chooses the primary or a standby for a Query of `bytes` bytes (node_selection.cpp).
 inline void Session::choose_node(const StatementRef &statement, std::string_view text, size_t bytes) {
     node_choice.reconsider();
-    if (worker.topology().any_standby()) {
+    if (has_standbys()) {
         route_query(*this, statement, text, bytes);
     } else {
         choose_only_node(*this);
@@ -429,7 +440,7 @@ void Session::on_error(const ServerReport &report) {
         this_lease.pending->dropped_by_force.clear();
     }
     bump(worker.counters().errors);
-    bump(worker.shared().node_counters(worker.index(), server_->node()).errors);
+    bump(worker.node_counters(server_->node()).errors);
     if (report.sqlstate == "26000" && report.message.find(kServerStatementPrefix) != std::string_view::npos &&
         report.message.find(kNoStatement) == std::string_view::npos) {
         server_->mark_stale(); // pgbalancer's prepared statements were removed unnoticed
@@ -462,7 +473,7 @@ bool Session::relay(char status) {
     this_lease.changes.on_ready(*this, status, server_->quiet());
     if (!server_->quiet()) {
         if (status == 'I') {
-            bump(worker.counters().transactions);
+            bump(pool_->counters().transactions);
         }
         this_lease.traces.end_batch();
         on_ready_in_pipeline(*this);
@@ -479,6 +490,10 @@ bool Session::relay(char status) {
     if (status == 'I') {
         return settle();
     }
+    if (pool_->refuses_blocks()) {
+        end({"08P01", "transaction blocks not allowed in statement pooling mode"});
+        return false;
+    }
     this_lease.traces.end_batch();
     on_ready_in_block(*this, status);
     this_lease.resume_after_ready = barred && this_lease.own_query.held_ready() == 0;
@@ -490,7 +505,7 @@ bool Session::relay(char status) {
 // Called when no transaction is open any more. Most transactions leave nothing behind, so the lease simply ends.
 // Returns whether ReadyForQuery may be passed on at once.
 inline bool Session::settle() {
-    bump(worker.counters().transactions);
+    bump(pool_->counters().transactions);
     if (this_lease.traces.effects() != 0 || pins_ != kNotPinned) {
         return settle_traces(*this);
     }

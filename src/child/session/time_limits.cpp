@@ -1,4 +1,5 @@
 // time_limits.cpp: how long a client may be silent, and how long a session may wait.
+#include "child/session/connection_log.h"
 #include "child/session/serving_worker.h"
 
 #include <algorithm>
@@ -55,16 +56,47 @@ void limit_waiting(Session &session, int64_t now_ms) {
         const bool own = now_ms - since_ms >= session.options.now().max_wait_ms;
         return fmt::format("The session waited as long as {} allows.", own ? "pgbalancer.max_wait" : limit);
     };
-    if (away != 0) {
+    const PoolSettings limits = limits_of(session);
+    if (is_over(now_ms, session.waiting_since_ms(), limits.query_timeout)) {
+        session.end({"57014", "terminating connection due to query_timeout"}, "query_timeout");
+    } else if (away != 0) {
         if (too_long(config.failover_hold_timeout)) {
             session.give_up_waiting(pools.unavailable_error(expired("failover_hold_timeout")));
         }
-    } else if (too_long(config.query_wait_timeout)) {
+    } else if (config.as_pgbouncer && is_over(now_ms, since_ms, limits.query_wait_timeout)) {
+        session.end({"08P01", "query_wait_timeout"});
+    } else if (too_long(limits.query_wait_timeout)) {
         session.give_up_waiting(
             {"53300", "timed out waiting for a free server connection", expired("query_wait_timeout"),
-             "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
-             "raise max_pool."});
+             session.pool()->is_paused() ? "The database is paused. RESUME in the console ends the pause."
+             : session.pool()->limits().any()
+                 ? "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or raise the "
+                   "pool's size."
+                 : "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
+                   "raise max_pool."});
     }
+    if (session.logged_in() && session.waiting() &&
+        is_over(now_ms, session.waiting_since_ms(), config.query_wait_notify) &&
+        session.activity_ms() <= session.waiting_since_ms()) {
+        std::string out;
+        append_notice(out, "NOTICE", "00000",
+                      "No server connection available in postgres backend, client being queued");
+        session.reply(out);
+        session.note_activity(); // so the notice is sent once
+    }
+}
+
+// Enforces query_timeout and transaction_timeout. Returns true if the session has ended.
+bool limit_running_time(Session &session, int64_t now_ms) {
+    const ServerConnection &server = *session.server();
+    const PoolSettings limits = limits_of(session);
+    const int64_t transaction_ms = server.block_began_ms() != 0 ? server.block_began_ms() : server.batch_began_ms();
+    if (server.batch_began_ms() != 0 && is_over(now_ms, server.batch_began_ms(), limits.query_timeout)) {
+        session.abort({"57014", "terminating connection due to query_timeout"}, "query timeout");
+    } else if (transaction_ms != 0 && is_over(now_ms, transaction_ms, limits.transaction_timeout)) {
+        session.abort({"25P04", "terminating connection due to transaction timeout"}, "transaction timeout");
+    }
+    return !session.is_open();
 }
 
 // Whether replies are outstanding that the server may keep back until a Sync comes.
@@ -104,10 +136,12 @@ void limit_idle_time(Session &session, int64_t now_ms) {
         const bool in_transaction = !session.transaction.none() ||
                                     (session.server() != nullptr &&
                                      (session.server()->transaction_status() != 'I' || !session.server()->quiet()));
-        if (in_transaction && lasts(session.worker.config().idle_transaction_timeout)) {
-            session.end({"25P03", "terminating connection due to idle-in-transaction timeout"});
-        } else if (!in_transaction && lasts(session.worker.config().client_idle_limit)) {
-            session.end({"57P05", "terminating connection due to idle-session timeout"});
+        const PoolSettings limits = limits_of(session);
+        if (in_transaction && lasts(limits.idle_transaction_timeout)) {
+            session.end({"25P03", "terminating connection due to idle-in-transaction timeout"},
+                        "idle transaction timeout");
+        } else if (!in_transaction && lasts(limits.client_idle_limit)) {
+            session.end({"57P05", "terminating connection due to idle-session timeout"}, "client_idle_timeout");
         }
     } else if (session.server() != nullptr && lasts(kCheckClientAfter) && session.has_disconnected()) {
         log_at(LogLevel::info, "session {}: client disconnected while a statement was running", session.index());
@@ -118,6 +152,13 @@ void limit_idle_time(Session &session, int64_t now_ms) {
 }
 
 } // namespace
+
+PoolSettings limits_of(const Session &session) {
+    const std::string *user = session.login.client_user();
+    const Config &config = session.worker.config();
+    return user == nullptr || config.users.empty() ? session.pool()->settings()
+                                                   : config.pool_settings(session.pool()->name(), *user);
+}
 
 // Whether the session had traffic since time `ms`, waits for a server connection, or has one.
 bool is_active_since(const Session &session, int64_t ms) {
@@ -155,6 +196,7 @@ void check_limits(Session &session, int64_t now_ms) {
         if (is_over(now_ms, session.login.connected_ms(), config.authentication_timeout)) {
             log_at(LogLevel::info, "session {}: client {} did not authenticate in time", session.index(),
                    session.client_address());
+            log_closing(session, "client_login_timeout");
             session.close(); // like PostgreSQL, without an error message
         } else if (session.buffer.is_waiting_for(Wait::own_query) && has_hung_up(session)) {
             session.close(); // the client has disconnected, so the awaited answer is not needed
@@ -182,7 +224,7 @@ void check_limits(Session &session, int64_t now_ms) {
         }
         if (is_kept_waiting(session)) {
             limit_waiting(session, now_ms);
-        } else if (!session.is_replication()) {
+        } else if (!session.is_replication() && (session.server() == nullptr || !limit_running_time(session, now_ms))) {
             limit_idle_time(session, now_ms);
         }
         break;

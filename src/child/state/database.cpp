@@ -89,13 +89,13 @@ bool read_function_row(std::string_view kind, std::string_view name, std::string
 }
 
 FunctionWatch::Node &FunctionWatch::node_at(int node) {
-    const auto index = static_cast<size_t>(node);
+    const auto index = static_cast<size_t>(std::max(node, 0)); // a plain server's database has only kPlainNode
     nodes_.resize(std::max(nodes_.size(), index + 1));
     return nodes_[index];
 }
 
 int64_t FunctionWatch::due_ms(int node) const {
-    const auto index = static_cast<size_t>(node);
+    const auto index = static_cast<size_t>(std::max(node, 0));
     return index < nodes_.size() ? nodes_[index].due_ms : 0;
 }
 

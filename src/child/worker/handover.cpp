@@ -18,6 +18,8 @@ namespace {
 constexpr int64_t kRelievedMs = 10000;
 constexpr int64_t kFreshMs = 300; // three ticks; a worker that publishes nothing for longer counts as not running
 
+constexpr int kConnectionsPerWorker = 4;
+
 uint32_t thousandths(uint64_t part_ns, uint64_t whole_ns) {
     return whole_ns == 0 ? 0 : static_cast<uint32_t>(std::min<uint64_t>(part_ns * 1000 / whole_ns, 1000));
 }
@@ -127,9 +129,13 @@ std::vector<uint64_t> Handover::count(CounterShm WorkerCountersShm::*clients) co
 }
 
 bool Handover::shares_processors() const {
-    return std::ranges::all_of(worker_.config().backends, [](const BackendConfig &node) {
-        return node.removed || node.hostname.empty() || is_local_host(node.hostname);
-    });
+    const auto is_local = [](const DatabaseConfig &entry) {
+        return std::ranges::all_of(entry.hostnames, is_local_host);
+    };
+    return std::ranges::all_of(worker_.config().databases, is_local) &&
+           std::ranges::all_of(worker_.config().backends, [](const BackendConfig &node) {
+               return node.removed || node.hostname.empty() || is_local_host(node.hostname);
+           });
 }
 
 void Handover::plan_moves() {
@@ -191,19 +197,45 @@ void Handover::offer_waiting() {
 }
 
 void Handover::send_offered() {
+    if (worker_.pools().has_new_claims() && !outboxes_.empty() && !stopped_) {
+        send_to_connections();
+    }
     for (const ServingWorker::Offer &offer : worker_.take_offers()) {
-        Session *session = worker_.session(offer.index);
+        Session *session = worker_.find(offer);
         // Check the session again: since the offer, its client may have sent more or disconnected.
-        if (wanted() && session != nullptr && session->identity() == offer.identity &&
-            SessionTransfer::may_leave(*session) &&
-            accounts_.can_serve(*session, outboxes_[static_cast<size_t>(plan_.to)]) && !send(*session)) {
-            adopt_plan({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
+        if (wanted() && session != nullptr && SessionTransfer::may_leave(*session) &&
+            accounts_.can_serve(*session, outboxes_[static_cast<size_t>(plan_.to)])) {
+            // If the target's inbox is full, or the target has stopped, plan again at the next tick.
+            const bool is_sent = send(*session, plan_.to);
+            adopt_plan(is_sent ? HandoverPlan{.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief}
+                               : HandoverPlan{});
         }
     }
 }
 
-bool Handover::send(Session &session) {
-    if (!serves(plan_.to)) {
+// A small pool cannot have a connection in every worker. Moving a client is much quicker than moving a place.
+void Handover::send_to_connections() {
+    for (Session *session : worker_.pools().waiters_without_connections()) {
+        if (const int to = worker_with_connections(*session->pool()); to >= 0 && SessionTransfer::may_leave(*session)) {
+            (void)send(*session, to);
+        }
+    }
+}
+
+int Handover::worker_with_connections(const Pool &pool) const {
+    SharedState &shared = worker_.shared();
+    std::vector<PoolShare> shares;
+    for (int i = 0; i < shared.worker_count(); i++) {
+        const bool takes = i != worker_.index() && runs(i);
+        shares.push_back({.connections = takes ? shared.pool_places(i, pool.row()).taken.load() : 0,
+                          .clients = shared.pool_counters(i, pool.row()).clients,
+                          .busy = shared.worker(i).workload.busy});
+    }
+    return choose_by_connections(shares);
+}
+
+bool Handover::send(Session &session, int to) {
+    if (!serves(to)) {
         return false;
     }
     const std::string state = SessionTransfer::serialize(session, ControlChannel::kMaxBodyBytes);
@@ -212,12 +244,11 @@ bool Handover::send(Session &session) {
     }
     // Unregister first, so that the client counts only once and its cancel key leads to only one worker.
     session.registration.hide();
-    if (!outboxes_[static_cast<size_t>(plan_.to)].send(ControlType::session, std::as_bytes(std::span(state)),
-                                                       session.descriptor())) {
+    if (!outboxes_[static_cast<size_t>(to)].send(ControlType::session, std::as_bytes(std::span(state)),
+                                                 session.descriptor())) {
         session.registration.show();
         return false;
     }
-    adopt_plan({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});
     bump(worker_.counters().handovers);
     close_later(SessionTransfer::leave(session));
     return true;
@@ -232,8 +263,11 @@ void Handover::place_tls_clients() {
     std::vector<uint64_t> clients = count(&WorkerCountersShm::tls_clients);
     // With local servers, begin with one worker per two processors: servers need more processor time than workers.
     const int first = shares_processors() ? (processors_ + 1) / 2 : processors_;
-    const TlsCapacity room{.processors = processors_,
-                           .first = first,
+    // Each worker that has TLS clients needs some of a pool's connections, because these clients cannot move.
+    const int pool_size = worker_.config().default_pool_size;
+    const int most = pool_size == 0 ? processors_ : std::clamp(pool_size / kConnectionsPerWorker, 1, processors_);
+    const TlsCapacity room{.processors = most,
+                           .first = std::min(first, most),
                            .connections = worker_.shared().sizes().max_pool,
                            .accepting = accepting_};
     for (const ServingWorker::Offer &offer : offers) {
@@ -361,9 +395,10 @@ void AccountSharing::select_worker(int worker) {
     for (int slot = 0; slot < static_cast<int>(shared.sizes().max_pool); slot++) {
         ConnectionInfo info;
         ConnectionLease lease;
-        if (shared.connection(worker, slot).read(info, lease) && info.node == worker_.pools().primary() &&
+        if (shared.connection(worker, slot).read(info, lease) &&
+            (info.node == worker_.pools().primary() || info.node == kPlainNode) &&
             (lease.state == ConnectionState::idle || lease.state == ConnectionState::active)) {
-            served_.push_back({std::string(info.database.view()), std::string(info.user.view())});
+            served_.insert(info.pool);
         }
     }
     std::erase_if(requests_,
@@ -371,8 +406,8 @@ void AccountSharing::select_worker(int worker) {
 }
 
 bool AccountSharing::can_serve(const Session &session, ControlChannel &inbox) {
-    const Account account{session.pool()->database(), session.pool()->user()};
-    if (std::ranges::find(served_, account) != served_.end()) {
+    const Account account{session.pool()->name(), session.pool()->user()};
+    if (served_.contains(session.pool()->row())) {
         return true;
     }
     const bool asked = std::ranges::any_of(
@@ -380,11 +415,14 @@ bool AccountSharing::can_serve(const Session &session, ControlChannel &inbox) {
     if (!asked && send(account, false, inbox)) {
         requests_.push_back({target_, account, worker_.now_ms()});
     }
-    return false;
+    // A pool at its size cannot open a connection there in advance. The session's claim gets one.
+    const PlaceLimits &limits = session.pool()->limits();
+    return asked && limits.pool > 1 && worker_.shared().places_of(session.pool()->row()) >= limits.pool &&
+           worker_.shared().worker(worker_.index()).workload.busy >= kBusyToShareAccepts;
 }
 
 void AccountSharing::share_secret(Pool &pool, std::vector<ControlChannel> &inboxes) {
-    const Secret *secret = inboxes.empty() ? nullptr : worker_.secret_of(pool.database(), pool.user());
+    const Secret *secret = inboxes.empty() ? nullptr : worker_.secret_of(pool.name(), pool.user());
     if (secret == nullptr) {
         return;
     }
@@ -400,7 +438,7 @@ void AccountSharing::share_secret(Pool &pool, std::vector<ControlChannel> &inbox
     for (size_t other = 0; other < inboxes.size(); other++) {
         if (static_cast<int>(other) != worker_.index()) {
             // If a worker's inbox is full, that worker misses the secret, but keeps the connections that it has.
-            (void)send({pool.database(), pool.user()}, true, inboxes[other]);
+            (void)send({pool.name(), pool.user()}, true, inboxes[other]);
         }
     }
 }

@@ -19,6 +19,7 @@
 #include <cstdint>
 #include <cstring>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -62,7 +63,7 @@ class AccountSharing {
 
     ServingWorker &worker_;
     int target_ = -1;
-    std::vector<Account> served_;
+    std::set<int> served_; // rows of pools
     std::vector<OpenRequest> requests_;
 };
 
@@ -139,7 +140,9 @@ class Handover {
     bool shares_processors() const; // whether all servers run on this machine
     void plan_moves();
     void offer_waiting();
-    bool send(Session &session);
+    bool send(Session &session, int to);
+    void send_to_connections();
+    int worker_with_connections(const Pool &pool) const;
     bool send_unencrypted(Session &session, int to);
     void close_later(UniqueFd sent);
     void on_inbox(short) { receive(); }

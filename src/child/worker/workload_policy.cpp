@@ -16,8 +16,7 @@ constexpr uint32_t kOverloaded = 800;
 constexpr uint32_t kBusyMargin = 300;
 constexpr uint32_t kQueuedWhenSaturated = 100;
 constexpr uint32_t kMinBusyToMove = 30;
-constexpr uint32_t kMaxCombinedBusy = 600;    // well below kOverloaded, or clients would move back and forth
-constexpr uint32_t kBusyToShareAccepts = 700; // from this load on, the next worker also accepts clients
+constexpr uint32_t kMaxCombinedBusy = 600; // well below kOverloaded, or clients would move back and forth
 
 // Returns how many clients must move so that both workers have the same number of active clients.
 uint32_t half_the_difference(const Workload &mine, const Workload &other) {
@@ -150,6 +149,17 @@ int choose_for_new_client(std::span<const uint64_t> clients, int self, uint64_t 
     const uint64_t mine = clients[static_cast<size_t>(self)];
     const bool leaves = *least != kNotServing && mine >= *least + *least / 8 + imbalance;
     return leaves ? static_cast<int>(least - clients.begin()) : self;
+}
+
+int choose_by_connections(std::span<const PoolShare> workers) {
+    const PoolShare *best = nullptr;
+    for (const PoolShare &share : workers) {
+        if (share.connections > 0 && share.busy < kBusyToShareAccepts &&
+            (best == nullptr || share.connections * (best->clients + 1) > best->connections * (share.clients + 1))) {
+            best = &share;
+        }
+    }
+    return best != nullptr ? static_cast<int>(best - workers.data()) : -1;
 }
 
 int choose_to_make_room(std::span<const uint64_t> logging_in, int self) {

@@ -47,6 +47,18 @@ struct HandoverPlan {
 
 HandoverPlan plan_handover(std::span<const Workload> workers, int self);
 
+inline constexpr uint32_t kBusyToShareAccepts = 700; // from this load on, the next worker also accepts clients
+
+// One worker's part of a pool that is at its size.
+struct PoolShare {
+    uint64_t connections = 0;
+    uint64_t clients = 0;
+    uint32_t busy = 0; // as in Workload
+};
+// Returns the worker for a client whose own worker has no connection of its pool: the one with the most connections
+// per client. Returns -1 if the workers that have connections are busy; a connection then moves to the client.
+int choose_by_connections(std::span<const PoolShare> workers);
+
 // Whether worker `self` accepts clients. The first serving worker does, and each later worker while all earlier ones
 // are busy. A worker that lacks descriptors accepts only if no worker serves.
 bool should_accept(std::span<const Workload> workers, int self);

@@ -57,7 +57,7 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     CounterShm handovers{0};       // clients given to another worker
     CounterShm client_bytes_in{0}; // updated once for each system call that transferred bytes
     CounterShm client_bytes_out{0};
-    CounterShm rollbacks{0};      // of `transactions`: failed, or rolled back
+    CounterShm rollbacks{0};      // of the pools' transactions: failed, or rolled back
     CounterShm tls_handshakes{0}; // successful TLS handshakes; `tls_failures` counts the others
     CounterShm tls_failures{0};
     CounterShm login_failures{0};       // wrong passwords, unknown users
@@ -235,8 +235,9 @@ using ClientCountShm = std::atomic<uint32_t>;
 inline constexpr uint32_t kLowestOwnPid = 1U << 30;
 
 struct ClientInfo {
-    uint64_t database = 0; // SharedState::name_key() of the database; 0 for a replication connection
+    uint64_t database = 0; // SharedState::name_key() of PoolTarget::qualified(); 0 for a replication connection
     FixedText<64> server_user;
+    uint64_t server = 0; // name_key() of the plain server's hosts and port, or of the empty text for the nodes
 };
 
 // One for each session slot of each worker, written by that worker.
@@ -490,6 +491,8 @@ struct alignas(kCacheLineBytes) SegmentShm {
     alignas(kCacheLineBytes) PoolsShm pools;
 };
 
+inline constexpr uint32_t kSparePoolRows = 16384; // for pools that only min_pool_size keeps
+
 struct SharedStateSizes {
     uint32_t workers = 0;
     uint32_t max_pool = 0;            // connection slots per worker
@@ -502,8 +505,8 @@ struct SharedStateSizes {
     // Two names for each client (its user and database); one worker's session table is large enough for all clients.
     constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMaxLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
-    // A pool exists while it has a client or a server connection.
-    constexpr uint32_t pool_rows() const { return sessions_per_worker + workers * max_pool + 1024; }
+    // A worker has a pool while the pool has a client or a server connection there, and until the next tick.
+    constexpr uint32_t pool_rows() const { return 2 * sessions_per_worker + workers * max_pool + kSparePoolRows; }
 };
 
 // Where each table starts, in bytes from the beginning of the segment.

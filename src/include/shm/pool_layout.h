@@ -25,6 +25,9 @@ struct PoolRowShm {
     std::atomic<bool> listed{false};    // false after pool_idle_timeout; the totals still count
     std::atomic<int64_t> claimed_ms{0}; // monotonic time of the last claim for a place; any worker, without the lock
     SeqlockShm<PoolName> name;
+    // The sums of kPoolTotals when the last two periods of stats_period began. Written by the worker that ends a
+    // period.
+    std::array<CounterShm, 12> older_totals{}, newer_totals{};
 };
 
 // One worker's counters for one pool. Only that worker writes them; the supervisor clears a dead worker's gauges.
@@ -81,6 +84,7 @@ enum DatabaseFlag : uint32_t {
     kDatabasePaused = 1,    // no lease begins, and idle server connections are closed
     kDatabaseSuspended = 2, // no lease begins
     kDatabaseDisabled = 4,  // new clients are refused
+    kDatabaseKilled = 8,    // with kDatabasePaused, after KILL without a name; only the console reads it
 };
 struct DatabaseStateShm {
     std::atomic<uint64_t> key{0};   // SharedState::name_key(); the empty name stands for all databases
@@ -88,14 +92,15 @@ struct DatabaseStateShm {
 };
 inline constexpr uint32_t kMaxFlaggedDatabases = 65536;
 
-// Written with SegmentShm::mutex held, except for `claims` and `last_connection_number`.
+// Written with SegmentShm::mutex held, except for `claims`, `last_connection_number` and the periods.
 struct PoolsShm {
     std::atomic<uint32_t> rows{0};      // rows at and above this index have never been used
     std::atomic<uint32_t> databases{0}; // likewise, for the DatabaseStateShm entries
     std::atomic<uint64_t> database_states_generation{0};
     std::atomic<uint64_t> claims{0}; // grows when a worker claims a place, or is granted one
     std::atomic<uint32_t> last_connection_number{0};
-    std::atomic<uint64_t> earlier_transactions{0}; // those of rows that were reused
+    std::atomic<uint64_t> earlier_transactions{0};               // those of rows that were reused
+    std::atomic<int64_t> older_period_ms{0}, newer_period_ms{0}; // monotonic; see PoolRowShm::older_totals
 };
 
 } // namespace pgbalancer

@@ -166,7 +166,7 @@ class SharedState {
     uint32_t places_of(int row) const;
     uint32_t places_under(int row, PlaceLimit limit) const;
     bool shares_limit(int row, int other, PlaceLimit limit) const;
-    // The next four functions take the lock. join_pool() returns the pool's row, or -1 if all rows are in use.
+    // The next four functions take the lock. join_pool() returns the pool's row.
     [[nodiscard]] int join_pool(int worker, std::string_view database, std::string_view user) const;
     bool unlist_pool(int row) const; // returns true if the pool was listed, and no worker uses it
     // Returns PlaceLimit::none if the worker has got a place, or else the limit that is reached.
@@ -238,6 +238,7 @@ class SharedState {
     void move_slot_count(int slot, int from, uint32_t from_generation, int to) const;
     // The number of clients in this slot, summed over all live workers.
     uint32_t clients_in_slot(int slot) const;
+    uint32_t clients_by_name(LimitKind kind, std::string_view name) const; // those that admit_by_name() has counted
 
     // -- Clients that have not logged in yet, and failed logins. See "Login limits" in layout.h.
     AddressCells cells_of(const PeerAddress &address) const;
