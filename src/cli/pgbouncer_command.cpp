@@ -7,7 +7,6 @@
 #include "main/service.h"
 
 #include <cstdio>
-#include <filesystem>
 #include <sys/prctl.h>
 #include <unistd.h>
 
@@ -94,8 +93,7 @@ Status prepare_as_pgbouncer(const PgbouncerOptions &options, ConfigLoad &load) {
 
 int serve_as_pgbouncer(const PgbouncerOptions &options, ProcessTitle &title) {
     log_as_pgbouncer(false, options.verbose); // until the log file is open, even -q must not hide an error
-    std::error_code unused;
-    ConfigLoad load = load_config_file(std::filesystem::absolute(options.file, unused));
+    ConfigLoad load = load_pgbouncer_file(options.file);
     if (!load.config) {
         for (const ConfigProblem &problem : load.problems) {
             log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "{}",

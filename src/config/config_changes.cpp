@@ -4,6 +4,7 @@
 #include "config/config_loader.h"
 #include "config/config_reader.h"
 #include "config/parameters.h"
+#include "config/pgbouncer_file.h"
 
 #include <algorithm>
 #include <map>
@@ -100,7 +101,40 @@ std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
 
 // Returns the host name of an added or removed node or peer, or an empty string if `part` is absent.
 std::string hostname_in(const std::optional<ConstConfigPart> &part) {
-    return !part ? std::string() : part->backend != nullptr ? part->backend->hostname : part->peer->hostname;
+    return !part                      ? std::string()
+           : part->backend != nullptr ? part->backend->hostname
+           : part->peer != nullptr    ? part->peer->hostname
+                                      : part->cancel_peer->hostname;
+}
+
+// Adds the changes of the databases, or of the users. An entry is identified by its name, because a new line in a
+// pgbouncer.ini changes the numbers of all later entries.
+template <class Entry>
+void add_entry_changes(const Config &running, const Config &next, std::vector<Entry> Config::*entries,
+                       std::string_view name_parameter, std::vector<ParameterChange> &changes) {
+    const Parameter *first = find_parameter(fmt::format("{}0", name_parameter))->parameter;
+    std::map<std::string_view, int> before;
+    for (const Entry &entry : running.*entries) {
+        before.emplace(entry.name, entry.id);
+    }
+    for (const Entry &entry : next.*entries) {
+        const auto known = before.extract(entry.name);
+        if (!known) {
+            changes.push_back({ParameterRef{first, entry.id}.name(), "", entry.name, true});
+            continue;
+        }
+        const ConstConfigPart from = *find_part(running, {first, known.mapped()}),
+                              to = *find_part(next, {first, entry.id});
+        for (const Parameter *row = first; row->section == first->section; row++) {
+            if (!parameter_equal(*row, from, to)) {
+                changes.push_back({ParameterRef{row, entry.id}.name(), parameter_text(*row, from, Secrets::masked),
+                                   parameter_text(*row, to, Secrets::masked), true});
+            }
+        }
+    }
+    for (const auto &[name, id] : before) {
+        changes.push_back({ParameterRef{first, id}.name(), std::string(name), "", true});
+    }
 }
 
 } // namespace
@@ -111,10 +145,11 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
     for (const ParameterRef &ref : parameters_of({&running, &next})) {
         const Parameter &parameter = *ref.parameter;
         const auto from = find_part(running, ref), to = find_part(next, ref);
-        const bool reloadable = parameter.change.reloadable && !is_fixed_at_start(ref, running) &&
+        const bool reloadable = is_reloadable(parameter, running) && !is_fixed_at_start(ref, running) &&
                                 (!is_address(parameter) || nodes_may_change);
         if (!from || !to) {
-            if (parameter.name == kBackendHostname || parameter.name == kPeerHostname) {
+            if (parameter.name == kBackendHostname || parameter.name == kPeerHostname ||
+                parameter.name == kCancelPeerHostname) {
                 changes.push_back(
                     {.name = ref.name(), .from = hostname_in(from), .to = hostname_in(to), .reloadable = reloadable});
             }
@@ -131,6 +166,8 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
                                .reloadable = reloadable});
         }
     }
+    add_entry_changes(running, next, &Config::databases, kDatabaseName, changes);
+    add_entry_changes(running, next, &Config::users, kUserName, changes);
     return changes;
 }
 
@@ -147,6 +184,19 @@ std::vector<std::string> changes_needing_restart(const Config &running, const Co
 Config config_after_reload(const Config &running, const Config &next) {
     Config merged = running;
     merged.members = next.members;
+    merged.databases = next.databases;
+    merged.databases_by_name = next.databases_by_name;
+    merged.users = next.users;
+    merged.users_by_name = next.users_by_name;
+    merged.cancel_peers = next.cancel_peers;
+    merged.auth_ldap_options = next.auth_ldap_options;
+    std::erase_if(merged.pgbouncer_values,
+                  [](const auto &value) { return find_pgbouncer_key(value.first)->changeable; });
+    for (const auto &value : next.pgbouncer_values) {
+        if (find_pgbouncer_key(value.first)->changeable) {
+            merged.pgbouncer_values.insert(value);
+        }
+    }
     if (slots_suffice(running, next)) {
         merged.backends = assign_slots(running, next);
     }
@@ -160,7 +210,7 @@ Config config_after_reload(const Config &running, const Config &next) {
     for (const ParameterRef &ref : parameters_of({&merged})) {
         const auto to = find_part(merged, ref);
         const auto from = find_part(next, ref);
-        if (ref.parameter->change.reloadable && from && !is_address(*ref.parameter) &&
+        if (is_reloadable(*ref.parameter, running) && from && !is_address(*ref.parameter) &&
             !is_fixed_at_start(ref, running)) {
             copy_parameter(*ref.parameter, *from, *to);
         }

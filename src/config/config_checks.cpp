@@ -1,6 +1,7 @@
 #include "config/config_checks.h"
 
 #include "common/network.h"
+#include "common/passwords.h"
 #include "common/privileges.h"
 #include "common/text.h"
 #include "common/unique_fd.h"
@@ -34,12 +35,91 @@ bool does_failover(const ConfigCheck &check) {
            std::ranges::none_of(check.config.backends, &BackendConfig::always_primary);
 }
 
-void check_node_without_hostname(const ConfigCheck &check, const BackendConfig &backend) {
-    const std::string hostname = numbered_name(kBackendHostname, backend.id);
+// Reports the parameters of an entry that lacks `creator`, the parameter that creates the entry.
+void check_incomplete_entry(const ConfigCheck &check, std::string_view creator, int id) {
+    const std::string missing = numbered_name(creator, id);
+    const Numbered kind = find_parameter(missing)->parameter->numbered();
     for (const Parameter &row : parameter_table()) {
-        const std::string name = numbered_name(row.name, backend.id);
-        if (row.numbered() == Numbered::node && name != hostname && check.origins.contains(name)) {
-            check.error(name, "{} is set but {} is not", name, hostname);
+        const std::string name = row.numbered() == kind ? numbered_name(row.name, id) : missing;
+        if (name != missing && check.origins.contains(name)) {
+            check.error(name, "{} is set but {} is not", name, missing);
+        }
+    }
+}
+
+template <class Entry>
+void check_names(const ConfigCheck &check, const std::vector<Entry> &entries, std::string_view creator) {
+    std::map<std::string_view, int> ids;
+    for (const Entry &entry : entries) {
+        const std::string name = numbered_name(creator, entry.id);
+        if (check.is_missing(name, entry.name)) {
+            check_incomplete_entry(check, creator, entry.id);
+        } else if (const auto [first, is_new] = ids.emplace(entry.name, entry.id); !is_new && !entry.name.empty()) {
+            check.error(name, "{}: \"{}\" is also {}", name, printable(entry.name),
+                        numbered_name(creator, first->second));
+        }
+    }
+}
+
+bool has_node(const Config &config) {
+    return !config.backend_discovery.empty() ||
+           std::ranges::any_of(config.backends, [](const BackendConfig &backend) { return !backend.hostname.empty(); });
+}
+
+bool has_plain_server(const Config &config) {
+    return std::ranges::any_of(config.databases, [](const DatabaseConfig &entry) { return !entry.hostnames.empty(); });
+}
+
+void check_database(const ConfigCheck &check, const DatabaseConfig &entry) {
+    const Config &config = check.config;
+    const auto name = [&](std::string_view stem) { return numbered_name(stem, entry.id); };
+    if (config.is_console(entry.name)) {
+        check.error(name(kDatabaseName), "database name \"{}\" is reserved for the console", entry.name);
+    }
+    if (entry.hostnames.empty() && check.complete && check.origin_of(name("database_hostname")).accepted) {
+        if (!has_node(config)) {
+            check.error(name(kDatabaseName), "database \"{}\" has no server: set {} or backend_hostname0",
+                        printable(entry.name), name("database_hostname"));
+        } else if (!config.as_pgbouncer && check.origins.contains(name("database_port"))) {
+            check.warning(name("database_port"), "{} is not used without {}", name("database_port"),
+                          name("database_hostname"));
+        }
+    }
+    if (!entry.password.empty() && entry.user.empty()) {
+        check.warning(name("database_password"), "{} is not used without {}", name("database_password"),
+                      name("database_user"));
+    } else if (const auto secret = parse_secret(entry.password); !secret && !entry.password.empty()) {
+        check.error(name("database_password"), "{}: {}", name("database_password"), secret.error().message);
+    }
+    if (!entry.auth_query.empty() && entry.auth_query.find("$1") == std::string::npos) {
+        check.error(name("database_auth_query"), "{} must contain $1, which stands for the user name",
+                    name("database_auth_query"));
+    }
+    if (!entry.auth_database.empty() && !config.has_database(entry.auth_database)) {
+        check.warning(name("database_auth_database"), "{}: there is no database \"{}\"", name("database_auth_database"),
+                      printable(entry.auth_database));
+    }
+    if (config.client_auth_method == ClientAuthMethod::any && !config.enable_pool_hba && entry.user.empty()) {
+        check.warning(name(kDatabaseName),
+                      "no client can use database \"{}\": client_auth_method is any, but {} is not set",
+                      printable(entry.name), name("database_user"));
+    }
+}
+
+void check_entries(const ConfigCheck &check) {
+    check_names(check, check.config.databases, kDatabaseName);
+    check_names(check, check.config.users, kUserName);
+    for (const DatabaseConfig &entry : check.config.databases) {
+        if (!entry.name.empty()) {
+            check_database(check, entry);
+        }
+    }
+    for (const CancelPeerConfig &peer : check.config.cancel_peers) {
+        const std::string name = numbered_name(kCancelPeerHostname, peer.id);
+        if (check.is_missing(name, peer.hostname)) {
+            check_incomplete_entry(check, kCancelPeerHostname, peer.id);
+        } else if (peer.id == 0) {
+            check.error(name, "{}: the numbers of peers start at 1", name);
         }
     }
 }
@@ -61,7 +141,7 @@ void check_backends(const ConfigCheck &check) {
     for (const BackendConfig &backend : check.config.backends) {
         if (check.is_missing(numbered_name(kBackendHostname, backend.id), backend.hostname)) {
             if (!uses_discovery(check)) {
-                check_node_without_hostname(check, backend);
+                check_incomplete_entry(check, kBackendHostname, backend.id);
             }
             continue;
         }
@@ -77,7 +157,9 @@ void check_backends(const ConfigCheck &check) {
         check.error(numbered_name("backend_flag", check.config.backends.front().id),
                     "no node can be the primary, because all have the flag MANY_SERVERS");
     }
-    if (!any && check.complete && !uses_discovery(check)) {
+    const bool has_entry =
+        std::ranges::any_of(check.config.databases, [](const DatabaseConfig &entry) { return !entry.name.empty(); });
+    if (!any && check.complete && !uses_discovery(check) && !has_entry && !check.config.as_pgbouncer) {
         check.problems.error(0, "no node is configured: set backend_hostname0");
     }
 }
@@ -165,9 +247,16 @@ void check_password_command(const ConfigCheck &check) {
     }
 }
 
+bool has_own_auth_user(const Config &config) {
+    return std::ranges::any_of(config.databases, [](const DatabaseConfig &entry) { return !entry.auth_user.empty(); });
+}
+
 void check_auth_query(const ConfigCheck &check) {
     const Config &config = check.config;
-    if (check.is_missing("auth_user", config.auth_user)) {
+    if (config.is_console(config.auth_database)) {
+        check.error("auth_database", "cannot use the reserved \"{}\" database as an auth_database", kConsoleName);
+    }
+    if (check.is_missing("auth_user", config.auth_user) && !has_own_auth_user(config)) {
         for (const std::string_view name : {"auth_password", "auth_query"}) {
             if (check.line_of(name) != 0 && check.line_of("auth_user") == 0) {
                 check.warning(name, "{} is not used without auth_user", name);
@@ -193,8 +282,13 @@ void check_authentication(const ConfigCheck &check) {
         return;
     }
     const int line = check.line_of("client_auth_method");
-    if (config.client_auth_method != ClientAuthMethod::trust) {
-        if (config.auth_user.empty() && check.is_missing("pool_passwd", config.pool_passwd)) {
+    const ClientAuthMethod method = config.client_auth_method;
+    if (method == ClientAuthMethod::cert || method == ClientAuthMethod::pam || method == ClientAuthMethod::ldap) {
+        return;
+    }
+    if (method != ClientAuthMethod::trust && method != ClientAuthMethod::any) {
+        if (config.auth_user.empty() && !has_own_auth_user(config) &&
+            check.is_missing("pool_passwd", config.pool_passwd)) {
             check.problems.warning(line, "no client can log in: client_auth_method needs passwords, but neither "
                                          "pool_passwd nor auth_user is set");
         }
@@ -204,7 +298,9 @@ void check_authentication(const ConfigCheck &check) {
         return;
     }
     check.problems.warning(line, "{}",
-                           config.allow_trust_remote
+                           config.as_pgbouncer && config.allow_trust_remote
+                               ? "any client that can reach listen_addresses can log in without a password"
+                           : config.allow_trust_remote
                                ? "any client that can reach listen_addresses can log in as any user: "
                                  "client_auth_method is trust and allow_trust_remote is on"
                                : "client_auth_method is trust, so clients from other machines are refused "
@@ -236,33 +332,51 @@ int line_for(const ConfigCheck &check, std::string_view name, const BackendConfi
     return own != 0 ? own : check.line_of(name);
 }
 
-void check_encryption_to(const ConfigCheck &check, const BackendConfig &backend) {
+void check_encryption_to(const ConfigCheck &check, const BackendConfig &backend, const std::string &server) {
     const bool verifies = backend.sslmode == SslMode::verify_ca || backend.sslmode == SslMode::verify_full;
     if (verifies && backend.ssl_ca_cert.empty()) {
         check.problems.error(line_for(check, "backend_sslmode", backend),
-                             "node {} cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set",
-                             backend.id);
+                             "{} cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set",
+                             server);
     }
     // As in libpq: anyone can get a certificate from a public authority, so only its host name proves an identity.
     if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
-        backend.sslmode != SslMode::disable) {
+        backend.sslmode != SslMode::disable && !check.config.as_pgbouncer) {
         check.problems.error(line_for(check, "backend_ssl_ca_cert", backend),
-                             "node {}: backend_ssl_ca_cert = system needs backend_sslmode = verify-full", backend.id);
+                             "{}: backend_ssl_ca_cert = system needs backend_sslmode = verify-full", server);
     }
     if (backend.ssl_cert.empty() != backend.ssl_key.empty()) {
         const int line =
             std::max(line_for(check, "backend_ssl_cert", backend), line_for(check, "backend_ssl_key", backend));
-        check.problems.error(line, "node {}: backend_ssl_cert and backend_ssl_key must be set together", backend.id);
+        check.problems.error(line, "{}: backend_ssl_cert and backend_ssl_key must be set together", server);
     }
     if (!backend.ssl_crl_file.empty() && backend.ssl_ca_cert.empty()) {
         check.problems.warning(line_for(check, "backend_ssl_crl_file", backend),
-                               "node {}: backend_ssl_crl_file is not used without backend_ssl_ca_cert", backend.id);
+                               "{}: backend_ssl_crl_file is not used without backend_ssl_ca_cert", server);
+    }
+}
+
+void check_server_encryption(const ConfigCheck &check) {
+    const Config &config = check.config;
+    for (const BackendConfig &backend : config.backends) {
+        check_encryption_to(check, backend, fmt::format("node {}", backend.id));
+    }
+    if (has_plain_server(config)) {
+        BackendConfig plain;
+        plain.id = kNoNumber;
+        plain.sslmode = config.backend_sslmode;
+        plain.ssl_ca_cert = config.backend_ssl_ca_cert;
+        plain.ssl_crl_file = config.backend_ssl_crl_file;
+        plain.ssl_cert = config.backend_ssl_cert;
+        plain.ssl_key = config.backend_ssl_key;
+        check_encryption_to(check, plain, "plain servers");
     }
 }
 
 void check_health(const ConfigCheck &check) {
     const Config &config = check.config;
-    if (check.is_missing("health_check_user", config.health_check_user)) {
+    const bool has_only_plain_servers = !has_node(config) && (config.as_pgbouncer || has_plain_server(config));
+    if (check.is_missing("health_check_user", config.health_check_user) && !has_only_plain_servers) {
         check.problems.warning(0, "health_check_user is not set: health checks log in with the name of pgbalancer's "
                                   "operating system account");
     }
@@ -334,8 +448,16 @@ void check_log(const ConfigCheck &check) {
     if (config.log_destination == LogDestination::file && check.is_missing("log_file", config.log_file)) {
         check.error("log_destination", "log_destination is file but log_file is not set");
     }
-    if (config.log_destination != LogDestination::file && !config.log_file.empty()) {
+    if (config.log_destination != LogDestination::file && !config.log_file.empty() && !config.as_pgbouncer) {
         check.warning("log_file", "log_file is not used unless log_destination is file");
+    }
+}
+
+void check_syslog(const ConfigCheck &check) {
+    const std::string name = lower_case(check.config.syslog_facility);
+    const bool is_local = name.size() == 6 && name.starts_with("local") && name[5] >= '0' && name[5] <= '7';
+    if (!is_local && name != "auth" && name != "authpriv" && name != "daemon" && name != "user") {
+        check.warning("syslog_facility", "syslog_facility \"{}\" is unknown, so daemon is used", printable(name));
     }
 }
 
@@ -488,7 +610,10 @@ void check_readable(const ConfigCheck &check, std::string_view name, const std::
     const UniqueFd fd(open(file.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
-        check.error(name, "{}: \"{}\" cannot be read: {}", name, file, std::strerror(errno));
+        // pgbouncer starts without its files of passwords and rules, and lets in nobody who needs them.
+        check.problems.add(
+            check.line_of(name), fmt::format("{}: \"{}\" cannot be read: {}", name, file, std::strerror(errno)),
+            check.config.as_pgbouncer && name.starts_with("pool_") ? ConfigSeverity::warning : ConfigSeverity::error);
     } else if (!S_ISREG(status.st_mode)) {
         check.error(name, "{}: \"{}\" is not a regular file", name, file);
     }
@@ -506,6 +631,7 @@ void check_key(const ConfigCheck &check, std::string_view name, const std::strin
 void check_consistency(const ConfigCheck &check) {
     const Config &config = check.config;
     check_backends(check);
+    check_entries(check);
     check_discovery(check);
     check_redirects(check, "user_redirect_preference_list", config.user_redirect_preference_list);
     check_redirects(check, "database_redirect_preference_list", config.database_redirect_preference_list);
@@ -520,15 +646,14 @@ void check_consistency(const ConfigCheck &check) {
     check_server_users(check);
     check_password_command(check);
     check_encryption(check);
-    for (const BackendConfig &backend : config.backends) {
-        check_encryption_to(check, backend);
-    }
+    check_server_encryption(check);
     check_health(check);
     check_pgpool_meanings(check);
     check_failover(check);
     check_watchdog(check);
     check_rest_api(check);
     check_log(check);
+    check_syslog(check);
 }
 
 void check_files(const ConfigCheck &check) {
@@ -547,10 +672,17 @@ void check_files(const ConfigCheck &check) {
         check_readable(check, "wd_ssl_ca_cert", config.wd_ssl_ca_cert);
     }
     struct stat status {};
-    const bool has_secret = std::ranges::any_of(parameter_table(), [&](const Parameter &row) {
-        return row.numbered() == Numbered::no && row.is_text(TextKind::secret) && check.line_of(row.name) != 0 &&
-               !parameter_text(row, {.config = config}, Secrets::masked).empty();
-    });
+    const bool has_secret =
+        std::ranges::any_of(parameter_table(),
+                            [&](const Parameter &row) {
+                                return row.numbered() == Numbered::no && row.is_text(TextKind::secret) &&
+                                       check.line_of(row.name) != 0 &&
+                                       !parameter_text(row, {.config = config}, Secrets::masked).empty();
+                            }) ||
+        std::ranges::any_of(config.databases, [&](const DatabaseConfig &entry) {
+            const int line = entry.password.empty() ? 0 : check.line_of(numbered_name("database_password", entry.id));
+            return line != 0 && check.problems.location_of(line).first == check.problems.location_of(0).first;
+        });
     if (has_secret && stat(config.source_path.c_str(), &status) == 0 && (status.st_mode & S_IROTH) != 0) {
         check.problems.warning(0,
                                "this file contains a password and is readable by all users: restrict its permissions");

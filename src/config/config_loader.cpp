@@ -9,6 +9,7 @@
 #include "config/discovery.h"
 #include "config/foreign_parameters.h"
 #include "config/parameters.h"
+#include "config/pgbouncer_file.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -37,10 +38,10 @@ bool exists(const std::string &path) {
 }
 
 bool is_yaml(std::string_view path) {
-    const size_t dot = path.rfind('.');
-    return dot != std::string_view::npos &&
-           (equals_ignoring_case(path.substr(dot), ".yaml") || equals_ignoring_case(path.substr(dot), ".yml"));
+    return lower_case(path).ends_with(".yaml") || lower_case(path).ends_with(".yml");
 }
+
+bool is_ini(std::string_view path) { return lower_case(path).ends_with(".ini"); }
 
 std::string absolute(const std::string &path) {
     std::error_code error;
@@ -50,6 +51,9 @@ std::string absolute(const std::string &path) {
 
 Result<std::string> read_file(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
+    if (file && file->text.view().find('\0') != std::string_view::npos) {
+        return Error{"the file contains a zero byte"};
+    }
     return file ? Result(std::string(file->text.view())) : make_error("cannot read the file: {}", file.error().message);
 }
 
@@ -88,6 +92,48 @@ class ConfigBuilder {
             problems_.headline(foreign_file_message(ForeignProgram::pgpool));
         }
         complete_ = settings.complete;
+    }
+
+    // Like read(), for a pgbouncer.ini. With a variable that names a node, the servers become nodes.
+    void read_pgbouncer(const ConfigText &parts, const std::vector<ConfigVariable> &variables,
+                        const FileReader &read_other) {
+        config_.as_pgbouncer = true;
+        config_.pgbouncer_directory = base_directory_ = parts.directory;
+        if (is_too_large(parts.file, problems_)) {
+            return;
+        }
+        const PgbouncerFile file = read_pgbouncer_file(parts, read_other, problems_);
+        const bool has_nodes = std::ranges::any_of(variables, [](const ConfigVariable &variable) {
+            return lower_case(variable.parameter).starts_with(kBackendHostname);
+        });
+        for (const Setting &setting : settings_of(file, has_nodes, read_other, problems_)) {
+            apply(setting, problems_);
+        }
+        std::erase_if(origins_, [](const auto &origin) { return origin.second.line == 0; }); // pgbouncer's defaults
+        config_.pgbouncer_values = pgbouncer_values(file.general);
+        config_.auth_ldap_options = file.general.value("auth_ldap_options");
+        complete_ = !problems_.has_errors();
+    }
+
+    // Applies the console's values, which override all other sources.
+    void read_console(std::string_view text) {
+        if (text.empty()) {
+            return;
+        }
+        ProblemList problems("SET");
+        const PgbouncerValues values = read_pgbouncer_lines(text, problems);
+        SettingOrigins of_main = std::exchange(origins_, {});
+        for (const auto &[key, value] : values.by_key) {
+            // A pgbouncer.ini was converted together with these values. Only a variable can hide one of them.
+            const std::string_view name = find_pgbouncer_key(key)->local_name;
+            if (!config_.as_pgbouncer || variables_.erase(std::string(name)) > 0) {
+                for (const Setting &setting : settings_of(*find_pgbouncer_key(key), values, problems)) {
+                    apply(setting, problems);
+                }
+            }
+        }
+        add_origins_to(std::move(of_main));
+        take_problems(problems);
     }
 
     // Applies environment variables, which override the main file. `unreadable` lists the variables that had errors.
@@ -193,6 +239,7 @@ class ConfigBuilder {
 
     void check() {
         inherit_globals();
+        config_.index_entries();
         if (config_.use_watchdog && config_.read_your_writes == ReadYourWrites::global &&
             !origins_.contains("no_quorum_reads")) {
             config_.no_quorum_reads = false;
@@ -205,17 +252,28 @@ class ConfigBuilder {
     ConfigLoad finish(std::string text) {
         ConfigLoad load;
         load.text = std::move(text);
+        const bool as_pgbouncer = config_.as_pgbouncer;
         if (!problems_.has_errors() && !has_errors_) {
             std::erase_if(config_.backends, [](const BackendConfig &backend) { return backend.hostname.empty(); });
             std::erase_if(config_.peers, [](const PeerConfig &peer) { return peer.hostname.empty(); });
+            std::erase_if(config_.cancel_peers, [](const CancelPeerConfig &peer) { return peer.hostname.empty(); });
+            const auto is_unnamed = [](const auto &entry) { return entry.name.empty(); };
+            if (std::erase_if(config_.databases, is_unnamed) + std::erase_if(config_.users, is_unnamed) > 0) {
+                config_.index_entries();
+            }
             for (BackendConfig &backend : config_.backends) {
                 backend.application_name = name_of_node(backend);
             }
+            std::erase_if(config_.pgbouncer_values, [this](const auto &value) { // another source has replaced it
+                const auto origin = origins_.find(find_pgbouncer_key(value.first)->local_name);
+                return origin != origins_.end() && origin->second.line == 0;
+            });
             for (const auto &[name, origin] : origins_) {
                 const auto variable = variables_.find(name);
+                const auto [file, line] = problems_.location_of(origin.line);
                 load.sources.emplace(name, variable != variables_.end() ? variable->second
                                            : origin.line == 0           ? "API"
-                                                              : fmt::format("{}:{}", config_.source_path, origin.line));
+                                                                        : fmt::format("{}:{}", absolute(file), line));
             }
             config_.backend_slots =
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
@@ -224,6 +282,9 @@ class ConfigBuilder {
             load.partial_config = std::move(config_);
         }
         load.problems = problems_.take();
+        for (ConfigProblem &problem : load.problems) {
+            problem.message = as_pgbouncer ? in_pgbouncer_names(problem.message) : problem.message;
+        }
         std::ranges::move(other_problems_, std::back_inserter(load.problems));
         return load;
     }
@@ -282,7 +343,7 @@ class ConfigBuilder {
         if (before != origins_.end()) {
             problems.warning(setting.line, "{} is set again; line {} has no effect", name, before->second.line);
         }
-        const ConfigPart part = part_for(*ref);
+        const ConfigPart part = make_part(config_, *ref);
         const bool accepted = setting.shape != ValueShape::unreadable && assign(*ref, setting, part, problems);
         origins_.insert_or_assign(name, SettingOrigin{.line = setting.line, .accepted = accepted});
         instance_is_known_ = instance_is_known_ && (accepted || !identifies_instance(name));
@@ -303,7 +364,7 @@ class ConfigBuilder {
             return false;
         }
         const std::string &text = setting.verbatim && type.keeps_backslashes ? *setting.verbatim : setting.value;
-        const Status assigned = assign_parameter(parameter, {text, base_directory_}, part);
+        const Status assigned = assign_parameter(parameter, {text, base_directory_, config_.as_pgbouncer}, part);
         if (!assigned) {
             const std::string value = parameter.is_text(TextKind::secret) ? "the value" : "\"" + printable(text) + "\"";
             problems.error(setting.line, "{}: {} {}", ref.name(), value, assigned.error().message);
@@ -327,23 +388,6 @@ class ConfigBuilder {
         }
     }
 
-    ConfigPart part_for(const ParameterRef &ref) {
-        const Numbered kind = ref.parameter->numbered();
-        return {.config = config_,
-                .backend = kind == Numbered::node ? &with_id(config_.backends, ref.number) : nullptr,
-                .peer = kind == Numbered::peer ? &with_id(config_.peers, ref.number) : nullptr};
-    }
-
-    // Returns the node or peer with this id. Creates it with default values when it is first mentioned.
-    template <class Entry> static Entry &with_id(std::vector<Entry> &all, int id) {
-        auto found = std::ranges::lower_bound(all, id, {}, &Entry::id);
-        if (found == all.end() || found->id != id) {
-            found = all.emplace(found);
-            found->id = id;
-        }
-        return *found;
-    }
-
     ProblemList problems_;
     Config config_;
     std::string base_directory_;
@@ -355,16 +399,78 @@ class ConfigBuilder {
     std::vector<ConfigProblem> other_problems_;
 };
 
+// Loads the files from disk. `parts` has what a pgbouncer.ini needs beforehand.
+ConfigLoad load_files(const std::string &path, ConfigText parts, const std::string *overrides,
+                      const std::string *members) {
+    ConfigBuilder builder(path);
+    Result<std::string> text = read_file(path);
+    if (!text) {
+        builder.problems().error(0, "{}", text.error().message);
+        return builder.finish({});
+    }
+    parts.file = std::move(*text);
+    std::vector<ConfigProblem> unreadable;
+    const std::vector<ConfigVariable> variables = find_config_variables(environ, unreadable);
+    if (parts.directory.empty()) {
+        builder.read(parts.file);
+    } else {
+        builder.read_pgbouncer(parts, variables, [&parts](const std::string &other) {
+            const Result<std::string> read = read_file(other);
+            return read ? Result(parts.included.emplace(other, *read).first->second) : read;
+        });
+    }
+    builder.read_variables(variables, std::move(unreadable));
+    const std::string work_dir = builder.config().work_dir;
+    const bool keeps_state = !work_dir.empty() || parts.directory.empty();
+    const std::string second = overrides_path(work_dir);
+    const Result<std::string> changed = overrides != nullptr            ? Result<std::string>(*overrides)
+                                        : keeps_state && exists(second) ? read_file(second)
+                                                                        : Result<std::string>(std::string());
+    if (!changed) {
+        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"{}\": {}", second,
+                                   changed.error().message);
+    } else if (!changed->empty()) {
+        builder.read_overrides(*changed);
+        parts.overrides = *changed;
+    }
+    const Result<std::string> known = members != nullptr ? Result<std::string>(*members)
+                                      : keeps_state      ? read_file(members_path(work_dir))
+                                                         : Result<std::string>(std::string());
+    builder.read_members(known ? *known : "");
+    parts.own_number = builder.find_own_number();
+    builder.check();
+    builder.check_named_files();
+    parts.members = members_text(builder.config().members);
+    parts.variables = config_variables_text(variables);
+    return builder.finish(parts.joined());
+}
+
+ConfigText new_parts(std::string directory) {
+    return {.file = {}, .overrides = {}, .members = {}, .slots = {}, .directory = std::move(directory)};
+}
+
 } // namespace
 
 ConfigLoad load_config_text(std::string_view text, const std::string &path) {
-    const ConfigText parts = ConfigText::split(text);
+    ConfigText parts = ConfigText::split(text);
     ConfigBuilder builder(path);
-    builder.read(parts.file);
-    builder.read_variables(parse_config_variables(parts.variables));
+    const std::vector<ConfigVariable> variables = parse_config_variables(parts.variables);
+    if (parts.directory.empty() && is_ini(path)) {
+        parts.directory = absolute(".");
+    }
+    if (parts.directory.empty()) {
+        builder.read(parts.file);
+    } else {
+        builder.read_pgbouncer(parts, variables, [&parts](const std::string &other) {
+            const auto found = parts.included.find(other);
+            return found != parts.included.end() ? Result(found->second) : Error{"the file was not read"};
+        });
+    }
+    builder.read_variables(variables);
     if (!parts.overrides.empty()) {
         builder.read_overrides(parts.overrides);
     }
+    builder.read_console(parts.console);
     builder.read_members(parts.members);
     builder.read_own_number(parts.own_number);
     builder.check();
@@ -376,39 +482,39 @@ ConfigLoad load_config_text(std::string_view text, const std::string &path) {
 }
 
 ConfigLoad load_config_file(const std::string &path, const std::string *overrides, const std::string *members) {
-    ConfigBuilder builder(path);
-    Result<std::string> text = read_file(path);
-    if (!text || text->find('\0') != std::string::npos) {
-        builder.problems().error(0, "{}", text ? "the file contains a zero byte" : text.error().message);
-        return builder.finish({});
+    return load_files(path, new_parts(is_ini(path) ? absolute(".") : ""), overrides, members);
+}
+
+ConfigLoad load_pgbouncer_file(const std::string &path) {
+    return load_files(path, new_parts(absolute(".")), nullptr, nullptr);
+}
+
+ConfigLoad reload_config_file(const Config &running, const std::string *overrides, const std::string *members) {
+    ConfigText parts = new_parts(running.pgbouncer_directory);
+    for (const auto &[key, value] : running.pgbouncer_values) {
+        parts.kept += find_pgbouncer_key(key)->default_value ? "" : fmt::format("{} = {}\n", key, value);
     }
-    builder.read(*text);
-    std::vector<ConfigProblem> unreadable;
-    const std::vector<ConfigVariable> variables = find_config_variables(environ, unreadable);
-    builder.read_variables(variables, std::move(unreadable));
-    const std::string second = overrides_path(builder.config().work_dir);
-    Result<std::string> changed = overrides != nullptr ? Result<std::string>(*overrides)
-                                  : exists(second)     ? read_file(second)
-                                                       : Result<std::string>(std::string());
-    if (!changed) {
-        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"{}\": {}", second,
-                                   changed.error().message);
-    } else if (!changed->empty()) {
-        builder.read_overrides(*changed);
+    return load_files(running.source_path, std::move(parts), overrides, members);
+}
+
+ConfigLoad load_with_setting(const Config &running, std::string_view text, std::string_view key,
+                             std::string_view value) {
+    const PgbouncerKey *known = find_pgbouncer_key(key);
+    if (known == nullptr || value.find_first_of(std::string_view("\n\0", 2)) != std::string_view::npos) {
+        ConfigLoad refused;
+        refused.problems.push_back({.file = "SET",
+                                    .line = 0,
+                                    .message = known == nullptr
+                                                   ? fmt::format("unknown parameter \"{}\"", printable(key))
+                                                   : "the value has more than one line"});
+        return refused;
     }
-    const Result<std::string> known =
-        members != nullptr ? Result<std::string>(*members) : read_file(members_path(builder.config().work_dir));
-    builder.read_members(known ? *known : "");
-    const int own_number = builder.find_own_number();
-    builder.check();
-    builder.check_named_files();
-    const ConfigText parts{.file = std::move(*text),
-                           .overrides = changed ? *changed : "",
-                           .members = members_text(builder.config().members),
-                           .slots = {},
-                           .own_number = own_number,
-                           .variables = config_variables_text(variables)};
-    return builder.finish(parts.joined());
+    ConfigText parts = ConfigText::split(text);
+    parts.slots.clear();
+    if (is_changeable(*known, running)) {
+        parts.console = merge_overrides(parts.console, fmt::format("{} = {}\n", known->name, value));
+    }
+    return load_config_text(parts.joined(), running.source_path);
 }
 
 std::string ConfigText::joined() const {
@@ -417,7 +523,11 @@ std::string ConfigText::joined() const {
         text += std::to_string(number) + " ";
     }
     text += kPartSeparator + (own_number < 0 ? std::string() : std::to_string(own_number)) + kPartSeparator +
-            variables + kPartSeparator + keys;
+            variables + kPartSeparator + console + kPartSeparator + directory + kPartSeparator + kept + kPartSeparator;
+    for (const auto &[path, content] : included) {
+        text += path + kPartSeparator + content + kPartSeparator;
+    }
+    text += kPartSeparator + keys;
     // Omit empty parts at the end.
     while (!text.empty() && text.back() == kPartSeparator) {
         text.pop_back();
@@ -433,6 +543,12 @@ ConfigText ConfigText::split(std::string_view text) {
     std::string_view slots = take_until(text, kPartSeparator);
     parts.own_number = parse_number<int>(take_until(text, kPartSeparator)).value_or(-1);
     parts.variables = take_until(text, kPartSeparator);
+    parts.console = take_until(text, kPartSeparator);
+    parts.directory = take_until(text, kPartSeparator);
+    parts.kept = take_until(text, kPartSeparator);
+    for (std::string path; !(path = take_until(text, kPartSeparator)).empty();) {
+        parts.included[path] = take_until(text, kPartSeparator);
+    }
     parts.keys = text;
     while (const auto number = parse_number<int>(take_until(slots, ' '))) {
         parts.slots.push_back(*number);

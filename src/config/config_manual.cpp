@@ -44,7 +44,7 @@ To change a guarded parameter over HTTP, you need `rest_api_auth = on` and the a
 Write one `name = value` per line. Names are case-insensitive, the equals sign is optional, and `#` starts a comment.
 Put a value in single quotes if it contains spaces, commas, quotes or `#`. Inside the quotes, write a quote as `''`.
 Backslash escapes work as in `postgresql.conf`, but patterns keep their backslashes.
-If a parameter is set twice, the last value applies. The file can hold up to 256 KiB, in UTF-8 or UTF-16.
+If a parameter is set twice, the last value applies. The file can hold up to 16 MiB, in UTF-8 or UTF-16.
 
 | type | format |
 |---|---|
@@ -56,15 +56,18 @@ If a parameter is set twice, the last value applies. The file can hold up to 256
 | pattern | A POSIX extended regular expression that must match the whole text. Write a quote as `\'`. |
 | pattern:node | The node is `primary`, `standby` or a node number. In `batch:1(0.5)`, node 1 is chosen half of the time. |
 
-In parameter names, N is the number of a node (0 to 127) or of a pgbalancer (0 to 15). Node numbers can have gaps,
-and pgbalancer never renumbers nodes.
+In parameter names, N is the number of a node (0 to 127), of a pgbalancer (0 to 15), or of a database or user
+(0 to 999999). Numbers can have gaps, and pgbalancer never renumbers nodes.
+
+A file whose name ends in `.ini` is read as a `pgbouncer.ini`; see [PGBOUNCER.md](PGBOUNCER.md).
 
 ## YAML
 
 A file whose name ends in `.yaml` or `.yml` holds the same parameters as one mapping.
 Lists can be sequences, and name:mode lists can be mappings.
-The sequences `backends` and `peers` can replace the numbered parameters. N is the entry's `id`, or else its position.
-Only `auth_query` and commands can span several lines, as a block (`|` or `>`). The block's final line break is dropped.
+The sequences `backends`, `peers`, `databases`, `users` and `cancel_peers` can replace the numbered parameters.
+N is the entry's `id`, or else its position.
+Only queries and commands can span several lines, as a block (`|` or `>`). The block's final line break is dropped.
 
 ```yaml
 port: 9999
@@ -79,6 +82,11 @@ backends:
 peers:
   - {hostname: 192.0.2.1, priority: 5}
   - {hostname: 192.0.2.2}
+databases:
+  - {name: shop_ro, dbname: shop, hostname: replica.example.com, pool_size: 10}
+  - {name: '*'}
+users:
+  - {name: batch, max_connections: 5}
 ```
 
 Anchors, aliases and multiple documents are not supported.
@@ -120,7 +128,8 @@ std::string wrapped(std::string_view prefix, std::string_view text) {
 const char *when_changed(const Parameter &parameter) { return parameter.change.reloadable ? "reload" : "restart"; }
 
 std::string default_as_written(const Parameter &parameter) {
-    return parameter.info().form == TypeInfo::bare ? default_text(parameter) : conf_quoted(default_text(parameter));
+    const std::string text = default_text(parameter);
+    return parameter.info().form == TypeInfo::bare && !text.empty() ? text : conf_quoted(text);
 }
 
 std::string sample_entry(const Parameter &parameter) {

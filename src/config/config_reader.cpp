@@ -9,6 +9,8 @@
 #include <iterator>
 #include <limits>
 #include <optional>
+#include <set>
+#include <tuple>
 
 namespace pgbalancer {
 
@@ -27,10 +29,26 @@ void ProblemList::headline(std::string message) {
     headline_ = {{.file = file_, .line = 0, .message = std::move(message), .severity = ConfigSeverity::error}};
 }
 
+void ProblemList::continue_in(int line, std::string file, int line_in_file) {
+    parts_[line] = {std::move(file), line_in_file};
+}
+
+std::pair<std::string, int> ProblemList::location_of(int line) const {
+    auto part = parts_.upper_bound(line);
+    if (part == parts_.begin()) {
+        return {file_, line};
+    }
+    --part;
+    return {part->second.first, part->second.second + line - part->first};
+}
+
 std::vector<ConfigProblem> ProblemList::take() {
     std::ranges::stable_sort(problems_, {}, [](const ConfigProblem &problem) {
         return problem.line == 0 ? std::numeric_limits<int>::max() : problem.line;
     });
+    for (ConfigProblem &problem : problems_) {
+        std::tie(problem.file, problem.line) = location_of(problem.line);
+    }
     if (dropped_ > 0) {
         problems_.push_back({.file = file_,
                              .line = 0,
@@ -236,7 +254,10 @@ struct Group {
     std::string_view prefix; // added to a key, unless the key already is a parameter name
 };
 constexpr Group kGroups[] = {{"backends", "a backend", Numbered::node, "backend_"},
-                             {"peers", "a peer", Numbered::peer, "wd_"}};
+                             {"peers", "a peer", Numbered::peer, "wd_"},
+                             {"databases", "a database", Numbered::database, "database_"},
+                             {"users", "a user", Numbered::user, "user_"},
+                             {"cancel_peers", "a peer", Numbered::cancel_peer, "cancel_peer_"}};
 
 bool is_parameter_of(const Group &group, const std::string &name) {
     const auto ref = find_parameter(name + "0");
@@ -426,7 +447,7 @@ class YamlReader {
             skip_node();
             return;
         }
-        std::vector<int> numbers;
+        std::set<int> numbers;
         for (int position = 0; advance() && !event_.is(YAML_SEQUENCE_END_EVENT); position++) {
             if (!event_.is(YAML_MAPPING_START_EVENT)) {
                 problems_.error(event_.line(), "{} must be a sequence of mappings", group.key);
@@ -437,7 +458,7 @@ class YamlReader {
         }
     }
 
-    void read_entry(const Group &group, int position, std::vector<int> &numbers) {
+    void read_entry(const Group &group, int position, std::set<int> &numbers) {
         const int line = event_.line();
         std::vector<Setting> members;
         std::optional<int> number = position;
@@ -460,11 +481,10 @@ class YamlReader {
                             highest_number(group.kind));
             return;
         }
-        if (std::ranges::find(numbers, *number) != numbers.end()) {
+        if (!numbers.insert(*number).second) {
             problems_.error(line, "{} {} appears twice in {}", group.entry_name.substr(2), *number, group.key);
             return;
         }
-        numbers.push_back(*number);
         for (Setting &member : members) {
             const std::string_view prefix = is_parameter_of(group, member.name) ? "" : group.prefix;
             member.name = fmt::format("{}{}{}", prefix, member.name, *number);

@@ -29,6 +29,18 @@ template <auto Member> constexpr ChoiceType choice(std::span<const EnumWord> wor
     return {.field = {get, set}, .words = words};
 }
 
+template <auto Member> constexpr ChoiceType optional_choice(std::span<const EnumWord> words) {
+    const auto get = [](const ConstConfigPart &part) {
+        const auto &value = Field(Member).get(part);
+        return value ? static_cast<int>(*value) : EnumWord::kUnset;
+    };
+    const auto set = [](const ConfigPart &part, int value) {
+        using Enum = typename std::remove_cvref_t<decltype(Field(Member).get({part.config}))>::value_type;
+        Field(Member).set(part, value == EnumWord::kUnset ? std::nullopt : std::optional(static_cast<Enum>(value)));
+    };
+    return {.field = {get, set}, .words = words};
+}
+
 constexpr DurationType seconds(Field<std::chrono::milliseconds> field, std::chrono::milliseconds min,
                                std::chrono::milliseconds max) {
     return {.field = field, .unit = DurationUnit::seconds, .min = min, .max = max};
@@ -37,6 +49,14 @@ constexpr DurationType seconds(Field<std::chrono::milliseconds> field, std::chro
 constexpr DurationType milliseconds(std::chrono::milliseconds Config::*field, std::chrono::milliseconds min,
                                     std::chrono::milliseconds max) {
     return {.field = field, .unit = DurationUnit::milliseconds, .min = min, .max = max};
+}
+
+constexpr IntType connection_count(Field<int> field) { return {.field = field, .min = 0, .max = 1000000}; }
+
+constexpr OptionalIntType optional_count(Field<std::optional<int>> field) { return {field, connection_count({})}; }
+
+constexpr OptionalDurationType optional_seconds(Field<std::optional<std::chrono::milliseconds>> field) {
+    return {field, seconds({}, 0ms, kLongest)};
 }
 
 constexpr ChangeRule kReload{.reloadable = true, .guarded = false};
@@ -53,12 +73,24 @@ constexpr Parameter with_default(std::string_view text, Parameter row) {
     return row;
 }
 
-constexpr EnumWord kPoolModes[] = {{"transaction", PoolMode::transaction}, {"session", PoolMode::session}};
+constexpr EnumWord kOptionalPoolModes[] = {{"transaction", PoolMode::transaction},
+                                           {"session", PoolMode::session},
+                                           {"statement", PoolMode::statement},
+                                           {"", EnumWord::kUnset}};
+constexpr std::span kPoolModes = std::span(kOptionalPoolModes).first<3>();
+
+constexpr EnumWord kHostOrders[] = {{"round-robin", HostOrder::round_robin}, {"disable", HostOrder::disable}};
+
+constexpr EnumWord kConsoleVersions[] = {{"1.25", 125}, {"1.26", 126}};
 
 constexpr EnumWord kClientAuthMethods[] = {{"scram-sha-256", ClientAuthMethod::scram_sha_256},
                                            {"md5", ClientAuthMethod::md5},
                                            {"password", ClientAuthMethod::password},
-                                           {"trust", ClientAuthMethod::trust}};
+                                           {"trust", ClientAuthMethod::trust},
+                                           {"any", ClientAuthMethod::any, true},
+                                           {"cert", ClientAuthMethod::cert, true},
+                                           {"pam", ClientAuthMethod::pam, true},
+                                           {"ldap", ClientAuthMethod::ldap, true}};
 
 constexpr EnumWord kLoadBalancePolicies[] = {{"random", LoadBalancePolicy::random},
                                              {"least-connections", LoadBalancePolicy::least_connections}};
@@ -95,7 +127,9 @@ constexpr EnumWord kClientEncryption[] = {{"off", ClientEncryption::off},
                                           {"prefer", ClientEncryption::on},
                                           {"verify-full", ClientEncryption::verified}};
 
-constexpr EnumWord kTlsVersions[] = {{"TLSv1.2", TlsVersion::v1_2}, {"TLSv1.3", TlsVersion::v1_3}};
+constexpr EnumWord kOptionalTlsVersions[] = {
+    {"TLSv1.2", TlsVersion::v1_2}, {"TLSv1.3", TlsVersion::v1_3}, {"", EnumWord::kUnset}};
+constexpr std::span kTlsVersions = std::span(kOptionalTlsVersions).first<2>();
 
 constexpr EnumWord kVerifyClient[] = {
     {"none", VerifyClient::none}, {"optional", VerifyClient::optional}, {"required", VerifyClient::required}};
@@ -160,6 +194,11 @@ constexpr Parameter kTable[] = {
      "Addresses and networks of trusted proxies, such as '10.0.0.5, 10.1.0.0/24'.",
      "Connections from these proxies must begin with a PROXY protocol header (version 1 or 2), which gives the client's address. "
      "See 'Behind a proxy' in SECURITY.md."},
+    {"so_reuseport", connections, BoolType{&Config::so_reuseport}, kGuardedRestart,
+     "Lets several instances listen on the same TCP port."},
+    {"peer_id", connections, IntType{&Config::peer_id, 0, 16383}, kReload,
+     "Number of this instance among those that share a port or a load balancer.",
+     "A cancel request that belongs to another instance is passed to cancel_peer_hostnameN. 0 means none."},
 
     // --- Pooling ---
     with_default("auto",
@@ -175,6 +214,7 @@ constexpr Parameter kTable[] = {
      "used."},
     {"pool_mode", pooling, choice<&Config::pool_mode>(kPoolModes), kReload,
      "When a server connection returns to the pool: after each transaction, or at the end of the session.",
+     "Statement mode is like transaction mode, but refuses transaction blocks. "
      "In transaction mode, a session stays pinned to its connection while it uses LISTEN, temporary tables, advisory locks or "
      "similar state. A change applies only to clients that connect afterwards."},
     {"database_pool_mode", pooling, PoolModesType{&Config::database_pool_mode, kPoolModes}, kReload,
@@ -183,6 +223,36 @@ constexpr Parameter kTable[] = {
     {"user_pool_mode", pooling, PoolModesType{&Config::user_pool_mode, kPoolModes}, kReload,
      "Pool mode for individual users, such as 'batch:session'.",
      "This list overrides database_pool_mode."},
+    {"default_pool_size", pooling, connection_count(&Config::default_pool_size), kReload,
+     "Maximum number of server connections per pool, across all workers and nodes.",
+     "A pool is one database name with one server user. 0 means that only max_pool applies."},
+    {"min_pool_size", pooling, connection_count(&Config::min_pool_size), kReload,
+     "Number of server connections that a pool keeps open.",
+     "This applies while the pool has a client, or if database_userN is set."},
+    {"reserve_pool_size", pooling, connection_count(&Config::reserve_pool_size), kReload,
+     "Number of additional server connections for a full pool, once a client has waited for reserve_pool_timeout."},
+    {"reserve_pool_timeout", pooling, seconds(&Config::reserve_pool_timeout, 0ms, kLongest), kReload,
+     "How long a client waits before the reserve is used."},
+    {"max_db_connections", pooling, connection_count(&Config::max_db_connections), kReload,
+     "Maximum number of server connections per database name.",
+     "0 means no separate limit."},
+    {"max_user_connections", pooling, connection_count(&Config::max_user_connections), kReload,
+     "Maximum number of server connections per server user.",
+     "0 means no separate limit."},
+    {"server_reset_query", pooling, TextType{&Config::server_reset_query, TextKind::plain}, kGuardedReload,
+     "Query that cleans a server connection after a client in session mode has left.",
+     "Empty means none, so the next client may see what the previous one has left."},
+    {"server_reset_query_always", pooling, BoolType{&Config::server_reset_query_always}, kReload,
+     "Runs server_reset_query in the other pool modes too, after each transaction."},
+    {"server_check_query", pooling, CheckQueryType{&Config::server_check_query}, kGuardedReload,
+     "Query that tests a server connection before use, if it was idle for server_check_delay.",
+     "Empty means no test. The value '<empty>' sends an empty query."},
+    {"server_check_delay", pooling, seconds(&Config::server_check_delay, 0ms, kLongest), kReload,
+     "How long a server connection may be idle before server_check_query tests it."},
+    {"server_fast_close", pooling, BoolType{&Config::server_fast_close}, kReload,
+     "Ends an idle session in session mode when its server connection is to be replaced, as after RECONNECT."},
+    {"server_login_retry", pooling, seconds(&Config::server_login_retry, 0ms, kLongest), kReload,
+     "Longest pause before the next login after a server in database_hostnameN has failed."},
 
     // --- Backends ---
     {kBackendHostname, backends, TextType{&BackendConfig::hostname, TextKind::host}, kGuardedReload,
@@ -243,6 +313,104 @@ constexpr Parameter kTable[] = {
      "Overrides health_check_password for node N."},
     {"health_check_database", backends, TextType{&BackendConfig::health_check_database, TextKind::plain}, kGuardedReload,
      "Overrides health_check_database for node N."},
+
+    // --- Databases ---
+    {kDatabaseName, database_entries, TextType{&DatabaseConfig::name, TextKind::plain}, kGuardedReload,
+     "Name under which clients connect to database N.",
+     "Setting this parameter creates the entry. The name '*' stands for all other names. Once there is an entry, a name that matches "
+     "no entry does not exist."},
+    {"database_dbname", database_entries, TextType{&DatabaseConfig::dbname, TextKind::plain}, kGuardedReload,
+     "Name of database N on the server.",
+     "Empty means the name that the client gave."},
+    {"database_hostname", database_entries, ListType{&DatabaseConfig::hostnames, ListKind::hosts}, kGuardedReload,
+     "Host names, addresses or socket directories of the servers of database N.",
+     "These are plain servers: they get no health checks, no routing of reads and no failover. Empty means the nodes."},
+    {"database_port", database_entries, PortType{&DatabaseConfig::port}, kGuardedReload,
+     "Port of the servers in database_hostnameN."},
+    {"database_load_balance_hosts", database_entries, choice<&DatabaseConfig::load_balance_hosts>(kHostOrders), kReload,
+     "Whether new connections go to each host of database_hostnameN in turn, or to the same host until it fails."},
+    {"database_user", database_entries, TextType{&DatabaseConfig::user, TextKind::plain}, kGuardedReload,
+     "Server user for all clients of database N.",
+     "Empty means each client's own user, or the one from server_user_map."},
+    {"database_password", database_entries, TextType{&DatabaseConfig::password, TextKind::secret}, kGuardedReload,
+     "Password of database_userN, written as in pool_passwd.",
+     "Empty means the password in pool_passwd."},
+    {"database_pool_mode", database_entries, optional_choice<&DatabaseConfig::pool_mode>(kOptionalPoolModes), kReload,
+     "Overrides pool_mode for database N."},
+    {"database_pool_size", database_entries, optional_count(&DatabaseConfig::pool_size), kReload,
+     "Overrides default_pool_size for database N."},
+    {"database_min_pool_size", database_entries, optional_count(&DatabaseConfig::min_pool_size), kReload,
+     "Overrides min_pool_size for database N."},
+    {"database_reserve_pool_size", database_entries, optional_count(&DatabaseConfig::reserve_pool_size), kReload,
+     "Overrides reserve_pool_size for database N."},
+    {"database_max_connections", database_entries, connection_count(&DatabaseConfig::max_connections), kReload,
+     "Overrides max_db_connections for database N, unless 0."},
+    {"database_max_client_connections", database_entries, connection_count(&DatabaseConfig::max_client_connections), kReload,
+     "Overrides max_db_client_connections for database N, unless 0."},
+    {"database_server_lifetime", database_entries, optional_seconds(&DatabaseConfig::server_lifetime), kReload,
+     "Overrides connection_max_age for database N."},
+    {"database_query_wait_timeout", database_entries, optional_seconds(&DatabaseConfig::query_wait_timeout), kReload,
+     "Overrides query_wait_timeout for database N."},
+    {"database_auth_user", database_entries, TextType{&DatabaseConfig::auth_user, TextKind::plain}, kGuardedReload,
+     "Overrides auth_user for database N."},
+    {"database_auth_query", database_entries, TextType{&DatabaseConfig::auth_query, TextKind::plain}, kGuardedReload,
+     "Overrides auth_query for database N."},
+    {"database_auth_database", database_entries, TextType{&DatabaseConfig::auth_database, TextKind::plain}, kGuardedReload,
+     "Name of the entry in which auth_query runs for the clients of database N."},
+    {"database_connect_query", database_entries, TextType{&DatabaseConfig::connect_query, TextKind::plain}, kGuardedReload,
+     "Query that runs after each login at the servers of database N.",
+     "Errors are only logged."},
+    {"database_settings", database_entries, SettingsType{&DatabaseConfig::settings}, kGuardedReload,
+     "Settings that are sent with each login at the servers of database N, such as 'timezone=UTC, datestyle=\"ISO, DMY\"'."},
+
+    // --- Users ---
+    {kUserName, user_entries, TextType{&UserConfig::name, TextKind::plain}, kReload,
+     "Name of user N.",
+     "Setting this parameter creates the entry. A user's values override those of the database. Users need no entry to log in."},
+    {"user_pool_mode", user_entries, optional_choice<&UserConfig::pool_mode>(kOptionalPoolModes), kReload,
+     "Overrides pool_mode for user N."},
+    {"user_pool_size", user_entries, optional_count(&UserConfig::pool_size), kReload,
+     "Overrides default_pool_size for user N."},
+    {"user_reserve_pool_size", user_entries, optional_count(&UserConfig::reserve_pool_size), kReload,
+     "Overrides reserve_pool_size for user N."},
+    {"user_max_connections", user_entries, connection_count(&UserConfig::max_connections), kReload,
+     "Overrides max_user_connections for user N, unless 0."},
+    {"user_max_client_connections", user_entries, connection_count(&UserConfig::max_client_connections), kReload,
+     "Overrides max_user_client_connections for user N, unless 0."},
+    {"user_query_timeout", user_entries, optional_seconds(&UserConfig::query_timeout), kReload,
+     "Overrides query_timeout for user N."},
+    {"user_query_wait_timeout", user_entries, optional_seconds(&UserConfig::query_wait_timeout), kReload,
+     "Overrides query_wait_timeout for user N."},
+    {"user_transaction_timeout", user_entries, optional_seconds(&UserConfig::transaction_timeout), kReload,
+     "Overrides transaction_timeout for user N."},
+    {"user_idle_transaction_timeout", user_entries, optional_seconds(&UserConfig::idle_transaction_timeout), kReload,
+     "Overrides idle_transaction_timeout for user N."},
+    {"user_client_idle_timeout", user_entries, optional_seconds(&UserConfig::client_idle_timeout), kReload,
+     "Overrides client_idle_limit for user N."},
+
+    // --- Console ---
+    {"admin_users", console, ListType{&Config::admin_users, ListKind::names}, kGuardedReload,
+     "Users who may run every command of the console.",
+     "The console is the database pgbouncer. It exists if this list or stats_users is set. See CONSOLE.md."},
+    {"stats_users", console, ListType{&Config::stats_users, ListKind::names}, kGuardedReload,
+     "Users who may run the console's SHOW commands."},
+    {"stats_period", console, seconds(&Config::stats_period, 1s, kLongest), kReload,
+     "Period of the averages in SHOW STATS, and of log_stats."},
+    {"log_stats", console, BoolType{&Config::log_stats}, kReload,
+     "Logs the averages once in each stats_period."},
+    {"pool_idle_timeout", console, seconds(&Config::pool_idle_timeout, 0ms, kLongest), kReload,
+     "Time after which the console no longer lists an unused pool.",
+     "0 means never."},
+    {"console_version", console, choice<&Config::console_version>(kConsoleVersions), kReload,
+     "Version of pgbouncer whose columns the console shows."},
+
+    // --- Cancel peers ---
+    {kCancelPeerHostname, cancel_peers, TextType{&CancelPeerConfig::hostname, TextKind::host}, kGuardedReload,
+     "Host name, address or socket directory of the instance whose peer_id is N."},
+    {"cancel_peer_port", cancel_peers, PortType{&CancelPeerConfig::port}, kGuardedReload,
+     "Port of the instance whose peer_id is N."},
+    {"cancel_peer_pool_size", cancel_peers, connection_count(&CancelPeerConfig::pool_size), kReload,
+     "Pool size that SHOW PEERS lists for the instance whose peer_id is N."},
 
     // --- Load balancing ---
     {"load_balance_mode", load_balancing, BoolType{&Config::load_balance_mode}, kReload,
@@ -317,13 +485,22 @@ constexpr Parameter kTable[] = {
      "Disconnects a client that is idle inside a transaction for longer than this time.",
      "The transaction is rolled back. The limit applies even if the transaction has no server connection yet. A client that pauses "
      "during a COPY, batch or protocol message also counts as idle. 0 means no limit."},
+    {"query_timeout", timeouts, seconds(&Config::query_timeout, 0ms, kLongest), kReload,
+     "Disconnects a client whose statement runs for longer than this time.",
+     "To cancel only the statement, use PostgreSQL's statement_timeout. 0 means no limit."},
+    {"transaction_timeout", timeouts, seconds(&Config::transaction_timeout, 0ms, kLongest), kReload,
+     "Disconnects a client whose transaction lasts longer than this time.",
+     "0 means no limit."},
+    {"query_wait_notify", timeouts, seconds(&Config::query_wait_notify, 0ms, kLongest), kReload,
+     "Sends a NOTICE to a client that has waited this long for a server connection.",
+     "0 means never."},
     {"connection_life_time", timeouts, seconds(&Config::connection_life_time, 0ms, kLongest), kReload,
      "Closes a server connection that has been unused for longer than this time.",
      "0 means no limit."},
     {"connection_max_age", timeouts, seconds(&Config::connection_max_age, 0ms, kLongest), kReload,
      "Closes a server connection that is older than this time, once no client uses it.",
      "Connections expire at 75% to 100% of connection_max_age, so they do not all close together. If the primary refuses new logins "
-     "for a role, that role's open sessions keep their server connections. 0 means no limit."},
+     "for a role, that role's open sessions keep their server connections. 0 means no limit, and 1ms means one use."},
     {"sleep_after_idle", timeouts, seconds(&Config::sleep_after_idle, 0ms, kLongest), kReload,
      "Stops all checks and closes unused server connections when no client has needed a server for this time.",
      "Use it for servers that sleep when unused. The next client waits while the primary wakes, which may take startup_grace. "
@@ -401,6 +578,12 @@ constexpr Parameter kTable[] = {
      "The address appears in pg_stat_activity. A name that the client sets later with SET gets no address. When on, pgbalancer runs "
      "an extra query whenever a server connection passes to another client. In session mode, turning this parameter on makes each "
      "login open a new server connection. A change applies only to clients that connect afterwards."},
+    {"ignore_startup_parameters", behaviour, ListType{&Config::ignore_startup_parameters, ListKind::names}, kReload,
+     "Settings that pgbalancer drops from a client's login instead of applying them."},
+    {"disable_pqexec", behaviour, BoolType{&Config::disable_pqexec}, kGuardedRestart,
+     "Refuses the simple query protocol, in which one message can hold several statements."},
+    {"login_notify_message", behaviour, TextType{&Config::login_notify_message, TextKind::plain}, kReload,
+     "Text of a NOTICE that each client gets at login."},
     {"lazy_begin", behaviour, BoolType{&Config::lazy_begin}, kReload,
      "Answers BEGIN at once, and sends it only when the transaction first needs the primary.",
      "When on, a client that pauses after BEGIN holds no server connection. With lazy_begin, now() returns the time when the "
@@ -485,6 +668,13 @@ constexpr Parameter kTable[] = {
     {"backend_ssl_key", encryption, TextType{&Config::backend_ssl_key, TextKind::path}, kGuardedReload,
      "Private key for backend_ssl_cert (PEM).",
      "The file needs the same permissions as ssl_key."},
+    {"backend_ssl_min_protocol_version", encryption, optional_choice<&Config::backend_ssl_min_protocol_version>(kOptionalTlsVersions), kGuardedReload,
+     "Lowest TLS version for the server connections of clients.",
+     "Empty means the system's default, here and in the next two parameters."},
+    {"backend_ssl_ciphers", encryption, TextType{&Config::backend_ssl_ciphers, TextKind::plain}, kGuardedReload,
+     "Like ssl_ciphers, for the server connections of clients."},
+    {"backend_ssl_tls13_ciphers", encryption, TextType{&Config::backend_ssl_tls13_ciphers, TextKind::plain}, kGuardedReload,
+     "Like ssl_tls13_ciphers, for the server connections of clients."},
 
     // --- Health ---
     {"health_check_period", health, seconds(&Config::health_check_period, 100ms, 1h), kReload,
@@ -798,6 +988,10 @@ constexpr Parameter kTable[] = {
     {"log_file", files_and_log, TextType{&Config::log_file, TextKind::path}, kGuardedReload,
      "Log file to use when log_destination is file.",
      "For log rotation, SIGUSR1 reopens this file or pgbalancer.log."},
+    {"syslog_ident", files_and_log, TextType{&Config::syslog_ident, TextKind::plain}, kGuardedReload,
+     "Program name in syslog."},
+    {"syslog_facility", files_and_log, TextType{&Config::syslog_facility, TextKind::plain}, kGuardedReload,
+     "Facility in syslog: auth, authpriv, daemon, user, or local0 to local7."},
     {"log_min_messages", files_and_log, choice<&Config::log_min_messages>(kLogLevels), kReload,
      "Lowest severity that is logged.",
      "The severities have the same order as in PostgreSQL. Messages from log_connections and similar parameters have the severity "
@@ -815,8 +1009,9 @@ constexpr Parameter kTable[] = {
 // clang-format on
 
 constexpr std::string_view kSectionTitles[] = {
-    "Connections", "Pooling", "Backends", "Load balancing", "Time-outs",   "Authentication", "Behaviour",
-    "TLS",         "Health",  "Failover", "Watchdog",       "Pgbalancers", "REST API",       "Files and log",
+    "Connections",  "Pooling",        "Backends",  "Databases",      "Users",     "Console",
+    "Cancel peers", "Load balancing", "Time-outs", "Authentication", "Behaviour", "TLS",
+    "Health",       "Failover",       "Watchdog",  "Pgbalancers",    "REST API",  "Files and log",
 };
 
 } // namespace parameters

@@ -192,7 +192,7 @@ Result<std::string> TextType::parse(RawValue raw) const {
 
 TypeInfo ListType::info() const {
     constexpr std::string_view kNames[] = {"list of addresses", "list of directories", "list of networks",
-                                           "list of names"};
+                                           "list of names", "list of hosts"};
     return {.name = kNames[static_cast<size_t>(kind)], .form = TypeInfo::list, .yaml_sequence = true};
 }
 
@@ -206,7 +206,7 @@ Result<std::vector<std::string>> ListType::parse(RawValue raw) const {
             return Error{"has an empty item"};
         }
         Status valid = Ok{};
-        if (kind == ListKind::directories) {
+        if (kind == ListKind::directories || (kind == ListKind::hosts && item.starts_with('/'))) {
             item = absolute_path(item, raw.base_directory);
             valid = check_socket_directory(item);
         } else if (kind != ListKind::names) {
@@ -234,10 +234,11 @@ std::string_view word_of(std::span<const EnumWord> words, int value) {
 }
 
 // The words that are shown, without synonyms.
-std::string joined_words(std::span<const EnumWord> words) {
+std::string joined_words(std::span<const EnumWord> words, bool as_pgbouncer = false) {
     std::string text;
     for (const EnumWord &word : words) {
-        if (word_of(words, word.value) == word.text) {
+        if (word_of(words, word.value) == word.text && !word.text.empty() &&
+            (as_pgbouncer || !word.only_as_pgbouncer)) {
             text += (text.empty() ? "" : ", ") + std::string(word.text);
         }
     }
@@ -250,7 +251,9 @@ TypeInfo ChoiceType::info() const { return {"one of", joined_words(words)}; }
 
 Result<int> ChoiceType::parse(RawValue raw) const {
     const EnumWord *word = find_word(words, raw.text);
-    return word != nullptr ? Result(word->value) : make_error("is not one of {}", joined_words(words));
+    return word != nullptr && (raw.as_pgbouncer || !word->only_as_pgbouncer)
+               ? Result(word->value)
+               : make_error("is not one of {}", joined_words(words, raw.as_pgbouncer));
 }
 
 std::string ChoiceType::print(int value) const { return std::string(word_of(words, value)); }
@@ -318,6 +321,33 @@ std::string BackendFlagsType::print(Flags flags) {
 Result<NodeTags> TagsType::parse(RawValue raw) {
     auto tags = NodeTags::parse(raw.text);
     return tags ? Result(std::move(*tags)) : Error{tags.error()};
+}
+
+Result<NamedWords> SettingsType::parse(RawValue raw) {
+    NamedWords settings;
+    if (trimmed(raw.text).empty()) {
+        return settings;
+    }
+    for (std::string_view item : split_unquoted(raw.text, ',')) {
+        const std::string name = lower_case(trimmed(take_until(item, '=')));
+        const auto value = unquoted(trimmed(item));
+        if (name.empty() || name.find_first_of("\" ") != std::string::npos || !value) {
+            return Error{"is not of the form name=value, name=\"value\""};
+        }
+        if (name == "user" || name == "database" || name == "replication" || name == "options") {
+            return make_error("has \"{}\", which is not a setting", name);
+        }
+        settings.emplace_back(name, *value);
+    }
+    return settings;
+}
+
+std::string SettingsType::print(const NamedWords &settings) {
+    std::string text;
+    for (const auto &[name, value] : settings) {
+        text += fmt::format("{}{}={}", text.empty() ? "" : ", ", name, quoted_if_needed(value));
+    }
+    return text;
 }
 
 // -- Regular expressions.

@@ -1,7 +1,7 @@
 // parameter_types.h: the types that a parameter can have. Each type parses, checks and prints its own values. Pure.
 //
 // A type is a struct with four members, which parameters.cpp uses for every parameter alike:
-//   field     gets and sets the member of Config, BackendConfig or PeerConfig that stores the value
+//   field     gets and sets the member of Config, or of a node or another entry, that stores the value
 //   info()    describes the type for the manual and for the loader
 //   parse()   returns the value, or an error that is phrased to follow the quoted text ("is not an integer")
 //   print()   returns the value in a form that parse() reads
@@ -18,41 +18,56 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <variant>
 #include <vector>
 
 namespace pgbalancer {
 
-// The object that holds a parameter: the Config itself, or the node or peer with the number in the parameter's name.
-struct ConfigPart {
-    Config &config;
-    BackendConfig *backend = nullptr;
-    PeerConfig *peer = nullptr;
-};
-struct ConstConfigPart {
-    const Config &config;
-    const BackendConfig *backend = nullptr;
-    const PeerConfig *peer = nullptr;
-};
+// The object that holds a parameter: the Config itself, or the entry with the number in the parameter's name.
+template <class AnyConfig> struct AnyConfigPart {
+    template <class Entry> using Pointer = std::conditional_t<std::is_const_v<AnyConfig>, const Entry *, Entry *>;
 
-// The member of a ConfigPart that stores a value.
+    AnyConfig &config;
+    Pointer<BackendConfig> backend = nullptr;
+    Pointer<PeerConfig> peer = nullptr;
+    Pointer<DatabaseConfig> database = nullptr;
+    Pointer<UserConfig> user = nullptr;
+    Pointer<CancelPeerConfig> cancel_peer = nullptr;
+};
+using ConfigPart = AnyConfigPart<Config>;
+using ConstConfigPart = AnyConfigPart<const Config>;
+
+// The member of a ConfigPart that stores a value. The constructors are implicit, so that rows stay short.
 template <class T> class Field {
   public:
-    constexpr Field(T Config::*member) : whole_(member) {}       // NOLINT: implicit, so that rows stay short
-    constexpr Field(T BackendConfig::*member) : node_(member) {} // NOLINT
-    constexpr Field(T PeerConfig::*member) : peer_(member) {}    // NOLINT
+    constexpr Field() = default;
+    constexpr Field(T Config::*member) : whole_(member) {}                 // NOLINT
+    constexpr Field(T BackendConfig::*member) : node_(member) {}           // NOLINT
+    constexpr Field(T PeerConfig::*member) : peer_(member) {}              // NOLINT
+    constexpr Field(T DatabaseConfig::*member) : database_(member) {}      // NOLINT
+    constexpr Field(T UserConfig::*member) : user_(member) {}              // NOLINT
+    constexpr Field(T CancelPeerConfig::*member) : cancel_peer_(member) {} // NOLINT
 
     const T &get(const ConstConfigPart &part) const { return find(part); }
     void set(const ConfigPart &part, T value) const { find(part) = std::move(value); }
 
   private:
     auto &find(const auto &part) const {
-        return node_ != nullptr ? part.backend->*node_ : peer_ != nullptr ? part.peer->*peer_ : part.config.*whole_;
+        return node_ != nullptr          ? part.backend->*node_
+               : peer_ != nullptr        ? part.peer->*peer_
+               : database_ != nullptr    ? part.database->*database_
+               : user_ != nullptr        ? part.user->*user_
+               : cancel_peer_ != nullptr ? part.cancel_peer->*cancel_peer_
+                                         : part.config.*whole_;
     }
 
     T Config::*whole_ = nullptr;
     T BackendConfig::*node_ = nullptr;
     T PeerConfig::*peer_ = nullptr;
+    T DatabaseConfig::*database_ = nullptr;
+    T UserConfig::*user_ = nullptr;
+    T CancelPeerConfig::*cancel_peer_ = nullptr;
 };
 
 struct TypeInfo {
@@ -70,6 +85,7 @@ struct TypeInfo {
 struct RawValue {
     std::string_view text;
     std::string_view base_directory; // where relative paths start
+    bool as_pgbouncer = false;       // the value belongs to a pgbouncer.ini
 };
 
 struct BoolType {
@@ -142,6 +158,38 @@ struct DurationType {
     static std::string print(std::chrono::milliseconds value) { return duration_text(value); }
 };
 
+// A number or duration that an empty text leaves unset.
+template <class Inner, class Value> struct OptionalType {
+    Field<std::optional<Value>> field;
+    Inner inner;
+
+    TypeInfo info() const { return inner.info(); }
+    Result<std::optional<Value>> parse(RawValue raw) const {
+        if (raw.text.empty()) {
+            return std::optional<Value>();
+        }
+        const Result<Value> value = inner.parse(raw);
+        return value ? Result(std::optional(*value)) : value.error();
+    }
+    static std::string print(const std::optional<Value> &value) { return value ? Inner::print(*value) : ""; }
+};
+using OptionalIntType = OptionalType<IntType, int>;
+using OptionalDurationType = OptionalType<DurationType, std::chrono::milliseconds>;
+
+// An empty text means no query, and kEmptyQuery a query without a statement.
+struct CheckQueryType {
+    static constexpr std::string_view kEmptyQuery = "<empty>";
+    Field<std::optional<std::string>> field;
+
+    static TypeInfo info() { return {.name = "text", .form = TypeInfo::text}; }
+    static Result<std::optional<std::string>> parse(RawValue raw) {
+        return raw.text.empty() ? std::nullopt : std::optional<std::string>(raw.text == kEmptyQuery ? "" : raw.text);
+    }
+    static std::string print(const std::optional<std::string> &query) {
+        return query == "" ? std::string(kEmptyQuery) : query.value_or("");
+    }
+};
+
 enum class TextKind : uint8_t {
     plain,
     secret,      // shown masked
@@ -162,7 +210,7 @@ struct TextType {
     static std::string print(const std::string &value) { return value; }
 };
 
-enum class ListKind : uint8_t { addresses, directories, networks, names };
+enum class ListKind : uint8_t { addresses, directories, networks, names, hosts };
 
 struct ListType {
     Field<std::vector<std::string>> field;
@@ -175,9 +223,13 @@ struct ListType {
 
 // A word for a value of an enum. The first word of a value is the one shown, others are synonyms.
 struct EnumWord {
-    constexpr EnumWord(std::string_view word, auto enumerator) : text(word), value(static_cast<int>(enumerator)) {}
+    static constexpr int kUnset = -1; // the value of the empty word, for an optional enum
+
+    constexpr EnumWord(std::string_view word, auto enumerator, bool pgbouncer = false)
+        : text(word), value(static_cast<int>(enumerator)), only_as_pgbouncer(pgbouncer) {}
     std::string_view text;
     int value;
+    bool only_as_pgbouncer;
 };
 
 struct ChoiceType {
@@ -279,8 +331,18 @@ struct ServerUsersType {
     static std::string print(const std::vector<ServerUserEntry> &entries);
 };
 
+// PostgreSQL's settings: `timezone=UTC, datestyle="ISO, DMY"`.
+struct SettingsType {
+    Field<NamedWords> field;
+
+    static TypeInfo info() { return {.name = "list of name=value", .form = TypeInfo::list}; }
+    static Result<NamedWords> parse(RawValue raw);
+    static std::string print(const NamedWords &settings);
+};
+
 using ParameterType =
     std::variant<BoolType, IntType, PortType, PermissionsType, RealType, BytesType, DurationType, TextType, ListType,
-                 ChoiceType, PoolModesType, BackendFlagsType, PatternsType, RedirectsType, TagsType, ServerUsersType>;
+                 ChoiceType, PoolModesType, BackendFlagsType, PatternsType, RedirectsType, TagsType, ServerUsersType,
+                 OptionalIntType, OptionalDurationType, CheckQueryType, SettingsType>;
 
 } // namespace pgbalancer

@@ -68,39 +68,59 @@ std::string translated_name(const ForeignParameter &foreign, std::string_view na
                                : with_number(*numbered, split_number(name).digits).name();
 }
 
+// Calls `action` with the entries of a kind, and with the member of `part` that points to such an entry.
+template <class AnyConfig, class Action>
+void with_entries(AnyConfigPart<AnyConfig> &part, Numbered kind, Action action) {
+    switch (kind) {
+    case Numbered::no: return;
+    case Numbered::node: return action(part.config.backends, part.backend);
+    case Numbered::peer: return action(part.config.peers, part.peer);
+    case Numbered::database: return action(part.config.databases, part.database);
+    case Numbered::user: return action(part.config.users, part.user);
+    case Numbered::cancel_peer: return action(part.config.cancel_peers, part.cancel_peer);
+    }
+}
+
+bool is_removed(const BackendConfig &backend) { return backend.removed; }
+bool is_removed(const auto &) { return false; }
+
 std::set<int> numbers_in(const Config &config, Numbered kind) {
     std::set<int> numbers;
-    for (const BackendConfig &backend : config.backends) {
-        if (kind == Numbered::node && !backend.removed) {
-            numbers.insert(backend.id);
+    ConstConfigPart part{.config = config};
+    with_entries(part, kind, [&](const auto &entries, auto &) {
+        for (const auto &entry : entries) {
+            if (!is_removed(entry)) {
+                numbers.insert(entry.id);
+            }
         }
-    }
-    for (const PeerConfig &peer : config.peers) {
-        if (kind == Numbered::peer) {
-            numbers.insert(peer.id);
-        }
-    }
+    });
     return numbers;
 }
 
-template <class FoundPart, class AnyConfig>
-std::optional<FoundPart> part_of(AnyConfig &config, const ParameterRef &ref) {
-    FoundPart part{.config = config};
+template <class AnyConfig> std::optional<AnyConfigPart<AnyConfig>> part_of(AnyConfig &config, const ParameterRef &ref) {
+    AnyConfigPart<AnyConfig> part{.config = config};
     const Numbered kind = ref.parameter->numbered();
-    for (auto &backend : config.backends) {
-        if (kind == Numbered::node && backend.id == ref.number && !backend.removed) {
-            part.backend = &backend;
-            return part;
-        }
-    }
-    for (auto &peer : config.peers) {
-        if (kind == Numbered::peer && peer.id == ref.number) {
-            part.peer = &peer;
-            return part;
-        }
-    }
-    return kind == Numbered::no ? std::optional(part) : std::nullopt;
+    bool exists = kind == Numbered::no;
+    with_entries(part, kind, [&](auto &entries, auto &pointer) {
+        // After a reload, the nodes are in the order of their slots. All other entries are in ascending id.
+        const auto found =
+            kind == Numbered::node
+                ? std::ranges::find_if(entries,
+                                       [&](const auto &entry) { return entry.id == ref.number && !is_removed(entry); })
+                : std::ranges::partition_point(entries, [&](const auto &entry) { return entry.id < ref.number; });
+        exists = found != entries.end() && found->id == ref.number;
+        pointer = exists ? &*found : nullptr;
+    });
+    return exists ? std::optional(part) : std::nullopt;
 }
+
+struct NumberedKind {
+    std::string_view noun;
+    int highest;
+};
+constexpr NumberedKind kNumberedKinds[] = {
+    {"", 0},          {"node", kMaxNodes - 1}, {"pgbalancer", kMaxPeers - 1}, {"database", 999999},
+    {"user", 999999}, {"peer", 16383}};
 
 Secrets secrets_for(Viewer viewer) {
     return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
@@ -133,7 +153,7 @@ std::string nearest_name(std::string_view unknown) {
     return best;
 }
 
-int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodes - 1 : kMaxPeers - 1; }
+int highest_number(Numbered kind) { return kNumberedKinds[static_cast<size_t>(kind)].highest; }
 
 std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
     const auto number = parse_number<int>(digits);
@@ -157,28 +177,26 @@ std::optional<ParameterRef> find_parameter(std::string_view name) {
 }
 
 const Parameter *global_parameter(const Parameter &numbered) {
-    return numbered.numbered() == Numbered::no
+    return numbered.numbered() != Numbered::node && numbered.numbered() != Numbered::peer
                ? nullptr
                : find_row(numbered.inherits.empty() ? numbered.name : numbered.inherits, false);
 }
 
-std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs) {
+std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs, NamedEntries entries) {
     std::vector<ParameterRef> refs;
     Numbered listed = Numbered::no; // the rows of one kind are adjacent
     for (const Parameter &row : parameter_table()) {
         const Numbered kind = row.numbered();
         if (kind == Numbered::no) {
             refs.push_back({&row});
-        } else if (kind != listed) {
+        } else if (kind != listed && (entries == NamedEntries::listed || !row.is_of_named_entry())) {
             std::set<int> numbers;
             for (const Config *config : configs) {
                 numbers.merge(numbers_in(*config, kind));
             }
             for (const int number : numbers) {
-                for (const Parameter &of_kind : parameter_table()) {
-                    if (of_kind.numbered() == kind) {
-                        refs.push_back({&of_kind, number});
-                    }
+                for (const Parameter *own = &row; own->numbered() == kind; own++) { // the last row has no number
+                    refs.push_back({own, number});
                 }
             }
         }
@@ -191,12 +209,12 @@ std::string unknown_parameter_message(std::string_view name) {
     const std::string unknown = fmt::format("unknown parameter \"{}\"", printable(name));
     const auto [stem, digits] = split_number(name);
     if (const Parameter *row = find_row(stem, true)) {
-        const bool of_node = row->numbered() == Numbered::node;
+        const std::string_view noun = kNumberedKinds[static_cast<size_t>(row->numbered())].noun;
         return digits.empty()
                    ? fmt::format("{}: the name must end in {}, as in {}0", unknown,
-                                 of_node ? "a node number" : "the number of a pgbalancer", row->name)
-                   : fmt::format("{}: {} numbers range from 0 to {}, as in {}0", unknown,
-                                 of_node ? "node" : "pgbalancer", highest_number(row->numbered()), row->name);
+                                 noun == "node" ? "a node number" : fmt::format("the number of a {}", noun), row->name)
+                   : fmt::format("{}: {} numbers range from 0 to {}, as in {}0", unknown, noun,
+                                 highest_number(row->numbered()), row->name);
     }
     if (const std::string nearest = nearest_name(name); !nearest.empty()) {
         return fmt::format("{}, did you mean \"{}\"?", unknown, nearest);
@@ -206,18 +224,22 @@ std::string unknown_parameter_message(std::string_view name) {
                               : fmt::format("{} of {}: {}", unknown, name_of(foreign->program), foreign->reason);
 }
 
-std::optional<ConstConfigPart> find_part(const Config &config, const ParameterRef &ref) {
-    return part_of<ConstConfigPart>(config, ref);
-}
+std::optional<ConstConfigPart> find_part(const Config &config, const ParameterRef &ref) { return part_of(config, ref); }
 
-std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref) {
-    return part_of<ConfigPart>(config, ref);
+std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref) { return part_of(config, ref); }
+
+ConfigPart make_part(Config &config, const ParameterRef &ref) {
+    ConfigPart part{.config = config};
+    with_entries(part, ref.parameter->numbered(),
+                 [&](auto &entries, auto &pointer) { pointer = &with_id(entries, ref.number); });
+    return part;
 }
 
 Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPart &part) {
     // SQL and shell commands keep their line ends, because a line end may end a comment or a command there.
     std::string checked(raw.text);
-    if (parameter.name == "auth_query" || parameter.name.ends_with("_command") || parameter.name.ends_with("_cmd")) {
+    if (parameter.name.ends_with("_query") || parameter.name.ends_with("_command") ||
+        parameter.name.ends_with("_cmd")) {
         std::erase_if(checked, [](char c) { return c == '\n' || c == '\t'; });
     }
     if (has_control_character(checked)) {
@@ -227,7 +249,7 @@ Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPa
     const std::string plain =
         std::holds_alternative<TextType>(parameter.type) ? std::string(raw.text) : with_plain_spaces(raw.text, '"');
     const auto assign = [&](const auto &type) -> Status {
-        auto value = type.parse({plain, raw.base_directory});
+        auto value = type.parse({plain, raw.base_directory, raw.as_pgbouncer});
         if (!value) {
             return value.error();
         }
@@ -249,7 +271,10 @@ std::string default_text(const Parameter &parameter) {
     static const Config config;
     static const BackendConfig backend;
     static const PeerConfig peer;
-    const ConstConfigPart defaults{config, &backend, &peer};
+    static const DatabaseConfig database;
+    static const UserConfig user;
+    static const CancelPeerConfig cancel_peer;
+    const ConstConfigPart defaults{config, &backend, &peer, &database, &user, &cancel_peer};
     if (!parameter.written_default.empty()) {
         return std::string(parameter.written_default);
     }
@@ -282,12 +307,17 @@ bool is_guarded(std::string_view name) {
 
 std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer viewer) {
     std::vector<ParameterStatus> statuses;
-    for (const ParameterRef &ref : parameters_of({&config})) {
+    for (const ParameterRef &ref : parameters_of({&config}, NamedEntries::listed)) {
+        std::string value = parameter_text(*ref.parameter, *find_part(config, ref), secrets_for(viewer));
+        std::string default_value = default_text(*ref.parameter);
+        if (ref.parameter->is_of_named_entry() && value == default_value) {
+            continue;
+        }
         statuses.push_back({.name = ref.name(),
-                            .value = parameter_text(*ref.parameter, *find_part(config, ref), secrets_for(viewer)),
-                            .default_value = default_text(*ref.parameter),
+                            .value = std::move(value),
+                            .default_value = std::move(default_value),
                             .help = ref.parameter->help,
-                            .reloadable = ref.parameter->change.reloadable,
+                            .reloadable = is_reloadable(*ref.parameter, config),
                             .guarded = ref.parameter->change.guarded,
                             .keeps_backslashes = ref.parameter->info().keeps_backslashes});
     }

@@ -7,6 +7,7 @@
 
 #include "config/parameter_types.h"
 
+#include <algorithm>
 #include <cstddef>
 #include <initializer_list>
 #include <optional>
@@ -20,7 +21,11 @@ namespace pgbalancer {
 enum class Section : uint8_t {
     connections,
     pooling,
-    backends, // exactly the parameters that end in a node number
+    backends,         // exactly the parameters that end in a node number
+    database_entries, // likewise for the number of a database, and of a user
+    user_entries,
+    console,
+    cancel_peers, // likewise for a peer_id
     load_balancing,
     timeouts,
     authentication,
@@ -42,8 +47,8 @@ struct ChangeRule {
     bool guarded;
 };
 
-// Whether a parameter's name ends in the number of a node or of a peer.
-enum class Numbered : uint8_t { no, node, peer };
+// Whether a parameter's name ends in the number of a node, of a peer, or of another entry.
+enum class Numbered : uint8_t { no, node, peer, database, user, cancel_peer };
 
 struct Parameter {
     std::string_view name; // without the number
@@ -52,7 +57,7 @@ struct Parameter {
     ChangeRule change;
     std::string_view help;      // one line
     std::string_view note = {}; // further sentences, may be empty
-    // For a numbered parameter: the global parameter whose value it inherits unless it is set. If empty, that is the
+    // For a node or peer: the global parameter whose value it inherits unless it is set. If empty, that is the
     // unnumbered parameter with the same name, if any.
     std::string_view inherits = {};
     // Set only if the default cannot be printed from the member's initializer; see with_default() in the table.
@@ -66,9 +71,17 @@ struct Parameter {
         return text != nullptr && text->kind == kind;
     }
     constexpr Numbered numbered() const {
-        return section == Section::backends ? Numbered::node
-               : section == Section::peers  ? Numbered::peer
-                                            : Numbered::no;
+        switch (section) {
+        case Section::backends: return Numbered::node;
+        case Section::peers: return Numbered::peer;
+        case Section::database_entries: return Numbered::database;
+        case Section::user_entries: return Numbered::user;
+        case Section::cancel_peers: return Numbered::cancel_peer;
+        default: return Numbered::no;
+        }
+    }
+    constexpr bool is_of_named_entry() const {
+        return numbered() == Numbered::database || numbered() == Numbered::user;
     }
 };
 
@@ -78,13 +91,17 @@ inline constexpr std::string_view kBackendPort = "backend_port";
 // Setting this parameter creates a peer.
 inline constexpr std::string_view kPeerHostname = "hostname";
 
+// Setting these parameters creates a database, a user and a cancel peer.
+inline constexpr std::string_view kDatabaseName = "database_name", kUserName = "user_name",
+                                  kCancelPeerHostname = "cancel_peer_hostname";
+
 // Returns all rows in the order of the manual; the rows of a section are adjacent.
 std::span<const Parameter> parameter_table();
 std::string_view section_title(Section section);
 
 inline constexpr int kNoNumber = -1;
 
-// The highest number that nodes, or peers, can have.
+// The highest number that an entry of this kind can have.
 int highest_number(Numbered kind);
 // Parses a decimal number from 0 to highest_number(), without leading zeros.
 std::optional<int> parse_number_of(Numbered kind, std::string_view digits);
@@ -105,7 +122,10 @@ std::optional<ParameterRef> find_parameter(std::string_view name);
 const Parameter *global_parameter(const Parameter &numbered);
 
 // Returns every parameter of these configurations, in the order of the manual. Numbered ones are grouped by number.
-std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs);
+// Databases and users are listed only on request, because there may be thousands.
+enum class NamedEntries : uint8_t { omitted, listed };
+std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs,
+                                        NamedEntries entries = NamedEntries::omitted);
 
 // Returns pgbalancer's name for a foreign parameter, or the likely name behind a typo; empty if there is neither.
 std::string nearest_name(std::string_view name);
@@ -113,9 +133,26 @@ std::string nearest_name(std::string_view name);
 // Returns "unknown parameter ...", with a suggested name or the reason why pgbalancer has no such parameter.
 std::string unknown_parameter_message(std::string_view name);
 
-// Returns the object that holds this parameter, or nullopt if the configuration has no node or peer with that number.
+// Returns the object that holds this parameter, or nullopt if the configuration has no entry with that number.
 std::optional<ConstConfigPart> find_part(const Config &config, const ParameterRef &ref);
 std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref);
+// Like find_part(), but creates a missing entry with default values.
+ConfigPart make_part(Config &config, const ParameterRef &ref);
+
+// Returns the entry with this id, from entries in ascending id. Creates it with default values if it is missing.
+template <class Entry> Entry &with_id(std::vector<Entry> &all, int id) {
+    auto found = std::ranges::lower_bound(all, id, {}, &Entry::id);
+    if (found == all.end() || found->id != id) {
+        found = all.emplace(found);
+        found->id = id;
+    }
+    return *found;
+}
+
+// Whether a reload can change the parameter in this configuration.
+inline bool is_reloadable(const Parameter &parameter, const Config &config) {
+    return parameter.change.reloadable || (config.as_pgbouncer && parameter.name == "max_client_conn");
+}
 
 // Parses the text by the parameter's type. An error leaves the parameter unchanged, and is phrased to follow the quoted
 // text ("is not an integer"). For a numbered parameter, `part` holds the node or peer.

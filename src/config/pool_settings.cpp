@@ -2,6 +2,7 @@
 #include "config/config.h"
 
 #include <algorithm>
+#include <numeric>
 
 namespace pgbalancer {
 
@@ -9,20 +10,37 @@ namespace {
 
 int first_limit(int own, int general) { return own != 0 ? own : general; }
 
+template <class Entry> std::vector<uint32_t> sorted_by_name(const std::vector<Entry> &entries) {
+    std::vector<uint32_t> index(entries.size());
+    std::iota(index.begin(), index.end(), 0);
+    std::ranges::stable_sort(index, {}, [&](uint32_t i) { return std::string_view(entries[i].name); });
+    return index;
+}
+
+template <class Entry>
+const Entry *find_named(const std::vector<Entry> &entries, const std::vector<uint32_t> &index, std::string_view name) {
+    if (index.size() != entries.size()) { // a Config that was not loaded
+        const auto found = std::ranges::find(entries, name, &Entry::name);
+        return found != entries.end() ? &*found : nullptr;
+    }
+    const auto found =
+        std::ranges::lower_bound(index, name, {}, [&](uint32_t i) { return std::string_view(entries[i].name); });
+    return found != index.end() && entries[*found].name == name ? &entries[*found] : nullptr;
+}
+
 } // namespace
 
-const DatabaseConfig *Config::find_database(std::string_view name) const {
-    auto found = std::ranges::find(databases, name, &DatabaseConfig::name);
-    if (found == databases.end()) {
-        found = std::ranges::find(databases, kOtherDatabases, &DatabaseConfig::name);
-    }
-    return found != databases.end() ? &*found : nullptr;
+void Config::index_entries() {
+    databases_by_name = sorted_by_name(databases);
+    users_by_name = sorted_by_name(users);
 }
 
-const UserConfig *Config::find_user(std::string_view name) const {
-    const auto found = std::ranges::find(users, name, &UserConfig::name);
-    return found != users.end() ? &*found : nullptr;
+const DatabaseConfig *Config::find_database(std::string_view name) const {
+    const DatabaseConfig *found = find_named(databases, databases_by_name, name);
+    return found != nullptr ? found : find_named(databases, databases_by_name, kOtherDatabases);
 }
+
+const UserConfig *Config::find_user(std::string_view name) const { return find_named(users, users_by_name, name); }
 
 PoolMode Config::pool_mode_for(const std::string &database, const std::string &user) const {
     if (const UserConfig *entry = find_user(user); entry != nullptr && entry->pool_mode) {

@@ -95,7 +95,7 @@ Result<ReloadResult> reload_configuration(const Config &running, const std::stri
         return overrides.error();
     }
     const std::string members = members_text(running.members);
-    ConfigLoad load = load_config_file(running.source_path, changes.empty() ? nullptr : &overrides.value(), &members);
+    ConfigLoad load = reload_config_file(running, changes.empty() ? nullptr : &overrides.value(), &members);
     for (const ConfigProblem &problem : load.problems) {
         log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "{}",
                to_string(problem));
@@ -147,10 +147,9 @@ Result<ReloadResult> reload_configuration(const Config &running, const std::stri
 // Like reload_configuration(), for the console's SET. Reads no configuration file: `text` is the text that `running`
 // was loaded from.
 Result<ReloadResult> reload_with_change(const Config &running, const std::string &text, const std::string &change) {
-    ConfigText parts = ConfigText::split(text);
-    parts.overrides = merge_overrides(parts.overrides, change);
-    parts.slots.clear();
-    const ConfigLoad load = load_config_text(parts.joined(), running.source_path);
+    std::string_view value = change;
+    const std::string_view key = trimmed(take_until(value, '='));
+    const ConfigLoad load = load_with_setting(running, text, key, trimmed(value));
     if (!load.config) {
         return first_error(load);
     }

@@ -1,6 +1,6 @@
 // config.h: the validated, immutable configuration that all code outside src/config uses.
 //
-// A Config is a value: src/config builds it from the text of pgbalancer.conf or pgbalancer.yaml, and it is then only
+// A Config is a value: src/config builds it from pgbalancer.conf, pgbalancer.yaml or pgbouncer.ini, and it is then only
 // read. A reload builds a new Config, and each process replaces its old Config whole at a moment of its own choice (a
 // worker between two turns of its loop). Durations are std::chrono, sizes are bytes. A member's initializer is the
 // parameter's default. Names, units and ranges are in src/config/parameter_table.cpp; the sample file and
@@ -14,6 +14,7 @@
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -248,6 +249,9 @@ struct Config {
     // The file is a pgbouncer.ini. Log lines, error texts and signals are then pgbouncer's, and so are the rules for
     // `trust`.
     bool as_pgbouncer = false;
+    // With as_pgbouncer, for src/config alone: where relative paths start, and the values in pgbouncer's own notation.
+    std::string pgbouncer_directory;
+    std::map<std::string, std::string, std::less<>> pgbouncer_values;
 
     // Connections
     std::vector<std::string> listen_addresses; // "*" = all IPv4 and IPv6; empty = no TCP
@@ -278,6 +282,7 @@ struct Config {
     // as_pgbouncer, a name that no entry matches does not exist.
     std::vector<DatabaseConfig> databases;
     std::vector<UserConfig> users;
+    std::vector<uint32_t> databases_by_name, users_by_name; // their indexes, sorted by name; see index_entries()
 
     // Server connections of each pool, over all workers and nodes; 0 = no limit
     int default_pool_size = 0;
@@ -517,9 +522,9 @@ struct Config {
     VerifyClient rest_api_ssl_verify_client = VerifyClient::required;
 
     // Files and log
-    std::string pid_file_name; // absolute
+    std::string pid_file_name; // absolute; with as_pgbouncer, empty = none
     std::string pgbalancer_user;
-    std::string work_dir; // absolute
+    std::string work_dir; // likewise
     LogDestination log_destination = LogDestination::standard_error;
     std::string log_file; // absolute; used with log_destination = 'file'
     LogLevel log_min_messages = LogLevel::notice;
@@ -532,6 +537,7 @@ struct Config {
     // else null.
     const DatabaseConfig *find_database(std::string_view database) const;
     const UserConfig *find_user(std::string_view name) const;
+    void index_entries(); // makes these two quick; the loader calls it
     bool has_database(std::string_view database) const {
         return (databases.empty() && !as_pgbouncer) || find_database(database) != nullptr;
     }

@@ -2,9 +2,9 @@
 // parameters.
 //
 // Used by the supervisor (start, reload, `check`, the --print options) and by children that receive the text of a
-// reload. Nothing here logs or exits. Only load_config_file() reads files and the environment, and the only state it
-// keeps is private keys (common/privileges.h). A file name ending in .yaml or .yml is read as YAML, any other as
-// `key = value`.
+// reload. Nothing here logs or exits. Only the functions named *_file() read files and the environment, and the only
+// state they keep is private keys (common/privileges.h). A file name ending in .yaml or .yml is read as YAML, one
+// ending in .ini as a pgbouncer.ini, and any other as `key = value`.
 //
 // All problems are collected, so one call shows the administrator everything to correct. If there is an error, no
 // Config is returned; warnings alone do not prevent a Config.
@@ -52,6 +52,21 @@ struct ConfigLoad {
 ConfigLoad load_config_file(const std::string &path, const std::string *overrides = nullptr,
                             const std::string *members = nullptr);
 
+// Like load_config_file(), but reads the file as a pgbouncer.ini, whatever its name. In such a file, relative paths
+// start at the working directory.
+ConfigLoad load_pgbouncer_file(const std::string &path);
+
+// Like load_config_file(), for the file that `running` came from. Values from load_with_setting() end here, except
+// that a parameter of a pgbouncer.ini keeps its value if neither the file nor a default gives it one.
+ConfigLoad reload_config_file(const Config &running, const std::string *overrides = nullptr,
+                              const std::string *members = nullptr);
+
+// The console's SET, with pgbouncer's name and notation. `text` is the text that `running` was loaded from; the
+// result's text holds the new value too. No file is opened. As in pgbouncer, a parameter that needs a restart stays
+// unchanged.
+ConfigLoad load_with_setting(const Config &running, std::string_view text, std::string_view key,
+                             std::string_view value);
+
 // Like load_config_file(), for texts that were already read and joined (ConfigText). `path` is used for messages, to
 // choose the syntax, and as the base of relative paths. No file is opened, so a child can load what the supervisor
 // validated even if the child may not read those files.
@@ -71,7 +86,8 @@ struct ParameterChange {
 };
 
 // Returns every parameter whose value differs, in the order of the manual. An added or removed node counts as a change
-// of its backend_hostnameN. A per-node value that is only inherited from a global parameter is left out.
+// of its backend_hostnameN. A per-node value that is only inherited from a global parameter is left out. Databases
+// and users come last, and are compared by name.
 std::vector<ParameterChange> changed_parameters(const Config &running, const Config &next);
 
 // Returns the names of the changed parameters that a reload cannot apply.
@@ -104,8 +120,19 @@ struct ParameterStatus {
     bool keeps_backslashes = false; // in a quoted value in a file, backslashes are not escapes
 };
 
-// Every parameter of this configuration, in the order of the manual (SHOW POOL_STATUS, GET config).
+// Every parameter of this configuration, in the order of the manual (SHOW POOL_STATUS, GET config). Of
+// databases and users, only the parameters that are set are listed.
 std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer viewer = Viewer::anybody);
+
+struct PgbouncerParameter {
+    std::string_view key; // static, like default_value
+    std::optional<std::string> value;
+    std::optional<std::string_view> default_value;
+    bool changeable = false;
+};
+
+// Every parameter of pgbouncer's section [pgbouncer], with the value in force in pgbouncer's notation (SHOW CONFIG).
+std::vector<PgbouncerParameter> pgbouncer_parameters(const Config &config);
 
 void print_sample(std::FILE *out);   // conf/pgbalancer.conf.sample
 void print_manual(std::FILE *out);   // doc/CONFIGURATION.md
@@ -125,6 +152,11 @@ struct ConfigText {
     int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
     std::string variables = {}; // see config_variables_text()
     std::string keys = {};      // see common/privileges.h
+    std::string console = {};   // lines `key = value` from the console's SET
+    // The rest is for a pgbouncer.ini.
+    std::string directory = {}; // where relative paths start; empty if the file is not a pgbouncer.ini
+    std::string kept = {};      // lines `key = value` that remain from before the reload
+    std::map<std::string, std::string> included = {}; // the other files that were read, by their paths
 
     // joined() makes one text with zero bytes between the parts; split() reverses that.
     std::string joined() const;

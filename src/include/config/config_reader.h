@@ -40,7 +40,7 @@ struct Settings {
 };
 
 // Larger files are refused, which bounds the readers' time and memory.
-inline constexpr size_t kMaxConfigBytes = 256 * 1024;
+inline constexpr size_t kMaxConfigBytes = 16 * 1024 * 1024;
 
 // Collects the problems of one configuration file. The list is bounded, so that a garbage file does not fill memory or
 // the terminal.
@@ -58,13 +58,19 @@ class ProblemList {
     // Adds an error that explains the other problems, and is listed first.
     void headline(std::string message);
 
+    // For a file with includes, whose lines are numbered in the order of reading: `line` and the following lines are
+    // in `file`, from `line_in_file` on.
+    void continue_in(int line, std::string file, int line_in_file);
+    std::pair<std::string, int> location_of(int line) const; // the file, and the line in it
+
     bool has_errors() const { return has_errors_; }
     // Returns the headline, then the problems by line, then those about the whole file. Leaves the list empty.
     std::vector<ConfigProblem> take();
 
   private:
     std::string file_;
-    std::vector<ConfigProblem> headline_; // one at most
+    std::map<int, std::pair<std::string, int>> parts_; // see continue_in()
+    std::vector<ConfigProblem> headline_;              // one at most
     std::vector<ConfigProblem> problems_;
     size_t dropped_ = 0;
     bool has_errors_ = false;
@@ -86,7 +92,7 @@ std::string conf_quoted(std::string_view value, Backslashes backslashes = Backsl
 //
 // The document is one mapping of parameter names to values. A list may be written as a sequence, and a list of
 // name:mode as a mapping. A sequence of mappings under `backends` is short for backend_*N: each mapping is a node, and
-// N is its `id` or else its position, from 0. `peers` works likewise for the parameters of pgbalancer N. Anchors,
+// N is its `id` or else its position, from 0. `peers`, `databases`, `users` and `cancel_peers` work likewise. Anchors,
 // aliases and further documents are refused. Reading stops at the first syntax error, or at nesting deeper than any
 // parameter needs.
 Settings read_yaml(std::string_view text, ProblemList &problems);

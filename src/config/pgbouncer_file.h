@@ -1,0 +1,90 @@
+// pgbouncer_file.h: reads a pgbouncer.ini, and converts it to the settings that a pgbalancer.conf would have.
+//
+// pgbouncer_file.cpp knows the syntax, and pgbouncer_parameters.cpp the names, defaults and meanings. The loader then
+// parses and checks the settings like those of any other file. Pure: other files are read through a FileReader.
+#pragma once
+
+#include "config/config_reader.h"
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// A parameter of the section [pgbouncer].
+struct PgbouncerKey {
+    enum class Form : uint8_t {
+        text,
+        words,   // separated by commas or spaces
+        flag,    // an integer; 0 = off
+        integer, // as in C: 0777 is octal
+        seconds, // may have a fraction
+    };
+
+    std::string_view name;
+    Form form;
+    std::optional<std::string_view> default_value;
+    std::string_view local_name = {}; // pgbalancer's parameter; empty if the value has no effect on its own
+    bool changeable = true;
+};
+
+// Finds a parameter by name, in any case. Returns null if pgbouncer has none.
+const PgbouncerKey *find_pgbouncer_key(std::string_view name);
+// Whether the console's SET can change the parameter in this configuration.
+bool is_changeable(const PgbouncerKey &key, const Config &config);
+
+struct PgbouncerValue {
+    std::string text;
+    int line; // see ProblemList::continue_in(); 0 if the value is not from a file
+};
+
+// Values of [pgbouncer]. Each key is the name of a PgbouncerKey.
+struct PgbouncerValues {
+    std::map<std::string, PgbouncerValue, std::less<>> by_key;
+
+    std::string value(std::string_view key) const; // or else the default, or else an empty string
+    int line(std::string_view key) const;
+};
+
+// A line of [databases], [users] or [peers].
+struct PgbouncerEntry {
+    std::string name;
+    int line;
+    std::map<std::string, std::string, std::less<>> values;
+};
+
+struct PgbouncerFile {
+    std::string directory; // where relative paths start
+    PgbouncerValues general;
+    std::vector<PgbouncerEntry> databases, users, peers;
+
+    std::string absolute(std::string_view path) const;
+};
+
+// Returns the text of the file with this absolute path.
+using FileReader = std::function<Result<std::string>(const std::string &path)>;
+
+// Reads parts.file and its includes, on top of parts.kept and below parts.console. A faulty line is reported and
+// skipped.
+PgbouncerFile read_pgbouncer_file(const ConfigText &parts, const FileReader &read, ProblemList &problems);
+// Reads lines `key = value` of [pgbouncer].
+PgbouncerValues read_pgbouncer_lines(std::string_view text, ProblemList &problems);
+
+// Converts a whole file, including pgbouncer's defaults, which have line 0. With `has_nodes`, the server of the entry
+// `*` becomes node 0.
+std::vector<Setting> settings_of(const PgbouncerFile &file, bool has_nodes, const FileReader &read,
+                                 ProblemList &problems);
+// Converts one parameter.
+std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues &values, ProblemList &problems);
+
+// Returns the values, with defaults, as SHOW CONFIG prints them.
+std::map<std::string, std::string, std::less<>> pgbouncer_values(const PgbouncerValues &values);
+
+// Replaces the names of pgbalancer's parameters in a message with pgbouncer's names.
+std::string in_pgbouncer_names(std::string_view message);
+
+} // namespace pgbalancer

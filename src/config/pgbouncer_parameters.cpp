@@ -1,0 +1,613 @@
+// pgbouncer_parameters.cpp: the names, defaults and meanings of pgbouncer's parameters, and their conversion to
+// pgbalancer's parameters and back.
+#include "common/passwords.h"
+#include "common/text.h"
+#include "config/parameters.h"
+#include "config/pgbouncer_file.h"
+
+#include <algorithm>
+#include <cmath>
+#include <cstdlib>
+
+namespace pgbalancer {
+
+namespace pgbouncer_keys {
+
+using enum PgbouncerKey::Form;
+
+constexpr std::nullopt_t kNone = std::nullopt;
+constexpr bool kFixed = false;
+
+// In the order of SHOW CONFIG, which omits the last two.
+constexpr PgbouncerKey kKeys[] = {
+    {"admin_users", words, "", "admin_users"},
+    {"application_name_add_host", flag, "0", "application_name_add_host"},
+    {"auth_dbname", text, kNone, "auth_database"},
+    {"auth_file", text, kNone, "pool_passwd"},
+    {"auth_hba_file", text, "", "pool_hba_file"},
+    {"auth_ident_file", text, kNone, "pool_ident_file"},
+    {"auth_ldap_options", text, kNone},
+    {"auth_query", text,
+     "SELECT rolname, CASE WHEN rolvaliduntil < now() THEN NULL ELSE rolpassword END FROM pg_authid "
+     "WHERE rolname=$1 AND rolcanlogin",
+     "auth_query"},
+    {"auth_type", text, "md5", "client_auth_method"},
+    {"auth_user", text, kNone, "auth_user"},
+    {"autodb_idle_timeout", seconds, "3600"},
+    {"cancel_wait_timeout", seconds, "10"},
+    {"client_idle_timeout", seconds, "0", "client_idle_limit"},
+    {"client_login_timeout", seconds, "60", "authentication_timeout"},
+    {"client_tls13_ciphers", text, kNone, "ssl_tls13_ciphers"},
+    {"client_tls_ca_file", text, "", "ssl_ca_cert"},
+    {"client_tls_cert_file", text, "", "ssl_cert"},
+    {"client_tls_ciphers", text, "default", "ssl_ciphers"},
+    {"client_tls_dheparams", text, "auto"},
+    {"client_tls_ecdhcurve", text, "auto", "ssl_ecdh_curve"},
+    {"client_tls_key_file", text, "", "ssl_key"},
+    {"client_tls_protocols", text, "secure", "ssl_min_protocol_version"},
+    {"client_tls_sslmode", text, "disable", "ssl"},
+    {"conffile", text, kNone},
+    {"default_pool_size", integer, "20", "default_pool_size"},
+    {"disable_pqexec", flag, "0", "disable_pqexec", kFixed},
+    {"dns_max_ttl", seconds, "15"},
+    {"dns_nxdomain_ttl", seconds, "15"},
+    {"dns_zone_check_period", seconds, "0"},
+    {"idle_transaction_timeout", seconds, "0", "idle_transaction_timeout"},
+    {"ignore_startup_parameters", words, "", "ignore_startup_parameters"},
+    {"job_name", text, "pgbouncer", "", kFixed},
+    {"listen_addr", words, "", "listen_addresses", kFixed},
+    {"listen_backlog", integer, "128", "", kFixed},
+    {"listen_port", integer, "6432", "port", kFixed},
+    {"log_connections", flag, "1", "log_connections"},
+    {"log_disconnections", flag, "1", "log_disconnections"},
+    {"log_pooler_errors", flag, "1"},
+    {"log_stats", flag, "1", "log_stats"},
+    {"logfile", text, "", "log_file"},
+    {"login_notify_message", text, "", "login_notify_message"},
+    {"max_client_conn", integer, "100", "max_client_conn"},
+    {"max_db_client_connections", integer, "0", "max_db_client_connections"},
+    {"max_db_connections", integer, "0", "max_db_connections"},
+    {"max_packet_size", integer, "2147483647"},
+    {"max_prepared_statements", integer, "200", "prepared_statement_cache_size"},
+    {"max_user_client_connections", integer, "0", "max_user_client_connections"},
+    {"max_user_connections", integer, "0", "max_user_connections"},
+    {"min_pool_size", integer, "0", "min_pool_size"},
+    {"peer_id", integer, "0", "peer_id"},
+    {"pidfile", text, "", "pid_file_name", kFixed},
+    {"pkt_buf", integer, "4096", "", kFixed},
+    {"pool_mode", text, "session", "pool_mode"},
+    {"pool_idle_timeout", seconds, "0", "pool_idle_timeout"},
+    {"query_timeout", seconds, "0", "query_timeout"},
+    {"query_wait_notify", seconds, "5", "query_wait_notify"},
+    {"query_wait_timeout", seconds, "120", "query_wait_timeout"},
+    {"reserve_pool_size", integer, "0", "reserve_pool_size"},
+    {"reserve_pool_timeout", seconds, "5", "reserve_pool_timeout"},
+    {"resolv_conf", text, "", "", kFixed},
+    {"sbuf_loopcnt", integer, "5"},
+    {"scram_iterations", integer, "4096"},
+    {"server_check_delay", seconds, "30", "server_check_delay"},
+    {"server_check_query", text, CheckQueryType::kEmptyQuery, "server_check_query"},
+    {"server_connect_timeout", seconds, "15", "connect_timeout"},
+    {"server_fast_close", flag, "0", "server_fast_close"},
+    {"server_idle_timeout", seconds, "600", "connection_life_time"},
+    {"server_lifetime", seconds, "3600", "connection_max_age"},
+    {"server_login_retry", seconds, "15", "server_login_retry"},
+    {"server_reset_query", text, "DISCARD ALL", "server_reset_query"},
+    {"server_reset_query_always", flag, "0", "server_reset_query_always"},
+    {"server_round_robin", flag, "0"},
+    {"server_tls13_ciphers", text, kNone, "backend_ssl_tls13_ciphers"},
+    {"server_tls_ca_file", text, "", "backend_ssl_ca_cert"},
+    {"server_tls_cert_file", text, "", "backend_ssl_cert"},
+    {"server_tls_ciphers", text, "default", "backend_ssl_ciphers"},
+    {"server_tls_key_file", text, "", "backend_ssl_key"},
+    {"server_tls_protocols", text, "secure", "backend_ssl_min_protocol_version"},
+    {"server_tls_sslmode", text, "prefer", "backend_sslmode"},
+    {"so_reuseport", flag, "0", "so_reuseport", kFixed},
+    {"stats_period", seconds, "60", "stats_period"},
+    {"stats_users", words, "", "stats_users"},
+    {"suspend_timeout", seconds, "10"},
+    {"syslog", flag, "0", "log_destination"},
+    {"syslog_facility", text, "daemon", "syslog_facility"},
+    {"syslog_ident", text, "pgbouncer", "syslog_ident"},
+    {"tcp_defer_accept", integer, "1"},
+    {"tcp_keepalive", flag, "1"},
+    {"tcp_keepcnt", integer, "0", "tcp_keepalives_count"},
+    {"tcp_keepidle", integer, "0", "tcp_keepalives_idle"},
+    {"tcp_keepintvl", integer, "0", "tcp_keepalives_interval"},
+    {"tcp_socket_buffer", integer, "0"},
+    {"tcp_user_timeout", integer, "0", "tcp_user_timeout"},
+    {"track_extra_parameters", text, "IntervalStyle", "", kFixed},
+    {"transaction_timeout", seconds, "0", "transaction_timeout"},
+    {"unix_socket_dir", text, "/tmp", "unix_socket_directories", kFixed},
+    {"unix_socket_group", text, "", "unix_socket_group", kFixed},
+    {"unix_socket_mode", integer, "0777", "unix_socket_permissions", kFixed},
+    {"user", text, kNone, "pgbalancer_user", kFixed},
+    {"verbose", integer, kNone, "log_min_messages"},
+    {"service_name", text, kNone, "", kFixed},
+    {"console_version", text, "1.25", "console_version"},
+};
+
+// A key of a line in [databases], [users] or [peers].
+struct EntryKey {
+    // `size` is an integer, and unset if negative. `limit` is also unset if 0.
+    enum Form : uint8_t { as_written, size, limit, hosts, password, setting };
+
+    std::string_view name;
+    Form form;
+    std::string_view local_name = {}; // without prefix and number; empty = the same name
+};
+
+constexpr EntryKey kDatabaseKeys[] = {{"dbname", EntryKey::as_written},
+                                      {"host", EntryKey::hosts, "hostname"},
+                                      {"port", EntryKey::size},
+                                      {"load_balance_hosts", EntryKey::as_written},
+                                      {"user", EntryKey::as_written},
+                                      {"password", EntryKey::password},
+                                      {"pool_mode", EntryKey::as_written},
+                                      {"pool_size", EntryKey::size},
+                                      {"min_pool_size", EntryKey::size},
+                                      {"reserve_pool_size", EntryKey::size},
+                                      {"max_db_connections", EntryKey::limit, "max_connections"},
+                                      {"max_db_client_connections", EntryKey::limit, "max_client_connections"},
+                                      {"server_lifetime", EntryKey::limit},
+                                      {"query_wait_timeout", EntryKey::size},
+                                      {"auth_user", EntryKey::as_written},
+                                      {"auth_query", EntryKey::as_written},
+                                      {"auth_dbname", EntryKey::as_written, "auth_database"},
+                                      {"connect_query", EntryKey::as_written},
+                                      {"client_encoding", EntryKey::setting},
+                                      {"datestyle", EntryKey::setting},
+                                      {"timezone", EntryKey::setting},
+                                      {"application_name", EntryKey::setting}};
+
+constexpr EntryKey kUserKeys[] = {{"pool_mode", EntryKey::as_written},
+                                  {"pool_size", EntryKey::size},
+                                  {"reserve_pool_size", EntryKey::size},
+                                  {"max_user_connections", EntryKey::limit, "max_connections"},
+                                  {"max_user_client_connections", EntryKey::limit, "max_client_connections"},
+                                  {"query_timeout", EntryKey::limit},
+                                  {"query_wait_timeout", EntryKey::size},
+                                  {"transaction_timeout", EntryKey::limit},
+                                  {"idle_transaction_timeout", EntryKey::limit},
+                                  {"client_idle_timeout", EntryKey::limit}};
+
+constexpr EntryKey kPeerKeys[] = {
+    {"host", EntryKey::as_written, "hostname"}, {"port", EntryKey::size}, {"pool_size", EntryKey::size}};
+
+struct EntrySection {
+    std::string_view prefix;
+    std::span<const EntryKey> keys;
+
+    std::string local_name(const EntryKey &key) const {
+        return fmt::format("{}{}", prefix, key.local_name.empty() ? key.name : key.local_name);
+    }
+};
+constexpr EntrySection kDatabases{"database_", kDatabaseKeys}, kUsers{"user_", kUserKeys},
+    kPeers{"cancel_peer_", kPeerKeys};
+
+namespace {
+
+bool is_one_of(std::string_view word, std::initializer_list<std::string_view> list) {
+    return std::ranges::find(list, lower_case(word)) != list.end();
+}
+
+std::vector<std::string> words_of(std::string line, std::string_view separators = ", \t") {
+    std::ranges::replace_if(
+        line, [&](char c) { return separators.find(c) != std::string_view::npos; }, ',');
+    std::vector<std::string> list;
+    for (std::string_view rest = line; !rest.empty();) {
+        if (const std::string_view word = trimmed(take_until(rest, ',')); !word.empty()) {
+            list.emplace_back(word);
+        }
+    }
+    return list;
+}
+
+// Returns nullopt if the value is not a number of the key's form.
+std::optional<double> number_of(const PgbouncerKey &key, const std::string &value) {
+    char *end = nullptr;
+    const double number =
+        key.form == seconds ? strtod(value.c_str(), &end) : static_cast<double>(strtoll(value.c_str(), &end, 0));
+    const bool valid = !value.empty() && *end == '\0' && std::isfinite(number) && (number >= 0 || key.form != seconds);
+    return valid ? std::optional(number + 0.0) : std::nullopt;
+}
+
+bool is_on(const PgbouncerValues &values, std::string_view key) {
+    return number_of(*find_pgbouncer_key(key), values.value(key)).value_or(0) != 0;
+}
+
+// Writes a number for a parameter. pgbouncer has no ranges, so a size or a time beyond the range becomes its end.
+std::string number_for(std::string_view name, double number, bool is_seconds) {
+    const ParameterType &type = find_parameter(name)->parameter->type;
+    const auto *optional_duration = std::get_if<OptionalDurationType>(&type);
+    if (const auto *duration =
+            optional_duration != nullptr ? &optional_duration->inner : std::get_if<DurationType>(&type)) {
+        const double exact = number * (is_seconds || duration->unit == DurationUnit::seconds ? 1000 : 1);
+        const double least = std::max(static_cast<double>(duration->min.count()), exact > 0 ? 1.0 : 0.0);
+        return fmt::format("{:.0f}ms", std::clamp(exact, least, static_cast<double>(duration->max.count())));
+    }
+    const auto *optional_count = std::get_if<OptionalIntType>(&type);
+    const auto *count = optional_count != nullptr ? &optional_count->inner : std::get_if<IntType>(&type);
+    return decimal_text(count == nullptr || name == "peer_id" ? number
+                                                              : std::clamp<double>(number, count->min, count->max));
+}
+
+// Returns the lowest version in a list such as "tlsv1.2,tlsv1.3" or "secure,!tlsv1.2". Versions below 1.2 count as 1.2.
+std::string lowest_tls_version(const std::string &list) {
+    bool allows_old = list.starts_with('!');
+    for (const std::string &word : words_of(list, ",:")) {
+        const std::string_view name = std::string_view(word).substr(word.starts_with('!') ? 1 : 0);
+        if (is_one_of(name, {"all", "default", "secure", "tlsv1.2"})) {
+            allows_old = !word.starts_with('!');
+        } else if (is_one_of(name, {"tlsv1", "tlsv1.0", "tlsv1.1"})) {
+            allows_old = allows_old || !word.starts_with('!');
+        } else if (!is_one_of(name, {"tlsv1.3"})) {
+            return word; // the parameter's type reports it
+        }
+    }
+    return allows_old || list.empty() ? "TLSv1.2" : "TLSv1.3";
+}
+
+// Returns the value for key.local_name.
+std::string local_number(const PgbouncerKey &key, double number, const PgbouncerValues &values) {
+    const std::string_view name = key.name;
+    if (name == "syslog") {
+        return number != 0 ? "syslog" : values.value("logfile").empty() ? "stderr" : "file";
+    }
+    if (name == "verbose") {
+        return number > 0 ? "debug" : "notice";
+    }
+    if (name == "unix_socket_mode") {
+        return fmt::format("{:o}", static_cast<int64_t>(std::clamp(number, -1.0, 1e9)));
+    }
+    if (name == "server_lifetime" && number == 0) {
+        return duration_text(kOneUse);
+    }
+    if (name == "max_prepared_statements" && number <= 0) { // pgbalancer always supports prepared statements
+        return default_text(*find_parameter(key.local_name)->parameter);
+    }
+    if (name.starts_with("tcp_keep") && !is_on(values, "tcp_keepalive")) {
+        return "0";
+    }
+    return key.form == flag ? BoolType::print(number != 0) : number_for(key.local_name, number, key.form == seconds);
+}
+
+// Likewise.
+std::string local_text(const PgbouncerKey &key, const std::string &value) {
+    const std::string_view name = key.name;
+    if (name == "auth_type") {
+        return is_one_of(value, {"plain"}) ? "password" : is_one_of(value, {"hba"}) ? "md5" : value;
+    }
+    if (name.ends_with("_tls_protocols")) {
+        return lowest_tls_version(value);
+    }
+    if ((name.ends_with("_tls_ciphers") &&
+         is_one_of(value, {"", "default", "secure", "normal", "fast", "all", "compat", "legacy", "insecure"}))) {
+        return default_text(*find_parameter(key.local_name)->parameter);
+    }
+    if (name == "client_tls_ecdhcurve" && is_one_of(value, {"auto", "none"})) {
+        return "";
+    }
+    if (name == "unix_socket_dir") {
+        return value.empty() ? "" : quoted_if_needed(value);
+    }
+    return key.form == words ? list_text(words_of(value)) : value;
+}
+
+// Some values of a whole file count only together with others.
+PgbouncerValues values_in_effect(PgbouncerValues values, ProblemList &problems) {
+    const auto drop = [&](std::initializer_list<const char *> keys) {
+        for (const char *key : keys) {
+            values.by_key.erase(key);
+        }
+    };
+    if (!is_one_of(values.value("auth_type"), {"hba"})) {
+        drop({"auth_hba_file", "auth_ident_file"});
+    }
+    if (is_one_of(values.value("client_tls_sslmode"), {"disable"})) {
+        drop({"client_tls_ca_file", "client_tls_cert_file", "client_tls_key_file"});
+    }
+    if (!is_one_of(values.value("server_tls_sslmode"), {"verify-ca", "verify-full"})) {
+        drop({"server_tls_ca_file"}); // with this file, pgbalancer would verify the server
+    } else if (values.value("server_tls_ca_file").empty()) {
+        values.by_key["server_tls_ca_file"] = {kSystemAuthorities, values.line("server_tls_sslmode")};
+    }
+    // The console sets the certificate and its key one after the other.
+    const bool has_both = !values.value("server_tls_cert_file").empty() && !values.value("server_tls_key_file").empty();
+    if (is_one_of(values.value("server_tls_sslmode"), {"disable"}) ||
+        (!has_both && values.line("server_tls_cert_file") + values.line("server_tls_key_file") == 0)) {
+        drop({"server_tls_cert_file", "server_tls_key_file"});
+    }
+    if (values.value("unix_socket_dir").starts_with('@')) {
+        problems.error(values.line("unix_socket_dir"), "unix_socket_dir: abstract sockets are not supported");
+    }
+    return values;
+}
+
+// Converts the entries of a file, and adds their settings to a list.
+class EntryConverter {
+  public:
+    EntryConverter(const PgbouncerFile &file, std::vector<Setting> &settings, ProblemList &problems)
+        : file_(file), settings_(settings), problems_(problems) {}
+
+    // Makes the server of the entry `*`, or else of the first entry, node 0. Health checks log in as auth_user.
+    void add_first_node(const FileReader &read) {
+        const auto wildcard = std::ranges::find(file_.databases, kOtherDatabases, &PgbouncerEntry::name);
+        const auto entry = wildcard != file_.databases.end() ? wildcard : file_.databases.begin();
+        if (entry == file_.databases.end() || host_of(*entry).find(',') != std::string::npos) {
+            problems_.error(
+                0, "a variable names a node, so the entry * in [databases] must name one host, which is node 0");
+            return;
+        }
+        node_ = &*entry;
+        add("backend_hostname0", host_of(*entry), entry->line);
+        add("backend_port0", value_of(*entry, "port", "5432"), entry->line);
+        const std::string user = value_of(*entry, "auth_user", file_.general.value("auth_user"));
+        add("health_check_user", user.empty() ? value_of(*entry, "user", "") : user, 0);
+        add("health_check_password", user.empty() ? value_of(*entry, "password", "") : password_of(user, read), 0);
+        std::string database = value_of(*entry, "auth_dbname", file_.general.value("auth_dbname"));
+        database = database.empty() && entry != wildcard ? entry->name : database.empty() ? "postgres" : database;
+        const auto named = std::ranges::find(file_.databases, database, &PgbouncerEntry::name);
+        database = value_of(named != file_.databases.end() ? *named : *entry, "dbname", database);
+        for (const char *name : {"health_check_database", "sr_check_database", "cluster_admin_database"}) {
+            add(name, database, 0);
+        }
+    }
+
+    void add_entries() {
+        int id = 0;
+        for (PgbouncerEntry entry : file_.databases) {
+            const std::string host = host_of(entry);
+            if (host.empty()) {
+                problems_.warning(entry.line, "\"{}\" is ignored: it has no host, and unix_socket_dir is empty",
+                                  printable(entry.name));
+                continue;
+            }
+            entry.values["host"] = host;
+            if (node_ != nullptr && host == host_of(*node_) &&
+                value_of(entry, "port", "5432") == value_of(*node_, "port", "5432")) {
+                entry.values.erase("host");
+            }
+            add(fmt::format("{}{}", kDatabaseName, id), entry.name, entry.line);
+            add_entry(kDatabases, entry, id++);
+        }
+        id = 0;
+        for (const PgbouncerEntry &entry : file_.users) {
+            add(fmt::format("{}{}", kUserName, id), entry.name, entry.line);
+            add_entry(kUsers, entry, id++);
+        }
+        for (const PgbouncerEntry &entry : file_.peers) {
+            const int number = parse_number_of(Numbered::cancel_peer, entry.name).value_or(0);
+            if (number == 0 || !entry.values.contains("host")) {
+                problems_.error(entry.line, "a peer needs a number from 1 to {} and a host",
+                                highest_number(Numbered::cancel_peer));
+            } else {
+                add_entry(kPeers, entry, number);
+            }
+        }
+    }
+
+  private:
+    static std::string value_of(const PgbouncerEntry &entry, std::string_view key, const std::string &otherwise) {
+        const auto found = entry.values.find(key);
+        return found != entry.values.end() ? found->second : otherwise;
+    }
+
+    std::string host_of(const PgbouncerEntry &entry) const {
+        const std::string directory = entry.values.contains("host") ? "" : file_.general.value("unix_socket_dir");
+        return value_of(entry, "host", directory.empty() ? "" : file_.absolute(directory));
+    }
+
+    // Returns the user's plain password from auth_file, or an empty string.
+    std::string password_of(const std::string &user, const FileReader &read) {
+        const std::string path = file_.general.value("auth_file");
+        const Result<std::string> content = path.empty() ? Error{} : read(file_.absolute(path));
+        SecretText secret;
+        for (std::string_view rest = content ? std::string_view(*content) : ""; !rest.empty();) {
+            const auto line = parse_userlist_line(take_until(rest, '\n'));
+            secret = line && line->user == user ? line->secret : secret;
+        }
+        if (!secret.empty() && !secret.view().starts_with("TEXT")) {
+            problems_.warning(file_.general.line("auth_file"),
+                              "health checks cannot log in with the hashed password of \"{}\": set "
+                              "PGBALANCER_CONF_HEALTH_CHECK_PASSWORD",
+                              printable(user));
+        }
+        return std::string(secret.view().starts_with("TEXT") ? secret.view().substr(4) : "");
+    }
+
+    void add(std::string name, std::string value, int line) {
+        settings_.push_back({.name = std::move(name), .value = std::move(value), .line = line});
+    }
+
+    void add_entry(const EntrySection &section, const PgbouncerEntry &entry, int id) {
+        NamedWords server_settings;
+        for (const auto &[name, value] : entry.values) {
+            const auto key = std::ranges::find(section.keys, name, &EntryKey::name);
+            if (key == section.keys.end()) {
+                problems_.error(entry.line, "\"{}\": unknown key \"{}\"", printable(entry.name), printable(name));
+                continue;
+            }
+            const std::string local = section.local_name(*key) + std::to_string(id);
+            switch (key->form) {
+            case EntryKey::as_written: add(local, value, entry.line); break;
+            case EntryKey::hosts: add(local, list_text(words_of(value, ",")), entry.line); break;
+            case EntryKey::setting: server_settings.emplace_back(name, value); break;
+            case EntryKey::password: add(local, is_hash(value) ? value : "TEXT" + value, entry.line); break;
+            case EntryKey::size:
+            case EntryKey::limit:
+                const auto number = static_cast<double>(strtoll(value.c_str(), nullptr, 10));
+                if (!parse_number<int64_t>(value)) {
+                    problems_.warning(entry.line, "\"{}\": {} is not an integer, and counts as {}",
+                                      printable(entry.name), name, decimal_text(number));
+                }
+                if (number > 0 || (number == 0 && key->form == EntryKey::size) || name == "port") {
+                    add(local, number_for(local, number, false), entry.line);
+                }
+            }
+        }
+        if (!server_settings.empty()) {
+            add(fmt::format("database_settings{}", id), SettingsType::print(server_settings), entry.line);
+        }
+    }
+
+    static bool is_hash(std::string_view value) {
+        const auto secret = parse_secret(value);
+        return secret && !std::holds_alternative<PlainSecret>(*secret);
+    }
+
+    const PgbouncerFile &file_;
+    std::vector<Setting> &settings_;
+    ProblemList &problems_;
+    const PgbouncerEntry *node_ = nullptr; // the entry whose server is node 0
+};
+
+// Returns the value of key.local_name in pgbouncer's notation.
+std::string value_from(const Config &config, const PgbouncerKey &key) {
+    const Parameter &parameter = *find_parameter(key.local_name)->parameter;
+    const std::string value = parameter_text(parameter, {.config = config}, Secrets::masked);
+    if (const auto *duration = std::get_if<DurationType>(&parameter.type)) {
+        const auto time = static_cast<double>(duration->field.get({.config = config}).count());
+        return decimal_text(key.name == "tcp_user_timeout" ? time : time / 1000);
+    }
+    if (key.form == flag || key.name == "verbose") {
+        return is_one_of(value, {"on", "syslog", "debug"}) ? "1" : "0";
+    }
+    if (key.name == "auth_type") {
+        return config.enable_pool_hba ? "hba" : value == "password" ? "plain" : value;
+    }
+    if (key.name == "client_tls_sslmode") {
+        return value == "off" ? "disable" : value == "on" ? "allow" : value;
+    }
+    if (key.name.ends_with("_tls_protocols")) {
+        return value == "TLSv1.3" ? "tlsv1.3" : "secure";
+    }
+    return key.name == "unix_socket_mode" ? std::to_string(config.unix_socket_permissions) : value;
+}
+
+std::string_view foreign_name(std::string_view word) {
+    if (const auto *key = std::ranges::find(kKeys, word, &PgbouncerKey::local_name); key != std::end(kKeys)) {
+        return key->name;
+    }
+    const std::string_view stem = word.substr(0, word.find_last_not_of("0123456789") + 1);
+    for (const EntrySection &section : {kDatabases, kUsers, kPeers}) {
+        for (const EntryKey &key : section.keys) {
+            if (stem != word && section.local_name(key) == stem) {
+                return key.name;
+            }
+        }
+    }
+    return word;
+}
+
+} // namespace
+} // namespace pgbouncer_keys
+
+const PgbouncerKey *find_pgbouncer_key(std::string_view name) {
+    const auto *found = std::ranges::find_if(
+        pgbouncer_keys::kKeys, [&](const PgbouncerKey &key) { return equals_ignoring_case(key.name, name); });
+    return found != std::end(pgbouncer_keys::kKeys) ? found : nullptr;
+}
+
+bool is_changeable(const PgbouncerKey &key, const Config &config) {
+    const auto local = find_parameter(key.local_name);
+    return key.changeable && (config.as_pgbouncer || (local && is_reloadable(*local->parameter, config)));
+}
+
+std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues &values, ProblemList &problems) {
+    using namespace pgbouncer_keys;
+    const std::string value = values.value(key.name);
+    const int line = values.line(key.name);
+    const bool is_number = key.form != text && key.form != words;
+    const auto number = key.default_value || values.by_key.contains(key.name) ? number_of(key, value) : 0;
+    if (is_number && !number) {
+        problems.error(line, "{}: \"{}\" is not {}", key.name, printable(value),
+                       key.form == seconds ? "a number of seconds"
+                       : key.form == flag  ? "0 or 1"
+                                           : "an integer");
+        return {};
+    }
+    std::vector<Setting> settings;
+    if (!key.local_name.empty()) {
+        settings.push_back({.name = std::string(key.local_name),
+                            .value = is_number ? local_number(key, *number, values) : local_text(key, value),
+                            .line = line});
+    }
+    if (key.name == "auth_type") {
+        settings.push_back(
+            {.name = "enable_pool_hba", .value = BoolType::print(is_one_of(value, {"hba"})), .line = line});
+    }
+    return settings;
+}
+
+std::vector<Setting> settings_of(const PgbouncerFile &file, bool has_nodes, const FileReader &read,
+                                 ProblemList &problems) {
+    using namespace pgbouncer_keys;
+    std::vector<Setting> settings{{.name = "enable_rest_api", .value = "off", .line = 0},
+                                  {.name = "work_dir", .value = "", .line = 0},
+                                  {.name = "max_pool", .value = "4096", .line = 0}, // the pools' sizes are the limit
+                                  {.name = "allow_trust_remote", .value = "on", .line = 0}};
+    const PgbouncerValues values = values_in_effect(file.general, problems);
+    for (const PgbouncerKey &key : kKeys) {
+        std::ranges::move(settings_of(key, values, problems), std::back_inserter(settings));
+    }
+    EntryConverter entries(file, settings, problems);
+    if (has_nodes) {
+        entries.add_first_node(read);
+    }
+    entries.add_entries();
+    return settings;
+}
+
+std::map<std::string, std::string, std::less<>> pgbouncer_values(const PgbouncerValues &values) {
+    using namespace pgbouncer_keys;
+    std::map<std::string, std::string, std::less<>> shown;
+    for (const PgbouncerKey &key : kKeys) {
+        if (key.default_value || values.by_key.contains(key.name)) {
+            const std::string value = values.value(key.name);
+            const auto number = key.form == text || key.form == words ? std::nullopt : number_of(key, value);
+            shown.emplace(key.name, number                                            ? decimal_text(*number)
+                                    : is_one_of(key.name, {"auth_type", "pool_mode"}) ? lower_case(value)
+                                                                                      : value);
+        }
+    }
+    return shown;
+}
+
+std::vector<PgbouncerParameter> pgbouncer_parameters(const Config &config) {
+    using namespace pgbouncer_keys;
+    std::vector<PgbouncerParameter> list;
+    for (const PgbouncerKey &key : std::span(kKeys).first(std::size(kKeys) - 2)) {
+        std::optional<std::string> value(key.default_value);
+        if (key.name == "conffile") {
+            value = config.source_path;
+        } else if (const auto known = config.pgbouncer_values.find(key.name); known != config.pgbouncer_values.end()) {
+            value = key.name == "auth_ldap_options" && contains_password(known->second) ? std::string(kMask)
+                                                                                        : known->second;
+        } else if (!key.local_name.empty()) {
+            value = value_from(config, key);
+            value = value->empty() && !key.default_value ? std::nullopt : value;
+        }
+        list.push_back({key.name, std::move(value), key.default_value, is_changeable(key, config)});
+    }
+    return list;
+}
+
+std::string in_pgbouncer_names(std::string_view message) {
+    if (message.starts_with("enable_pool_hba is on")) {
+        return "auth_type is hba but auth_hba_file is not set";
+    }
+    std::string result;
+    for (bool is_quoted = false; !message.empty();) {
+        const size_t length = message.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789_");
+        const std::string_view word = message.substr(0, std::max<size_t>(length, 1));
+        // `port` and `ssl` are names only at the start of a message.
+        const bool is_name = !is_quoted && length > 0 && (result.empty() || word.find('_') != std::string_view::npos);
+        result += is_name ? pgbouncer_keys::foreign_name(word) : word;
+        is_quoted = is_quoted != (word == "\"");
+        message.remove_prefix(word.size());
+    }
+    return result;
+}
+
+} // namespace pgbalancer
