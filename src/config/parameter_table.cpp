@@ -1005,6 +1005,8 @@ constexpr Parameter kTable[] = {
      "Logs each successful client login."},
     {"log_disconnections", files_and_log, BoolType{&Config::log_disconnections}, kReload,
      "Logs each client disconnection."},
+    {"log_pooler_errors", files_and_log, BoolType{&Config::log_pooler_errors}, kReload,
+     "Logs the errors with which pgbalancer itself ends a session."},
 };
 // clang-format on
 

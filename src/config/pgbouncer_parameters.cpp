@@ -60,7 +60,7 @@ constexpr PgbouncerKey kKeys[] = {
     {"listen_port", integer, "6432", "port", kFixed},
     {"log_connections", flag, "1", "log_connections"},
     {"log_disconnections", flag, "1", "log_disconnections"},
-    {"log_pooler_errors", flag, "1"},
+    {"log_pooler_errors", flag, "1", "log_pooler_errors"},
     {"log_stats", flag, "1", "log_stats"},
     {"logfile", text, "", "log_file"},
     {"login_notify_message", text, "", "login_notify_message"},
@@ -232,20 +232,22 @@ std::string number_for(std::string_view name, double number, bool is_seconds) {
                                                               : std::clamp<double>(number, count->min, count->max));
 }
 
-// Returns the lowest version in a list such as "tlsv1.2,tlsv1.3" or "secure,!tlsv1.2". Versions below 1.2 count as 1.2.
+// Returns the lowest version in a list such as "tlsv1.2,tlsv1.3" or "secure,!tlsv1.2"; empty if it is below 1.2.
 std::string lowest_tls_version(const std::string &list) {
-    bool allows_old = list.starts_with('!');
-    for (const std::string &word : words_of(list, ",:")) {
-        const std::string_view name = std::string_view(word).substr(word.starts_with('!') ? 1 : 0);
-        if (is_one_of(name, {"all", "default", "secure", "tlsv1.2"})) {
-            allows_old = !word.starts_with('!');
-        } else if (is_one_of(name, {"tlsv1", "tlsv1.0", "tlsv1.1"})) {
-            allows_old = allows_old || !word.starts_with('!');
-        } else if (!is_one_of(name, {"tlsv1.3"})) {
+    constexpr std::pair<std::string_view, unsigned> kVersions[] = {{"tlsv1", 7},    {"tlsv1.0", 1}, {"tlsv1.1", 2},
+                                                                   {"tlsv1.2", 4},  {"tlsv1.3", 8}, {"all", 15},
+                                                                   {"default", 12}, {"secure", 12}};
+    unsigned allowed = list.starts_with('!') ? 15 : 0; // one bit for each version
+    for (const std::string &word : words_of(lower_case(list), ",:")) {
+        const bool is_excluded = word.starts_with('!');
+        const auto *found =
+            std::ranges::find(kVersions, word.substr(is_excluded ? 1 : 0), [](const auto &each) { return each.first; });
+        if (found == std::end(kVersions)) {
             return word; // the parameter's type reports it
         }
+        allowed = is_excluded ? allowed & ~found->second : allowed | found->second;
     }
-    return allows_old || list.empty() ? "TLSv1.2" : "TLSv1.3";
+    return (allowed & 3) != 0 ? "" : allowed == 8 ? "TLSv1.3" : "TLSv1.2";
 }
 
 // Returns the value for key.local_name.
@@ -279,7 +281,8 @@ std::string local_text(const PgbouncerKey &key, const std::string &value) {
         return is_one_of(value, {"plain"}) ? "password" : is_one_of(value, {"hba"}) ? "md5" : value;
     }
     if (name.ends_with("_tls_protocols")) {
-        return lowest_tls_version(value);
+        const std::string lowest = lowest_tls_version(value);
+        return lowest.empty() && name.starts_with("client") ? "TLSv1.2" : lowest;
     }
     if ((name.ends_with("_tls_ciphers") &&
          is_one_of(value, {"", "default", "secure", "normal", "fast", "all", "compat", "legacy", "insecure"}))) {
@@ -546,6 +549,7 @@ std::vector<Setting> settings_of(const PgbouncerFile &file, bool has_nodes, cons
     std::vector<Setting> settings{{.name = "enable_rest_api", .value = "off", .line = 0},
                                   {.name = "work_dir", .value = "", .line = 0},
                                   {.name = "max_pool", .value = "4096", .line = 0}, // the pools' sizes are the limit
+                                  {.name = "login_failure_delay", .value = "0", .line = 0},
                                   {.name = "allow_trust_remote", .value = "on", .line = 0}};
     const PgbouncerValues values = values_in_effect(file.general, problems);
     for (const PgbouncerKey &key : kKeys) {

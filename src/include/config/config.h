@@ -530,6 +530,7 @@ struct Config {
     LogLevel log_min_messages = LogLevel::notice;
     bool log_connections = false;
     bool log_disconnections = false;
+    bool log_pooler_errors = false;
     std::string syslog_ident = "pgbalancer";
     std::string syslog_facility = "daemon";
 
