@@ -1,6 +1,7 @@
 #include "child/console/pooler_commands.h"
 
 #include "child/base/worker_state.h"
+#include "child/console/result_rows.h"
 #include "child/protocol/wire.h"
 #include "child/state/probe.h"
 #include "child/state/statement_text.h"
@@ -12,8 +13,6 @@
 #include "shm/shared_state.h"
 
 #include <algorithm>
-#include <concepts>
-#include <ctime>
 #include <fmt/core.h>
 #include <functional>
 #include <optional>
@@ -21,39 +20,11 @@
 
 namespace pgbalancer {
 
-// One column of a row. All columns have the type text; nullopt stands for SQL NULL.
-struct PoolerCell {
-    // NOLINTBEGIN: implicit by design, so that a row is a plain list of values
-    PoolerCell(std::nullopt_t) {}
-    PoolerCell(const char *value) : text(value) {}
-    PoolerCell(std::string_view value) : text(value) {}
-    PoolerCell(std::string value) : text(std::move(value)) {}
-    PoolerCell(std::integral auto number) : text(std::to_string(number)) {}
-    // NOLINTEND
-
-    std::optional<std::string> text;
-};
-using PoolerRow = std::vector<PoolerCell>;
-using PoolerRows = std::vector<PoolerRow>;
-
 namespace {
 
 PoolerRow joined(PoolerRow first, std::initializer_list<PoolerCell> rest) {
     first.insert(first.end(), rest);
     return first;
-}
-
-// Formats a wall-clock time in UTC. Returns an empty string for 0.
-std::string time_text(int64_t us) {
-    if (us == 0) {
-        return {};
-    }
-    const time_t seconds = us / 1000000;
-    tm parts{};
-    gmtime_r(&seconds, &parts);
-    char text[32];
-    const size_t n = strftime(text, sizeof text, "%Y-%m-%d %H:%M:%S+00", &parts);
-    return {text, n};
 }
 
 const char *bool_text(bool value) { return value ? "true" : "false"; }
@@ -440,28 +411,13 @@ const PoolerCommand *find_command(std::string_view &text) {
 } // namespace
 
 void PoolerAnswer::append_description(std::string &out) const {
-    constexpr uint32_t kTextOid = 25;
-    MessageWriter w(out);
-    w.begin('T').u16(static_cast<uint16_t>(std::ranges::count(command_.columns, ' ') + 1));
-    for (std::string_view names = command_.columns; !names.empty();) {
-        w.string(take_word(names)).u32(0).u16(0).u32(kTextOid).u16(UINT16_MAX).u32(UINT32_MAX).u16(0);
-    }
-    w.end();
+    ResultColumns(command_.columns).append_description(out);
 }
 
 void PoolerAnswer::append_rows(std::string &out) const {
-    MessageWriter w(out);
+    const ResultColumns columns(command_.columns);
     for (const PoolerRow &row : command_.rows(context_, text_)) {
-        w.begin('D').u16(static_cast<uint16_t>(row.size()));
-        for (const PoolerCell &cell : row) {
-            if (cell.text) {
-                const std::string text = in_client_encoding(*cell.text, context_.client_encoding);
-                w.u32(static_cast<uint32_t>(text.size())).bytes(text);
-            } else {
-                w.u32(UINT32_MAX);
-            }
-        }
-        w.end();
+        columns.append_row(out, row, context_.client_encoding);
     }
     append_command_complete(out, &command_ == &kExplainRoute ? "EXPLAIN" : "SHOW");
 }

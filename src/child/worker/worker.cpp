@@ -42,7 +42,7 @@ WorkerProcess::WorkerProcess(WorkerContext given)
     : ServingWorker(std::move(given)), ControlLoop(config().source_path),
       descriptors_(shared().worker(index()).workload),
       handover_(*this, descriptors_, context().inbox, context().outboxes),
-      acceptor_(*this, handover_, descriptors_, context().listeners) {}
+      acceptor_(*this, handover_, descriptors_, context().listeners), console_(*this, control()) {}
 
 int WorkerProcess::run() {
     start();
@@ -102,7 +102,7 @@ void WorkerProcess::between_turns() {
     }
     catch_up();
     // Acknowledge a hold right after catch_up(): a hold waits for every worker, and the next turn may be far off.
-    pools().enforce_hold();
+    pools().between_turns();
     forget_closed_sessions();
     if (const uint64_t renewals = shared().renewals(); renewals_ != renewals) {
         pools().renew(shared().renewed(std::exchange(renewals_, renewals), renewals));
@@ -112,6 +112,7 @@ void WorkerProcess::between_turns() {
         pools().close_oldest_idle();
         pools().yield_busy_connections();
     }
+    console_.between_turns();
     send_all();
 }
 
@@ -151,8 +152,11 @@ void WorkerProcess::on_tick() {
     }
     descriptors_.check();
     handover_.tick(passed, wall_ns, active);
-    acceptor_.set_accepting(handover_.should_accept());
-    if (draining() && exit_deadline_ms_ == 0) {
+    acceptor_.set_accepting(waiting_shutdown_ || handover_.should_accept());
+    console_.tick();
+    if (waiting_shutdown_) {
+        drain_waiting();
+    } else if (draining() && exit_deadline_ms_ == 0) {
         drain();
     }
 }
@@ -179,7 +183,7 @@ void WorkerProcess::drop_silent_peers() {
             session.close();
         }
     });
-    for (int slot = 0; slot < config().max_pool; slot++) {
+    for (int slot = 0; slot < pools().slot_count(); slot++) {
         ServerConnection *server = pools().at(slot);
         if (server != nullptr && !server->is_opening() && silence_.is_silent(server->descriptor())) {
             server->time_out();
@@ -215,6 +219,8 @@ bool WorkerProcess::on_message(const ControlMessage &message) {
         return message.with_body<CancelBody>([this](const CancelBody &body) { on_cancel_message(body); });
     case ControlType::cancel_done:
         return message.with_body<CancelSender>([this](const CancelSender &body) { on_cancel_done(body); });
+    case ControlType::answer:
+        return message.with_body<AnswerBody>([this](const AnswerBody &body) { console_.on_supervisor_answer(body); });
     default: return false;
     }
 }
@@ -241,6 +247,7 @@ void WorkerProcess::on_reload(ConfigLoad load) {
         log_at(LogLevel::error, "reload: could not open the log destination");
     }
     (void)load_credentials(); // logs its own errors
+    pools().on_reload();
     configure_io_uring();
     refresh_nodes();
     (void)control().send(ControlType::reload_done);
@@ -253,7 +260,7 @@ void WorkerProcess::apply_tcp_timeouts() {
         set_tcp_options(listener, timeouts);
     }
     for_each_session([&timeouts](const Session &session) { set_tcp_options(session.descriptor(), timeouts); });
-    for (int slot = 0; slot < config().max_pool; slot++) {
+    for (int slot = 0; slot < pools().slot_count(); slot++) {
         if (const ServerConnection *server = pools().at(slot)) {
             set_tcp_options(server->descriptor(), timeouts);
         }
@@ -279,8 +286,17 @@ void WorkerProcess::configure_io_uring() {
 }
 
 void WorkerProcess::on_shut_down(ShutDownMode mode) {
-    acceptor_.stop();
     handover_.stop();
+    if (is_waiting(mode)) {
+        acceptor_.stop_tcp();
+        refuse_logins();
+        waiting_shutdown_ = mode;
+        reported_drained_ = false;
+        drain_waiting();
+        return;
+    }
+    waiting_shutdown_.reset();
+    acceptor_.stop();
     handover_.receive(); // take the clients that are moving here, so that they get the shutdown error too
     start_draining();
     if (mode == ShutDownMode::smart) {
@@ -307,6 +323,29 @@ void WorkerProcess::drain() {
     }
 }
 
+// pgbouncer's shutdowns. The worker serves the console until all workers have reported that they are drained.
+void WorkerProcess::drain_waiting() {
+    handover_.receive();
+    const bool waits_for_servers = waiting_shutdown_ == ShutDownMode::wait_for_servers;
+    bool is_drained = true;
+    for_each_session([&](Session &session) {
+        if (session.pool() == nullptr || session.phase() == Phase::console) {
+            return;
+        }
+        // All databases are paused, so a session without a server connection would never get one. As in pgbouncer, it
+        // ends when it asks for one.
+        const bool is_pinned = session.server() != nullptr && is_pinned_and_idle(*session.server());
+        if (waits_for_servers && session.is_open() && (is_kept_waiting(session) || is_pinned)) {
+            session.end({"57P01", kShutdownMessage}, "server shutting down");
+        }
+        const bool is_awaited = !waits_for_servers || session.server() != nullptr || session.blocked();
+        is_drained = is_drained && (session.phase() == Phase::closed || !is_awaited);
+    });
+    if (is_drained && !reported_drained_) {
+        reported_drained_ = control().send(ControlType::drained);
+    }
+}
+
 // ---- Acceptor ----
 
 Acceptor::Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
@@ -328,6 +367,14 @@ void Acceptor::stop() {
     running_ = false;
     pause_.disarm();
     poll_listeners();
+}
+
+void Acceptor::stop_tcp() {
+    std::erase_if(listeners_, [](const auto &listener) {
+        int family = 0;
+        socklen_t size = sizeof family;
+        return getsockopt(listener->fd, SOL_SOCKET, SO_DOMAIN, &family, &size) != 0 || family != AF_UNIX;
+    });
 }
 
 void Acceptor::set_accepting(bool accepting) {

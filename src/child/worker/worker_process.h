@@ -2,6 +2,7 @@
 // supervisor's messages, and runs the event loop until the worker exits.
 #pragma once
 
+#include "child/admin/admin_console.h"
 #include "child/session/serving_worker.h"
 #include "child/worker/handover.h"
 #include "child/worker/workload_policy.h"
@@ -28,7 +29,8 @@ class Acceptor {
     Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
              const std::vector<int> &listeners);
     void start();
-    void stop(); // stops accepting permanently
+    void stop();     // stops accepting permanently
+    void stop_tcp(); // likewise, except on Unix-domain sockets
     // Sets whether this worker polls the listeners. Called at every tick.
     void set_accepting(bool accepting);
 
@@ -66,8 +68,10 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     bool send_to_worker(int worker, ControlType type, std::span<const std::byte> body, int fd) override {
         return handover_.send_to(worker, type, body, fd);
     }
-    size_t on_console_input(Session &, std::string_view data) override { return data.size(); }
-    void on_console_message(ControlMessage &) override {}
+    size_t on_console_input(Session &session, std::string_view data) override {
+        return console_.on_input(session, data);
+    }
+    void on_console_message(ControlMessage &message) override { console_.on_worker_message(message); }
 
   private:
     void on_control(short) { read_control(control()); }
@@ -83,6 +87,7 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     void apply_tcp_timeouts();
     void drop_silent_peers();
     void drain();
+    void drain_waiting();
     void publish_statistics();
     void update_scheduling(const ProcessorTime &passed, uint64_t wall_ns);
 
@@ -104,6 +109,9 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     DescriptorWatch descriptors_;
     Handover handover_;
     Acceptor acceptor_;
+    AdminConsole console_;
+    std::optional<ShutDownMode> waiting_shutdown_; // wait_for_clients or wait_for_servers, while it lasts
+    bool reported_drained_ = false;
 };
 
 } // namespace pgbalancer

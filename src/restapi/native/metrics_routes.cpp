@@ -248,7 +248,7 @@ class ClusterMetrics {
         for (const NodeReport &node : nodes_) {
             all += node.totals;
         }
-        const double transactions = sum(&WorkerCountersShm::transactions);
+        const double transactions = static_cast<double>(shared_.transactions_total());
         const double rollbacks = std::min(sum(&WorkerCountersShm::rollbacks), transactions);
         text_.family("transactions", counter,
                      "Transactions; a statement outside a transaction block counts as one transaction");

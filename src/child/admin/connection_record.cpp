@@ -1,0 +1,86 @@
+#include "child/admin/connection_record.h"
+
+#include "child/session/serving_worker.h"
+
+#include <sys/socket.h>
+
+namespace pgbalancer {
+
+namespace {
+
+// Fills in what a client and a server connection have in common.
+ConnectionRecord record_of_socket(const Endpoint &endpoint, const Session *session) {
+    ConnectionRecord record;
+    sockaddr_storage local{};
+    socklen_t size = sizeof local;
+    if (getsockname(endpoint.descriptor(), reinterpret_cast<sockaddr *>(&local), &size) == 0) {
+        record.local = PeerSocket::from_sockaddr(reinterpret_cast<sockaddr *>(&local), size).value_or(PeerSocket());
+    }
+    record.encryption.set(endpoint.encryption());
+    if (session != nullptr && session->is_replication()) {
+        using enum ConnectionRecord::Replication;
+        record.replication = session->pool()->database().empty() ? physical : logical;
+    }
+    return record;
+}
+
+void set_application_name(ConnectionRecord &record, const ParameterSetRef &reported) {
+    if (const std::string *name = reported ? reported->find("application_name") : nullptr) {
+        record.application_name.set(*name);
+    }
+}
+
+int64_t wall_time_of(const Worker &worker, int64_t monotonic_ms) {
+    return worker.now_us() - (worker.now_ms() - monotonic_ms) * 1000;
+}
+
+} // namespace
+
+ConnectionRecord record_of(const Session &session) {
+    using enum ConnectionRecord::State;
+    ConnectionRecord record = record_of_socket(session, &session);
+    record.state = session.pool() == nullptr     ? login
+                   : is_kept_waiting(session)    ? waiting
+                   : session.server() != nullptr ? active
+                                                 : idle;
+    record.number = session.number();
+    record.linked_number = session.server() != nullptr ? session.server()->number() : 0;
+    record.prepared_statements = static_cast<uint32_t>(session.statements.named().size());
+    record.connected_us = session.connected_us();
+    record.request_us = std::max(wall_time_of(session.worker, session.activity_ms()), record.connected_us);
+    record.wait_us = record.state == waiting ? (session.worker.now_ms() - session.waiting_since_ms()) * 1000 : 0;
+    record.remote = session.client_socket().value_or(PeerSocket());
+    ucred peer{};
+    socklen_t size = sizeof peer;
+    if (record.remote.address.is_local_socket() &&
+        getsockopt(session.descriptor(), SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0) {
+        record.remote_pid = static_cast<uint32_t>(peer.pid);
+    }
+    record.database.set(session.database_name());
+    record.user.set(session.user_name());
+    set_application_name(record, session.settings.reported());
+    return record;
+}
+
+ConnectionRecord record_of(ServerConnection &server) {
+    using enum ConnectionRecord::State;
+    const Session *session = server.session();
+    ConnectionRecord record = record_of_socket(server, session);
+    record.is_server = true;
+    record.state = server.is_opening() ? login : server.is_idle() ? idle : server.is_internal() ? tested : active;
+    record.close_needed = server.close_needed();
+    record.number = server.number();
+    record.linked_number = session != nullptr ? session->number() : 0;
+    record.remote_pid = server.server_pid();
+    record.prepared_statements = static_cast<uint32_t>(server.statements().size());
+    record.connected_us = server.created_us();
+    const int64_t used_ms = session != nullptr ? session->activity_ms() : server.idle_since_ms();
+    record.request_us = std::max(wall_time_of(server.worker(), used_ms), record.connected_us);
+    record.remote = PeerSocket::of_peer(server.descriptor()).value_or(PeerSocket());
+    record.database.set(server.pool().name());
+    record.user.set(server.pool().user());
+    set_application_name(record, server.reported());
+    return record;
+}
+
+} // namespace pgbalancer
