@@ -189,7 +189,6 @@ Config config_after_reload(const Config &running, const Config &next) {
     merged.users = next.users;
     merged.users_by_name = next.users_by_name;
     merged.cancel_peers = next.cancel_peers;
-    merged.auth_ldap_options = next.auth_ldap_options;
     std::erase_if(merged.pgbouncer_values,
                   [](const auto &value) { return find_pgbouncer_key(value.first)->changeable; });
     for (const auto &value : next.pgbouncer_values) {

@@ -283,6 +283,10 @@ void check_authentication(const ConfigCheck &check) {
     }
     const int line = check.line_of("client_auth_method");
     const ClientAuthMethod method = config.client_auth_method;
+    if (method == ClientAuthMethod::cert && (config.ssl == ClientEncryption::off || config.ssl_ca_cert.empty())) {
+        check.problems.warning(
+            line, "no client can log in: client_auth_method is cert, but TLS is off or ssl_ca_cert is not set");
+    }
     if (method == ClientAuthMethod::cert || method == ClientAuthMethod::pam || method == ClientAuthMethod::ldap) {
         return;
     }
@@ -298,7 +302,7 @@ void check_authentication(const ConfigCheck &check) {
         return;
     }
     check.problems.warning(line, "{}",
-                           config.as_pgbouncer && config.allow_trust_remote
+                           config.pgbouncer_auth && config.allow_trust_remote
                                ? "any client that can reach listen_addresses can log in without a password"
                            : config.allow_trust_remote
                                ? "any client that can reach listen_addresses can log in as any user: "

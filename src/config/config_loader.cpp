@@ -111,7 +111,6 @@ class ConfigBuilder {
         }
         std::erase_if(origins_, [](const auto &origin) { return origin.second.line == 0; }); // pgbouncer's defaults
         config_.pgbouncer_values = pgbouncer_values(file.general);
-        config_.auth_ldap_options = file.general.value("auth_ldap_options");
         complete_ = !problems_.has_errors();
     }
 
@@ -364,7 +363,7 @@ class ConfigBuilder {
             return false;
         }
         const std::string &text = setting.verbatim && type.keeps_backslashes ? *setting.verbatim : setting.value;
-        const Status assigned = assign_parameter(parameter, {text, base_directory_, config_.as_pgbouncer}, part);
+        const Status assigned = assign_parameter(parameter, {text, base_directory_}, part);
         if (!assigned) {
             const std::string value = parameter.is_text(TextKind::secret) ? "the value" : "\"" + printable(text) + "\"";
             problems.error(setting.line, "{}: {} {}", ref.name(), value, assigned.error().message);

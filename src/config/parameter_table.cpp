@@ -87,10 +87,10 @@ constexpr EnumWord kClientAuthMethods[] = {{"scram-sha-256", ClientAuthMethod::s
                                            {"md5", ClientAuthMethod::md5},
                                            {"password", ClientAuthMethod::password},
                                            {"trust", ClientAuthMethod::trust},
-                                           {"any", ClientAuthMethod::any, true},
-                                           {"cert", ClientAuthMethod::cert, true},
-                                           {"pam", ClientAuthMethod::pam, true},
-                                           {"ldap", ClientAuthMethod::ldap, true}};
+                                           {"any", ClientAuthMethod::any},
+                                           {"cert", ClientAuthMethod::cert},
+                                           {"pam", ClientAuthMethod::pam},
+                                           {"ldap", ClientAuthMethod::ldap}};
 
 constexpr EnumWord kLoadBalancePolicies[] = {{"random", LoadBalancePolicy::random},
                                              {"least-connections", LoadBalancePolicy::least_connections}};
@@ -552,9 +552,17 @@ constexpr Parameter kTable[] = {
      "Correct passwords are never delayed. 0 disables the delay."},
     {"client_auth_method", authentication, choice<&Config::client_auth_method>(kClientAuthMethods), kGuardedReload,
      "How clients authenticate when enable_pool_hba is off.",
-     "The method trust accepts only clients on this machine, unless allow_trust_remote is on."},
+     "The methods trust and any accept only clients on this machine, unless allow_trust_remote is on. The method any ignores the user "
+     "name, and needs database_userN. The method cert needs ssl_ca_cert, ldap needs auth_ldap_options, and pam uses the service "
+     "pgbouncer."},
+    {"auth_ldap_options", authentication, TextType{&Config::auth_ldap_options, TextKind::secret}, kGuardedReload,
+     "Options for client_auth_method = ldap, written as in pool_hba_file."},
+    {"pgbouncer_auth", authentication, BoolType{&Config::pgbouncer_auth}, kGuardedReload,
+     "Authenticates clients as pgbouncer does.",
+     "When on, trust admits only users that pool_passwd or auth_query knows, and auth_query runs with the search_path of auth_user. "
+     "Lines of pool_hba_file and pool_ident_file that pgbouncer does not understand are skipped."},
     {"allow_trust_remote", authentication, BoolType{&Config::allow_trust_remote}, kGuardedReload,
-     "Lets clients on other machines log in when client_auth_method is trust."},
+     "Lets clients on other machines log in when client_auth_method is trust or any."},
     {"server_user_map", authentication, ServerUsersType{&Config::server_user_map}, kGuardedReload,
      "Maps the user of a client to a different user on the servers.",
      "With 'alice:reports, shop:all:shop_app', alice becomes reports, and all other users of database shop become shop_app. The "

@@ -234,11 +234,10 @@ std::string_view word_of(std::span<const EnumWord> words, int value) {
 }
 
 // The words that are shown, without synonyms.
-std::string joined_words(std::span<const EnumWord> words, bool as_pgbouncer = false) {
+std::string joined_words(std::span<const EnumWord> words) {
     std::string text;
     for (const EnumWord &word : words) {
-        if (word_of(words, word.value) == word.text && !word.text.empty() &&
-            (as_pgbouncer || !word.only_as_pgbouncer)) {
+        if (word_of(words, word.value) == word.text && !word.text.empty()) {
             text += (text.empty() ? "" : ", ") + std::string(word.text);
         }
     }
@@ -251,9 +250,7 @@ TypeInfo ChoiceType::info() const { return {"one of", joined_words(words)}; }
 
 Result<int> ChoiceType::parse(RawValue raw) const {
     const EnumWord *word = find_word(words, raw.text);
-    return word != nullptr && (raw.as_pgbouncer || !word->only_as_pgbouncer)
-               ? Result(word->value)
-               : make_error("is not one of {}", joined_words(words, raw.as_pgbouncer));
+    return word != nullptr ? Result(word->value) : make_error("is not one of {}", joined_words(words));
 }
 
 std::string ChoiceType::print(int value) const { return std::string(word_of(words, value)); }

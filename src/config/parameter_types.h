@@ -85,7 +85,6 @@ struct TypeInfo {
 struct RawValue {
     std::string_view text;
     std::string_view base_directory; // where relative paths start
-    bool as_pgbouncer = false;       // the value belongs to a pgbouncer.ini
 };
 
 struct BoolType {
@@ -225,11 +224,9 @@ struct ListType {
 struct EnumWord {
     static constexpr int kUnset = -1; // the value of the empty word, for an optional enum
 
-    constexpr EnumWord(std::string_view word, auto enumerator, bool pgbouncer = false)
-        : text(word), value(static_cast<int>(enumerator)), only_as_pgbouncer(pgbouncer) {}
+    constexpr EnumWord(std::string_view word, auto enumerator) : text(word), value(static_cast<int>(enumerator)) {}
     std::string_view text;
     int value;
-    bool only_as_pgbouncer;
 };
 
 struct ChoiceType {

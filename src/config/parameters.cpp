@@ -249,7 +249,7 @@ Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPa
     const std::string plain =
         std::holds_alternative<TextType>(parameter.type) ? std::string(raw.text) : with_plain_spaces(raw.text, '"');
     const auto assign = [&](const auto &type) -> Status {
-        auto value = type.parse({plain, raw.base_directory, raw.as_pgbouncer});
+        auto value = type.parse({plain, raw.base_directory});
         if (!value) {
             return value.error();
         }

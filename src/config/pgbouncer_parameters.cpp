@@ -26,7 +26,7 @@ constexpr PgbouncerKey kKeys[] = {
     {"auth_file", text, kNone, "pool_passwd"},
     {"auth_hba_file", text, "", "pool_hba_file"},
     {"auth_ident_file", text, kNone, "pool_ident_file"},
-    {"auth_ldap_options", text, kNone},
+    {"auth_ldap_options", text, kNone, "auth_ldap_options"},
     {"auth_query", text,
      "SELECT rolname, CASE WHEN rolvaliduntil < now() THEN NULL ELSE rolpassword END FROM pg_authid "
      "WHERE rolname=$1 AND rolcanlogin",
@@ -546,11 +546,11 @@ std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues 
 std::vector<Setting> settings_of(const PgbouncerFile &file, bool has_nodes, const FileReader &read,
                                  ProblemList &problems) {
     using namespace pgbouncer_keys;
-    std::vector<Setting> settings{{.name = "enable_rest_api", .value = "off", .line = 0},
-                                  {.name = "work_dir", .value = "", .line = 0},
-                                  {.name = "max_pool", .value = "4096", .line = 0}, // the pools' sizes are the limit
-                                  {.name = "login_failure_delay", .value = "0", .line = 0},
-                                  {.name = "allow_trust_remote", .value = "on", .line = 0}};
+    std::vector<Setting> settings{
+        {.name = "enable_rest_api", .value = "off", .line = 0},   {.name = "work_dir", .value = "", .line = 0},
+        {.name = "max_pool", .value = "4096", .line = 0}, // the pools' sizes are the limit
+        {.name = "login_failure_delay", .value = "0", .line = 0}, {.name = "pgbouncer_auth", .value = "on", .line = 0},
+        {.name = "allow_trust_remote", .value = "on", .line = 0}};
     const PgbouncerValues values = values_in_effect(file.general, problems);
     for (const PgbouncerKey &key : kKeys) {
         std::ranges::move(settings_of(key, values, problems), std::back_inserter(settings));
@@ -592,7 +592,7 @@ std::vector<PgbouncerParameter> pgbouncer_parameters(const Config &config) {
             value = value_from(config, key);
             value = value->empty() && !key.default_value ? std::nullopt : value;
         }
-        list.push_back({key.name, std::move(value), key.default_value, is_changeable(key, config)});
+        list.push_back({key.name, std::move(value), key.default_value, is_changeable(key, config), key.local_name});
     }
     return list;
 }

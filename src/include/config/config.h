@@ -246,8 +246,7 @@ inline constexpr int kMaxPeers = 16; // peer numbers start at 0
 // Members without an initializer are empty by default, except where the table gives a default (with_default()).
 struct Config {
     std::string source_path; // absolute path of the file this was read from
-    // The file is a pgbouncer.ini. Log lines, error texts and signals are then pgbouncer's, and so are the rules for
-    // `trust`.
+    // The file is a pgbouncer.ini. Log lines, error texts and signals are then pgbouncer's.
     bool as_pgbouncer = false;
     // With as_pgbouncer, for src/config alone: where relative paths start, and the values in pgbouncer's own notation.
     std::string pgbouncer_directory;
@@ -359,7 +358,8 @@ struct Config {
     std::chrono::milliseconds login_failure_delay{2000}; // the maximum delay; 0 = none
     ClientAuthMethod client_auth_method = ClientAuthMethod::scram_sha_256;
     bool allow_trust_remote = false;
-    std::string auth_ldap_options;                   // for ClientAuthMethod::ldap, written as in pool_hba_file
+    bool pgbouncer_auth = false;   // the files above, `trust` and auth_query mean what they mean in pgbouncer
+    std::string auth_ldap_options; // for ClientAuthMethod::ldap, written as in pool_hba_file
     std::vector<ServerUserEntry> server_user_map;    // first match wins
     std::string password_command;                    // for /bin/sh; see pgclient/logins.h
     std::vector<std::string> password_command_users; // server users; empty = all

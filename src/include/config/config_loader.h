@@ -129,6 +129,7 @@ struct PgbouncerParameter {
     std::optional<std::string> value;
     std::optional<std::string_view> default_value;
     bool changeable = false;
+    std::string_view local_name = {}; // pgbalancer's parameter, if there is one
 };
 
 // Every parameter of pgbouncer's section [pgbouncer], with the value in force in pgbouncer's notation (SHOW CONFIG).
