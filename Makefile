@@ -34,9 +34,11 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make generate     write the sample configuration and its manual from the parameter table
 ## make picture      make the README's picture of the dashboard from the demo
 ## make install      install to prefix=, below DESTDIR=
+## make install-pgbouncer     install, and add the name pgbouncer unless another program has it
 ## make uninstall    remove the installed files; configuration and state are kept
-## make deb          build a Debian package for this machine's release, in build/deb
+## make deb          build the Debian packages for this machine's release, in build/deb
 ## make image        build a container image from that package, build/image/pgbalancer-image.tar; needs root
+## make image-pgbouncer       the same for the image that replaces pgbouncer's, build/image/pgbalancer-pgbouncer-image.tar
 ## make dist         build build/pgbalancer-5.0.0.tar.gz
 ## make clean distclean
 
@@ -49,7 +51,7 @@ PYTEST_ARGS ?=
 PYTEST_JOBS ?= $(shell expr 2 \* $$(nproc))
 
 # Goals that work before anything is installed; any other reads, and thereby makes, config.mk.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # What only checks need may have been installed since.
@@ -298,13 +300,15 @@ check-debian13:
 .PHONY: check-deb
 check-deb: deb
 	@scripts/install-dependencies demo lintian
-	lintian --allow-root --fail-on error,warning build/deb/pgbalancer_*.deb
+	lintian --allow-root --fail-on error,warning build/deb/pgbalancer_*.deb build/deb/pgbalancer-pgbouncer_*.deb
 	scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/lifecycle build/deb/pgbalancer_*.deb
+	scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/replace-pgbouncer build/deb
 
 .PHONY: check-image
-check-image: image
+check-image: image image-pgbouncer
 	@scripts/install-dependencies demo jq procps iproute2
 	test/packages/run-image build/image/pgbalancer-image.tar
+	test/packages/run-pgbouncer-image build/image/pgbalancer-pgbouncer-image.tar
 
 # That kernel is slow: only what is about TLS, and who is handed over.
 .PHONY: check-kernel-tls
@@ -413,10 +417,15 @@ SERVICE_USER ?= postgres
 merged_pages := $(addsuffix .md,CLIENT_RULES INSTALLING LIFE_OF_A_QUERY LOGINS MOVING_IN NODES REST_API_FACES TLS)
 former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc/*.md)) $(merged_pages) $(merged_pages:%=doc/%))
 
-.PHONY: install install-files uninstall dist deb image clean distclean
+.PHONY: install install-pgbouncer install-files uninstall dist deb image image-pgbouncer clean distclean
 install: all install-files
 	install -d $(DESTDIR)$(bindir)
 	install -m 755 $(PROGRAMS) $(SERVER_COMMAND) $(DESTDIR)$(bindir)
+
+pgbouncer_link = $(DESTDIR)$(bindir)/pgbouncer
+is_own_link = test "$$(readlink $(pgbouncer_link))" = pgbalancer
+install-pgbouncer: install
+	@$(is_own_link) || ln -sT pgbalancer $(pgbouncer_link) || { echo "remove the other pgbouncer first"; exit 1; }
 
 install-files:
 	rm -f $(former_documentation)
@@ -447,6 +456,7 @@ install-files:
 uninstall:
 	@rm -rf $(BUILD)/installed
 	@$(MAKE) install-files DESTDIR=$(abspath $(BUILD))/installed >/dev/null
+	@if $(is_own_link); then rm -v $(pgbouncer_link); fi
 	rm -f $(addprefix $(DESTDIR)$(bindir)/,$(notdir $(PROGRAMS) $(SERVER_COMMAND))) $(former_documentation)
 	@cd $(BUILD)/installed && find . -type f -printf '%P\n' | while read -r file; do rm -fv "$(DESTDIR)/$$file"; done
 	@cd $(BUILD)/installed && find . -depth -type d -path '*/pgbalancer*' -printf '%P\n' | \
@@ -464,6 +474,9 @@ deb:
 image: deb
 	@scripts/install-dependencies demo mmdebstrap umoci
 	@scripts/make-image build/image build/deb/pgbalancer_*.deb
+image-pgbouncer: deb
+	@scripts/install-dependencies demo mmdebstrap umoci
+	@scripts/make-image build/image build/deb/pgbalancer_*.deb pgbalancer-pgbouncer
 
 clean:
 	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/deb build/image build/*.a build/*.list build/dependencies.log

@@ -296,6 +296,12 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
     for (const std::string &open : exposed_secret_files(config)) {
         log_at(LogLevel::warning, "{}", open);
     }
+    const bool has_no_passwords =
+        config.client_auth_method == ClientAuthMethod::trust || config.client_auth_method == ClientAuthMethod::any;
+    if (config.as_pgbouncer && has_no_passwords && !config.enable_pool_hba && !config.listen_addresses.empty()) {
+        log_at(LogLevel::warning, "auth_type = {}: clients that can reach listen_addr log in without a password",
+               config.client_auth_method == ClientAuthMethod::any ? "any" : "trust");
+    }
     if (config.enable_rest_api && !config.rest_api_auth && config.rest_api_local_changes == LocalChanges::anyone) {
         log_at(LogLevel::warning, "every account on this machine can stop and reconfigure pgbalancer through the REST "
                                   "API; to prevent this, set rest_api_local_changes = owner or rest_api_auth = on");
@@ -350,6 +356,9 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     auto listeners = Listeners::open(config, kPredecessorWait);
     if (!listeners) {
         return refuse_to_start(listeners.error().message);
+    }
+    if (config.as_pgbouncer && listeners->descriptors().empty()) {
+        return refuse_to_start("nowhere to listen on: listen_addr and unix_socket_dir are both empty");
     }
     auto control_socket = ControlSocket::open(config.work_dir);
     if (!control_socket) {

@@ -142,7 +142,7 @@ def make_bouncer(session_directory, cluster):
     made = []
 
     def make(*databases, start=True, **settings):
-        if settings.get("oracle") and not ORACLE.exists():
+        if settings.get("oracle") and (not ORACLE.exists() or ORACLE.is_symlink()):
             pytest.skip("pgbouncer is not installed")
         made.append(Bouncer(session_directory, cluster, *databases, start=False, **settings))
         if start:

@@ -332,6 +332,17 @@ void notify_ready(const std::string &status) {
 void notify_reloading() { notify_systemd(fmt::format("RELOADING=1\nMONOTONIC_USEC={}", monotonic_now_us())); }
 void notify_stopping() { notify_systemd("STOPPING=1"); }
 
+std::vector<UniqueFd> take_passed_sockets() {
+    std::vector<UniqueFd> sockets;
+#ifdef HAVE_LIBSYSTEMD
+    for (int fd = SD_LISTEN_FDS_START, end = fd + sd_listen_fds(1); fd < end; fd++) {
+        fcntl(fd, F_SETFL, O_NONBLOCK);
+        sockets.emplace_back(fd);
+    }
+#endif
+    return sockets;
+}
+
 bool is_default_config_file(const std::string &config_file) { return config_file == kDefaultConfigFile; }
 
 ServiceStarter service_starter(const std::string &config_file) {

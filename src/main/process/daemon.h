@@ -145,6 +145,8 @@ class StatusFile : public OwnedFile {
 void notify_ready(const std::string &status);
 void notify_reloading();
 void notify_stopping();
+// Takes the listening sockets of a socket unit (sd_listen_fds(3)). Returns none when built without libsystemd.
+std::vector<UniqueFd> take_passed_sockets();
 
 // ---- Starting the service after `pgbalancer init`; these functions block ----
 

@@ -57,7 +57,10 @@ bool may_skip_socket_directory(const Config &config, const std::string &director
 Result<Listeners> Listeners::open(const Config &config, std::chrono::milliseconds retry_time) {
     const auto deadline = monotonic_now() + retry_time;
     Listeners listeners;
-    if (config.is_witness()) {
+    if (config.as_pgbouncer) {
+        listeners.passed_ = take_passed_sockets();
+    }
+    if (config.is_witness() || !listeners.passed_.empty()) {
         return listeners;
     }
     for (const std::string &address : config.listen_addresses) {
@@ -201,6 +204,7 @@ Status Listeners::open_abstract(const std::string &path) {
 
 std::vector<int> Listeners::descriptors() const {
     std::vector<int> result;
+    std::ranges::transform(passed_, std::back_inserter(result), &UniqueFd::get);
     for (const Socket &socket : sockets_) {
         result.push_back(socket.fd.get());
     }
@@ -208,7 +212,7 @@ std::vector<int> Listeners::descriptors() const {
 }
 
 std::string Listeners::description() const {
-    std::string text;
+    std::string text = passed_.empty() ? "" : "the sockets from systemd";
     for (const Socket &socket : sockets_) {
         text += (text.empty() ? "" : ", ") + socket.name;
     }

@@ -25,7 +25,8 @@ class Listeners {
   public:
     // Opens the listeners for SQL clients. Waits up to `retry_time` for a port or socket that is in use, because the
     // children of a killed predecessor may still be exiting. Fails if an address or a socket is unavailable, unless
-    // may_skip_socket_directory() allows skipping its directory. Under the name pgbouncer, one address is enough.
+    // may_skip_socket_directory() allows skipping its directory. Under the name pgbouncer, one address is enough,
+    // and sockets from systemd replace the configured ones.
     static Result<Listeners> open(const Config &config, std::chrono::milliseconds retry_time);
     // Opens the REST API's listeners, if it is on. An unavailable Unix-domain socket is skipped with a warning.
     static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds retry_time);
@@ -61,6 +62,7 @@ class Listeners {
 
     std::vector<UnixSocket> unix_sockets_;
     std::vector<Socket> sockets_;
+    std::vector<UniqueFd> passed_; // from systemd, whose sockets must keep listening for the next process
 };
 
 } // namespace pgbalancer
