@@ -54,6 +54,7 @@ class Bouncer(_Target):
         self.arguments = [*arguments, self.ini_path]
         self.environment = os.environ | {"PGBALANCER_CONF_NUM_INIT_CHILDREN": str(workers)} | (environment or {})
         self.process: subprocess.Popen | None = None
+        self._programs = session.make("bin")
         self._log_path = self.directory / "stderr"
         primary = cluster.primary
         self._names = {"host": primary.host, "server_port": primary.port, "port": self.port, "directory": self.directory}
@@ -94,16 +95,19 @@ class Bouncer(_Target):
 
     # Life
 
-    def spawn(self, *arguments, as_server_user: bool = True, **popen_args) -> subprocess.Popen:
-        """Starts the program with exactly these arguments. It is opened here, because its account may not reach the build."""
+    def spawn(self, *arguments, script: str = "", pass_fds=(), as_server_user: bool = True, **popen_args) -> subprocess.Popen:
+        """Starts the program with exactly these arguments, or a bash script that finds the program as `pgbouncer`."""
+        # The program is opened here, because its account may be unable to reach the build directory.
         with open(ORACLE if self.oracle else pgbalancer_binary(), "rb") as program:
+            link = self._programs / "pgbouncer"
+            link.unlink(missing_ok=True)
+            link.symlink_to(ORACLE if self.oracle else f"/proc/self/fd/{program.fileno()}")
             return processes.spawn(
-                ["pgbouncer", *arguments],
-                executable=ORACLE if self.oracle else f"/proc/self/fd/{program.fileno()}",
-                pass_fds=[program.fileno()],
+                ["bash", "-c", script, "bash", *arguments] if script else [link, *arguments],
+                pass_fds=[program.fileno(), *pass_fds],
                 as_server_user=as_server_user,
                 death_signal=signal.SIGQUIT,
-                env=self.environment,
+                env=self.environment | {"PATH": f"{self._programs}:{self.environment['PATH']}"},
                 cwd=self.directory,
                 **popen_args,
             )
