@@ -105,14 +105,7 @@ Result<ReloadResult> reload_configuration(const Config &running, const std::stri
         return first_error(load);
     }
     load.config->ssl_passphrase = running.ssl_passphrase;
-    load_private_keys(*load.config);
-    const CredentialProblems files = check_named_files(*load.config);
-    for (const std::string &problem : files.errors) {
-        log_at(LogLevel::error, "reload: {}", problem);
-    }
-    for (const std::string &open : exposed_secret_files(*load.config)) {
-        log_at(LogLevel::warning, "reload: {}", open);
-    }
+    const CredentialProblems files = check_and_log_named_files(*load.config, "reload: ");
     if (const std::string obstacle = why_no_kernel_tls(*load.config); !obstacle.empty()) {
         log_at(LogLevel::warning, "reload: {}", obstacle);
     }
@@ -149,10 +142,12 @@ Result<ReloadResult> reload_configuration(const Config &running, const std::stri
 Result<ReloadResult> reload_with_change(const Config &running, const std::string &text, const std::string &change) {
     std::string_view value = change;
     const std::string_view key = trimmed(take_until(value, '='));
-    const ConfigLoad load = load_with_setting(running, text, key, trimmed(value));
+    ConfigLoad load = load_with_setting(running, text, key, trimmed(value));
     if (!load.config) {
         return first_error(load);
     }
+    load.config->ssl_passphrase = running.ssl_passphrase;
+    (void)check_and_log_named_files(*load.config, {}); // not an error, because several files are set one by one
     auto reloaded = seal_configuration(running, load);
     if (reloaded && !log_configure(log_options(reloaded->config))) {
         return system_error("could not open the log file", reloaded->config.log_file);
@@ -200,6 +195,8 @@ Status Supervisor::reload(const std::string &changes) {
             watchdog_->on_changed(changes);
         }
         apply_configuration(std::move(*reloaded), changes.empty() ? EventType::reloaded : EventType::configured);
+    } else if (config_.as_pgbouncer) {
+        (void)reopen_logs(); // pgbouncer has no other signal for a rotated log
     }
     notify_ready(fmt::format("serving on {}", parts_.listeners.description()));
     return reloaded ? Status(Ok{}) : Status(reloaded.error());

@@ -95,8 +95,20 @@ CredentialProblems check_named_files(const Config &config) {
     return problems;
 }
 
+CredentialProblems check_and_log_named_files(const Config &config, std::string_view prefix) {
+    load_private_keys(config);
+    CredentialProblems problems = check_named_files(config);
+    for (const std::string &problem : problems.errors) {
+        log_at(LogLevel::error, "{}{}", prefix, problem);
+    }
+    for (const std::string &problem : config.as_pgbouncer ? problems.warnings : exposed_secret_files(config)) {
+        log_at(LogLevel::warning, "{}{}", prefix, problem);
+    }
+    return problems;
+}
+
 void load_private_keys(const Config &config) {
-    std::vector<std::string> keys{config.ssl_key, config.rest_api_ssl_key, config.wd_ssl_key};
+    std::vector<std::string> keys{config.ssl_key, config.backend_ssl_key, config.rest_api_ssl_key, config.wd_ssl_key};
     for (const BackendConfig &backend : config.backends) {
         keys.push_back(backend.ssl_key);
     }
@@ -281,6 +293,26 @@ SharedStateSizes sizes_for(const Config &config) {
             .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size())};
 }
 
+// Logs what is unsafe or unusable about logins. As in pgbouncer, only faults in TLS prevent a start from its file.
+Status check_logins(const Config &config) {
+    if (!config.as_pgbouncer) {
+        for (const std::string &open : exposed_secret_files(config)) {
+            log_at(LogLevel::warning, "{}", open);
+        }
+        return Ok{};
+    }
+    const bool is_any = config.client_auth_method == ClientAuthMethod::any;
+    if ((is_any || config.client_auth_method == ClientAuthMethod::trust) && !config.enable_pool_hba &&
+        !config.listen_addresses.empty()) {
+        log_at(LogLevel::warning, "auth_type = {}: clients that can reach listen_addr log in without a password",
+               is_any ? "any" : "trust");
+    }
+    static constexpr const char *kTlsFailed = "TLS setup failed";
+    const auto is_about_tls = [](const std::string &error) { return error.starts_with(kTlsFailed); };
+    return std::ranges::any_of(check_and_log_named_files(config, {}).errors, is_about_tls) ? Status(Error{kTlsFailed})
+                                                                                           : Ok{};
+}
+
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
@@ -293,14 +325,8 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
     for (const ConfigProblem &warning : warnings) {
         log_at(LogLevel::warning, "{}", to_string(warning));
     }
-    for (const std::string &open : exposed_secret_files(config)) {
-        log_at(LogLevel::warning, "{}", open);
-    }
-    const bool has_no_passwords =
-        config.client_auth_method == ClientAuthMethod::trust || config.client_auth_method == ClientAuthMethod::any;
-    if (config.as_pgbouncer && has_no_passwords && !config.enable_pool_hba && !config.listen_addresses.empty()) {
-        log_at(LogLevel::warning, "auth_type = {}: clients that can reach listen_addr log in without a password",
-               config.client_auth_method == ClientAuthMethod::any ? "any" : "trust");
+    if (Status usable = check_logins(config); !usable) {
+        return usable;
     }
     if (config.enable_rest_api && !config.rest_api_auth && config.rest_api_local_changes == LocalChanges::anyone) {
         log_at(LogLevel::warning, "every account on this machine can stop and reconfigure pgbalancer through the REST "

@@ -21,6 +21,10 @@ namespace pgbalancer {
 // API's users and keys.
 CredentialProblems check_named_files(const Config &config);
 
+// Like check_named_files(), and logs the problems, each after `prefix`. The workers log the other warnings themselves,
+// except under the name pgbouncer.
+CredentialProblems check_and_log_named_files(const Config &config, std::string_view prefix);
+
 // Reads the private keys that only root may read, if this process can, for use by the others; see privileges.h.
 void load_private_keys(const Config &config);
 
@@ -54,8 +58,8 @@ Status become_owner_of(const std::string &owned, const Config &config);
 
 // ---- Running the service ----
 
-inline constexpr std::string_view kPgbouncerVersion =
-    "PgBouncer 1.25.2"; // what the program answers as, under that name
+// What the program answers as, under the name pgbouncer.
+inline constexpr std::string_view kPgbouncerVersion = "PgBouncer 1.25.2";
 
 struct ServiceExit {
     int exit_code = 0;
