@@ -5,6 +5,7 @@ import signal
 import string
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import psycopg
 
@@ -45,7 +46,7 @@ class Bouncer(_Target):
         port: int | None = None,
         oracle: bool = False,
         start: bool = True,
-        **settings,
+        **settings: Any,
     ):
         self.oracle = oracle
         self.directory = self.socket_directory = session.make("bouncer", for_server=True)
@@ -53,14 +54,14 @@ class Bouncer(_Target):
         self.ini_path = self.directory / "pgbouncer.ini"
         self.arguments = [*arguments, self.ini_path]
         self.environment = os.environ | {"PGBALANCER_CONF_NUM_INIT_CHILDREN": str(workers)} | (environment or {})
-        self.process: subprocess.Popen | None = None
+        self.process: Any = None  # the Popen, once the pooler was started
         self._programs = session.make("bin")
         self._log_path = self.directory / "stderr"
         primary = cluster.primary
         self._names = {"host": primary.host, "server_port": primary.port, "port": self.port, "directory": self.directory}
         self._names["server"] = f"host={primary.host} port={primary.port}"
-        self.sections = {"databases": databases, "users": users, "peers": peers}
-        self.settings = {
+        self.sections: dict = {"databases": databases, "users": users, "peers": peers}
+        self.settings: dict = {
             "listen_addr": self.host,
             "listen_port": self.port,
             "unix_socket_dir": self.directory,
@@ -71,7 +72,9 @@ class Bouncer(_Target):
         self.write("userlist.txt", "".join(f'"{user}" "{password}"\n' for user, password in _PASSWORDS.items()))
         for name, text in (files or {}).items():
             self.write(name, text)
-        self.write_ini(**settings) if ini is None else self.write(self.ini_path.name, ini)
+        self.write_ini(**settings)
+        if ini is not None:
+            self.write(self.ini_path.name, ini)
         if start:
             self.start()
 
@@ -85,7 +88,7 @@ class Bouncer(_Target):
         processes.give_to_server_user(path)
         return path
 
-    def write_ini(self, **changes) -> None:
+    def write_ini(self, **changes: Any) -> None:
         """Writes the file with these changes to the sections and settings; reload() or a start makes them count."""
         for name, value in changes.items():
             (self.sections if name in self.sections else self.settings)[name] = value
@@ -95,7 +98,9 @@ class Bouncer(_Target):
 
     # Life
 
-    def spawn(self, *arguments, script: str = "", pass_fds=(), as_server_user: bool = True, **popen_args) -> subprocess.Popen:
+    def spawn(
+        self, *arguments: Any, script: str = "", pass_fds: tuple = (), as_server_user: bool = True, **popen_args: Any
+    ) -> subprocess.Popen:
         """Starts the program with exactly these arguments, or a bash script that finds the program as `pgbouncer`."""
         # The program is opened here, because its account may be unable to reach the build directory.
         with open(ORACLE if self.oracle else pgbalancer_binary(), "rb") as program:
@@ -112,7 +117,7 @@ class Bouncer(_Target):
                 **popen_args,
             )
 
-    def run(self, *arguments, **how) -> subprocess.CompletedProcess:
+    def run(self, *arguments: Any, **how: Any) -> subprocess.CompletedProcess:
         """Runs the program to its end."""
         with self.spawn(*arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **how) as process:
             try:
@@ -121,13 +126,13 @@ class Bouncer(_Target):
                 process.kill()
         return subprocess.CompletedProcess(process.args, process.returncode, output, errors)
 
-    def launch(self, **how) -> None:
+    def launch(self, **how: Any) -> None:
         """Starts the process without waiting for it."""
         assert not self.running
         with open(self._log_path, "wb") as log:
             self.process = self.spawn(*self.arguments, stdout=log, stderr=log, **how)
 
-    def start(self, **how) -> None:
+    def start(self, **how: Any) -> None:
         """Starts the process, and waits for the line on standard error that says it serves."""
         self.launch(**how)
         await_condition(lambda: "process up: " in self.log_text() or not self.running, 15, "the pooler is up")
@@ -145,7 +150,7 @@ class Bouncer(_Target):
     def signal(self, signum: int) -> None:
         self.process.send_signal(signum)
 
-    def reload(self, **changes) -> None:
+    def reload(self, **changes: Any) -> None:
         """Writes the changes as write_ini() does, and returns when they are in force."""
         if changes:
             self.write_ini(**changes)
@@ -171,17 +176,17 @@ class Bouncer(_Target):
 
     # The console
 
-    def console(self, **overrides) -> psycopg.Connection:
+    def console(self, **overrides: Any) -> psycopg.Connection:
         """A connection to the console as an administrator, over the Unix-domain socket; its rows are dictionaries."""
         own = {"host": str(self.directory), "dbname": "pgbouncer", "user": "pgbouncer" if os.geteuid() else "postgres"}
         how = {"password": _PASSWORDS["postgres"], "row_factory": psycopg.rows.dict_row, "prepare_threshold": None}
         return self.connect(**own | how | overrides)
 
-    def admin(self, command: str, **overrides) -> list[dict]:
+    def admin(self, command: str, **overrides: Any) -> list[dict]:
         with self.console(**overrides) as connection:
             cursor = connection.execute(command)
             return cursor.fetchall() if cursor.description else []
 
-    def show(self, what: str, **matching) -> list[dict]:
+    def show(self, what: str, **matching: Any) -> list[dict]:
         """The rows of SHOW `what` that have these values, as in show("POOLS", database="shop")."""
         return [row for row in self.admin(f"SHOW {what}") if matching.items() <= row.items()]
