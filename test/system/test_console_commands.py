@@ -254,7 +254,7 @@ def test_wait_close_returns_when_reconnect_has_replaced_all(start, join, operato
     client, console = join(pooler), operator(pooler)
     begin(client)
     console.rows("RECONNECT shop")
-    (old,) = pooler.show("SERVERS", database="shop", close_needed=1)
+    (old,) = pooler.show("SERVERS", database="shop", state="active", close_needed=1)
     console.rows("WAIT_CLOSE blog")
     console.send(frontend.query("WAIT_CLOSE"))
     assert console.is_silent(0.2)
@@ -334,10 +334,23 @@ def test_the_console_of_pgbalancer_conf_sees_and_ends_a_pause(make_balancer, ope
     assert [b"paused", b"yes"] in console.rows("SHOW STATE")
     console.rows("RESUME")
     assert balancer.query("SELECT 1", dbname="postgres") == [(1,)]
-    console.rows("SET application_name_add_host = on")
+    console.rows("SET application_name_add_host = 1")
     console.rows("SET stats_users = 'other, it''s # me'")
     assert [row[1] for row in console.rows("SHOW CONFIG") if row[0] == b"stats_users"][0].endswith(b"it's # me")
     assert [row[0] for row in console.rows("SHOW DATABASES")] == [b"pgbouncer", b"postgres"]
+
+
+def test_pgbalancers_own_reports_work_without_a_node(start, join):
+    client = join(start())
+    for report in "NODES", "HEALTH_CHECK_STATS", "ROUTES", "BACKEND_STATS":
+        assert client.rows(f"SHOW POOL_{report}") == []
+    for report in "POOLS", "STATUS", "PROBES", "MAINTENANCE", "WATCHDOG":
+        client.rows(f"SHOW POOL_{report}")
+    for _ in range(2):
+        (route,) = client.rows("EXPLAIN ROUTE SELECT 1")
+        assert (route[0], route[3]) == (None, b"plain")
+        begin(client)
+    assert [row[8] for row in client.rows("SHOW POOL_PROCESSES") if row[7] == b"active"] == [b""]
 
 
 @pytest.mark.long

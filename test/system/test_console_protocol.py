@@ -80,6 +80,10 @@ def test_binary_results_equal_text_results(bouncer):
         assert connection.execute("SHOW STATS_TOTALS", binary=True).fetchall()[-1]["bytes_sent"] > 30000
 
 
+def test_the_version_is_that_of_the_command_line(bouncer):
+    assert bouncer.show("VERSION")[0]["version"] == bouncer.run("--version").stdout.splitlines()[0]
+
+
 def test_drivers_may_open_transactions_and_prepare(bouncer):
     with bouncer.console(autocommit=False, prepare_threshold=0) as connection:
         for end in connection.commit, connection.rollback, connection.commit:

@@ -129,6 +129,10 @@ std::vector<std::string> names_with_pools(const SharedState &shared) {
     return names;
 }
 
+// A session that is moving to another worker escapes a question. It arrives before the next one, so KILL and
+// KILL_CLIENT ask twice.
+void kill_again(ConsoleCall &call) { call.ask_workers(*call.question, warn_of_silent_workers); }
+
 // Without a name, KILL pauses each database by itself, so that `RESUME name` can let one of them go on.
 void kill_command(ConsoleCall &call) {
     if (!check_not_paused(call) || !check_database(call, "kill")) {
@@ -141,7 +145,7 @@ void kill_command(ConsoleCall &call) {
             return;
         }
     }
-    call.ask_workers(question_of(call, Ask::end_sessions), warn_of_silent_workers);
+    call.ask_workers(question_of(call, Ask::end_sessions), kill_again);
 }
 
 void after_resume_request(ConsoleCall &call) {
@@ -215,12 +219,18 @@ void after_kill_client(ConsoleCall &call) {
     }
 }
 
+void kill_client_again(ConsoleCall &call) {
+    if (call.survey.count == 0) {
+        call.ask_workers(*call.question, after_kill_client);
+    }
+}
+
 void kill_client_command(ConsoleCall &call) {
     // The column `id` is an int4, so a large number is shown as a negative one.
     const auto id = parse_number<int64_t>(call.statement.argument);
     if (check(call, id.has_value(), "invalid client pointer supplied") &&
         check(call, *id >= INT32_MIN && *id <= UINT32_MAX, "client not found")) {
-        call.ask_workers({.kind = Ask::end_session, .client = static_cast<uint32_t>(*id)}, after_kill_client);
+        call.ask_workers({.kind = Ask::end_session, .client = static_cast<uint32_t>(*id)}, kill_client_again);
     }
 }
 

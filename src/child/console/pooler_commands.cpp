@@ -277,6 +277,12 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
     Worker &worker = context.worker;
     const LoadBalancing &how = worker.routing().balancing();
     const StatementRef statement = worker.statements().classify(text, context.lex_rules);
+    const PoolerCell probe = explained_probe(context, *statement, text);
+    if (!context.plain_hosts.empty()) {
+        return {PoolerRow{std::nullopt,
+                          context.plain_hosts.size() == 1 ? PoolerCell(context.plain_hosts[0]) : std::nullopt,
+                          context.plain_port, "plain", "the database has a server of its own", probe}};
+    }
     const RoutingNeed need = worker.need_of(*statement, context.facts, text, context.settings);
     RouteSession state = context.route;
     state.changed_us = worker.last_change_us();
@@ -285,7 +291,6 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
         route.node = context.node;
     }
     const std::string reason = describe_reason(route, context.facts);
-    const PoolerCell probe = explained_probe(context, *statement, text);
     if (route.node < 0) {
         return {PoolerRow{std::nullopt, std::nullopt, std::nullopt, std::nullopt, reason, probe}};
     }

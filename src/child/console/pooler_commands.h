@@ -10,6 +10,7 @@
 #include "sql/catalog_facts.h"
 #include "sql/fingerprint.h"
 
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -26,9 +27,11 @@ struct CommandContext {
     const ParameterSet &settings;
     const LexRules &lex_rules;
     std::string_view client_encoding;
-    RouteSession route;           // the input that decide_route() would get for the next statement
-    int node;                     // the node of the session's server connection, or -1 if it has none
-    const ParameterSet &reported; // the values that the client got in ParameterStatus messages
+    RouteSession route;                            // the input that decide_route() would get for the next statement
+    int node;                                      // the node of the session's server connection, or -1 if it has none
+    const ParameterSet &reported;                  // the values that the client got in ParameterStatus messages
+    std::span<const std::string> plain_hosts = {}; // empty unless the session's database is on a plain server
+    uint16_t plain_port = 0;
 };
 
 // The answer to one command, with text columns. The rows are read from shared memory when append_rows() is called.
