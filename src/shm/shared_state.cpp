@@ -376,6 +376,19 @@ int SharedState::admit_by_name(int worker_index, LimitKind kind, std::string_vie
     return slot == kTooManyNames || count_client(worker_index, slot, limit) ? slot : kLimitReached;
 }
 
+uint32_t SharedState::clients_by_name(LimitKind kind, std::string_view name) const {
+    const uint64_t key = limit_key(segment(), kind, name);
+    const uint32_t names = sizes_.limited_names();
+    for (uint32_t probe = 0; probe < names; probe++) {
+        const int slot = 1 + static_cast<int>((key % names + probe) % names);
+        const uint64_t found = table<LimitKeyShm>(layout_.limit_keys)[slot].load(std::memory_order_relaxed);
+        if (found == key || found == 0) {
+            return found == key ? clients_in_slot(slot) : 0;
+        }
+    }
+    return 0;
+}
+
 void SharedState::release_from_slot(int worker_index, int slot) const {
     const Lock lock(segment().mutex);
     std::atomic<uint32_t> &own = own_count(worker_index, slot);

@@ -14,6 +14,7 @@
 #include <iterator>
 #include <string_view>
 #include <sys/socket.h>
+#include <tuple>
 #include <unordered_map>
 #include <utility>
 
@@ -45,6 +46,8 @@ std::chrono::milliseconds check_timeout(const Config &config) {
     return own.count() == 0 ? kMax : std::min(kMax, own * 8 / 10);
 }
 
+std::string key_of_request(const AuthConnection::Request &request) { return request.user + '\0' + request.scope; }
+
 // Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
 std::string kind_of(const ExternalRule &rule) {
     if (const auto *pam = std::get_if<PamRule>(&rule)) {
@@ -58,86 +61,116 @@ std::string kind_of(const ExternalRule &rule) {
 
 // -- auth_query.
 
-AuthQuery::AuthQuery(Worker &worker)
-    : worker_(worker), loop_(worker.loop()), parameters_(parameters_of(worker.config())),
-      connection_(
-          loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
-          kFixedSettings) {}
-
-AuthQuery::Parameters AuthQuery::parameters_of(const Config &config) {
-    return {config.auth_user, config.auth_password, config.auth_database, config.auth_query};
+bool AuthQuery::is_on() const {
+    const Config &config = worker_.config();
+    return !config.auth_user.empty() ||
+           std::ranges::any_of(config.databases, [](const DatabaseConfig &entry) { return !entry.auth_user.empty(); });
 }
 
-void AuthQuery::apply_configuration() {
-    Parameters now = parameters_of(worker_.config());
-    if (now == parameters_) {
+std::string_view AuthQuery::scope(std::string_view database) const {
+    return worker_.config().auth_database.empty() || !worker_.config().databases.empty() ? database : "";
+}
+
+void AuthQuery::apply_configuration(const Config &before) {
+    const Config &now = worker_.config();
+    const auto parameters = [](const Config &config) {
+        return std::tie(config.auth_user, config.auth_password, config.auth_database, config.auth_query,
+                        config.databases);
+    };
+    if (parameters(now) == parameters(before)) {
         return;
     }
+    AuthConnection::Requests open;
+    for (AuthConnection &connection : connections_) {
+        open.splice(open.end(), connection.take_requests());
+    }
+    connections_.clear();
     const bool same_scope =
-        now.user.empty() == parameters_.user.empty() && now.database.empty() == parameters_.database.empty();
-    parameters_ = std::move(now);
-    refused_until_ms_ = 0;
-    limit_.disarm();
-    connection_.close();
-    not_sent_.clear();
-    if (same_scope) {
+        now.auth_user.empty() == before.auth_user.empty() && now.auth_database.empty() == before.auth_database.empty();
+    if (same_scope || !now.databases.empty()) {
         secrets_.reset_rate_limits();
     } else {
         secrets_.clear();
-        answer_matching([](const Request &) { return true; },
-                        {.secret = {}, .why_not = "the auth_query settings changed during the login"});
     }
-    schedule();
+    for (const AuthConnection::Request &request : open) {
+        for (const auto &[session, identity] : request.sessions) {
+            if (const FetchedSecret *known = fetch(request.database, request.user, session, identity)) {
+                worker_.on_secret_fetched(session, identity, *known);
+            }
+        }
+    }
 }
 
 const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::string &user, uint32_t session,
                                       uint64_t identity) {
-    const int64_t now_ms = worker_.now_ms();
-    if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, now_ms)) {
-        return known;
-    }
-    if (now_ms < refused_until_ms_ &&
-        refusing_database_ == (parameters_.database.empty() ? database : parameters_.database)) {
+    auto plan = plan_auth_query(worker_.config(), database);
+    if (!plan) {
+        refusal_ = {.why_not = plan.error().message, .failure = std::string(kBouncerConfigError)};
         return &refusal_;
     }
-    const auto [place, is_new] = not_sent_.try_emplace(key(database, user));
-    if (is_new) {
-        place->second = requests_.insert(requests_.end(), Request{database, user, now_ms, {}});
-        if (!next_.pending()) {
-            schedule();
-        }
+    if (!plan->entry.empty() && (worker_.shared().database_flags(plan->entry) & kDatabaseDisabled) != 0) {
+        const std::string why = fmt::format("authentication database \"{}\" is disabled", plan->entry);
+        refusal_ = {.why_not = why, .failure = why};
+        return &refusal_;
     }
-    place->second->sessions.emplace_back(session, identity);
+    if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, worker_.now_ms())) {
+        return known;
+    }
+    auto connection = std::ranges::find(connections_, plan->server, &AuthConnection::server);
+    if (connection == connections_.end()) {
+        connection = connections_.emplace(connection, worker_, secrets_, plan->server);
+    }
+    return connection->add({.database = database,
+                            .user = user,
+                            .scope = std::string(scope(database)),
+                            .query_database = std::move(plan->database),
+                            .query = std::move(plan->query),
+                            .since_ms = worker_.now_ms(),
+                            .sessions = {{session, identity}}});
+}
+
+// pgbouncer sends no settings, so its queries may rely on the role's search_path.
+AuthConnection::AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServer server)
+    : worker_(worker), loop_(worker.loop()), secrets_(secrets), server_(std::move(server)),
+      connection_(
+          loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
+          worker.config().as_pgbouncer || is_plain() ? "" : kFixedSettings),
+      dns_(loop_) {}
+
+const FetchedSecret *AuthConnection::add(Request request) {
+    if (worker_.now_ms() < refused_until_ms_ && refusing_database_ == request.query_database) {
+        return &refusal_;
+    }
+    const auto [place, is_new] = not_sent_.try_emplace(key_of_request(request));
+    if (!is_new) {
+        place->second->sessions.push_back(request.sessions.front());
+        return nullptr;
+    }
+    place->second = requests_.insert(requests_.end(), std::move(request));
+    if (!next_.pending()) {
+        schedule();
+    }
     return nullptr;
 }
 
 // -- Choosing a node.
 
-void AuthQuery::resume() {
-    if (connection_.is_busy()) {
+void AuthConnection::resume() {
+    if (connection_.is_busy() || is_resolving_) {
         return;
     }
     if (requests_.empty()) {
-        limit_.arm<&AuthQuery::on_timeout>(loop_, kIdleTime, this);
+        limit_.arm<&AuthConnection::on_timeout>(loop_, kIdleTime, this);
         return;
     }
-    if (worker_.need_servers()) {
+    if (!is_plain() && worker_.need_servers()) {
         for (Request &request : requests_) {
             request.since_ms = worker_.now_ms(); // the time limit begins when the servers are awake
         }
-        next_.arm<&AuthQuery::resume>(loop_, kPause, this);
+        next_.arm<&AuthConnection::resume>(loop_, kPause, this);
         return;
     }
-    std::vector<LookupNode> nodes;
-    NodeSnapshot node;
-    for (int i = 0; i < worker_.shared().node_count(); i++) {
-        if (worker_.shared().read_node(i, node) && node.is_used()) {
-            nodes.push_back({.index = i,
-                             .primary = node.role == NodeRole::primary,
-                             .tried = std::ranges::find(tried_, i) != tried_.end(),
-                             .unreliable = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
-        }
-    }
+    const std::vector<LookupNode> nodes = candidates();
     const int chosen = choose_lookup_node(nodes);
     if (chosen < 0) {
         end_round(!nodes.empty());
@@ -146,28 +179,66 @@ void AuthQuery::resume() {
     open(chosen, std::ranges::count(nodes, false, &LookupNode::tried) > 1);
 }
 
-void AuthQuery::open(int node, bool others) {
-    NodeSnapshot snapshot;
-    (void)worker_.shared().read_node(node, snapshot);
-    const BackendConfig &backend = worker_.config().backends[static_cast<size_t>(node)];
-    NodeTarget target{.host = std::string(snapshot.hostname.view()),
-                      .port = snapshot.port,
-                      .user = parameters_.user,
-                      .password = parameters_.password,
-                      .database = query_database(requests_.front()),
-                      .tls = server_tls_of(backend),
-                      .password_socket = login_for(LoginPurpose::passwords, worker_.config(), backend).password_socket,
-                      .password_timeout = {kNodeTimeout / 2},
-                      .tcp = backend.tcp};
-    if (!snapshot.address.view().empty()) { // otherwise the host is already an address
-        target.lookup = NodeTarget::Lookup::done;
-        target.addresses = snapshot.address.view();
+std::vector<LookupNode> AuthConnection::candidates() {
+    std::vector<LookupNode> nodes;
+    NodeSnapshot node;
+    const int count = is_plain() ? static_cast<int>(server_.hostnames.size()) : worker_.shared().node_count();
+    for (int i = 0; i < count; i++) {
+        if (is_plain() || (worker_.shared().read_node(i, node) && node.is_used())) {
+            nodes.push_back({.index = i,
+                             .primary = node.role == NodeRole::primary,
+                             .tried = std::ranges::find(tried_, i) != tried_.end(),
+                             .unreliable = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
+        }
     }
+    return nodes;
+}
+
+NodeTarget AuthConnection::target_of(int node) const {
+    const Config &config = worker_.config();
+    const Request &request = requests_.front();
+    NodeTarget target{.host = {},
+                      .port = server_.port,
+                      .user = server_.user,
+                      .password = server_.user == config.auth_user ? config.auth_password : "",
+                      .database = request.query_database};
+    if (is_plain()) {
+        target.host = server_.hostnames[static_cast<size_t>(node)];
+        target.tls = plain_server_tls(config);
+        target.tcp = config.tcp_timeouts();
+    } else {
+        NodeSnapshot snapshot;
+        (void)worker_.shared().read_node(node, snapshot);
+        const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
+        target.host = snapshot.hostname.view();
+        target.port = snapshot.port;
+        target.tls = server_tls_of(backend);
+        target.tcp = backend.tcp;
+        if (server_.user == config.auth_user) {
+            target.password_socket = login_for(LoginPurpose::passwords, config, backend).password_socket;
+            target.password_timeout = {kNodeTimeout / 2};
+        }
+        if (!snapshot.address.view().empty()) { // otherwise the host is already an address
+            target.lookup = NodeTarget::Lookup::done;
+            target.addresses = snapshot.address.view();
+        }
+    }
+    const auto *listed = std::get_if<PlainSecret>(worker_.passwords().find(server_.user));
+    if (target.password.empty() && listed != nullptr && !config.databases.empty()) {
+        target.password = listed->password.view();
+    }
+    return target;
+}
+
+void AuthConnection::open(int node, bool others) {
+    NodeTarget target = target_of(node);
     const int64_t left_ms = requests_.front().since_ms + lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
     const bool kept = connection_.is_idle() && target == target_;
-    limit_.arm<&AuthQuery::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
-    address_watch_.arm<&AuthQuery::watch_address>(loop_, kAddressWatchTime, this);
+    limit_.arm<&AuthConnection::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
+    if (!is_plain()) {
+        address_watch_.arm<&AuthConnection::watch_address>(loop_, kAddressWatchTime, this);
+    }
     if (kept) {
         send();
         return;
@@ -176,39 +247,60 @@ void AuthQuery::open(int node, bool others) {
     node_ = node;
     target_ = std::move(target);
     has_answered_ = false;
-    connection_.open(target_, NodeConnection::kNoDeadline, [this] { send(); });
+    // libpq would block while it looks a name up.
+    is_resolving_ = is_plain() && !target_.host.starts_with('/') && !target_.host.starts_with('@');
+    if (!is_resolving_) {
+        connect(target_);
+    } else if (!dns_.resolve(
+                   target_.host, 0, AF_UNSPEC, [this](const auto &found) { on_addresses(found); }, &resolving_)) {
+        on_addresses(Error{"out of memory"});
+    }
+}
+
+void AuthConnection::on_addresses(const DnsClient::Addresses &found) {
+    is_resolving_ = false;
+    NodeTarget target = target_;
+    target.lookup = NodeTarget::Lookup::done;
+    for (size_t i = 0; found && i < found->size(); i++) {
+        target.addresses += (i == 0 ? "" : ",") + (*found)[i].host().text();
+    }
+    connect(target); // fails if there is no address
+}
+
+void AuthConnection::connect(const NodeTarget &target) {
+    connection_.open(target, NodeConnection::kNoDeadline, [this] { send(); });
 }
 
 // Starts over when the health process has found that another address of the node's host name answers.
-void AuthQuery::watch_address() {
+void AuthConnection::watch_address() {
     NodeSnapshot snapshot;
     if (!connection_.is_busy() || !worker_.shared().read_node(node_, snapshot)) {
         return;
     }
     if (snapshot.address.view() == target_.addresses) {
-        address_watch_.arm<&AuthQuery::watch_address>(loop_, kAddressWatchTime, this);
+        address_watch_.arm<&AuthConnection::watch_address>(loop_, kAddressWatchTime, this);
     } else {
         connection_.close();
         resume();
     }
 }
 
-void AuthQuery::stop_sharing(Requests::iterator request) {
-    const auto found = not_sent_.find(key(request->database, request->user));
+void AuthConnection::stop_sharing(Requests::iterator request) {
+    const auto found = not_sent_.find(key_of_request(*request));
     if (found != not_sent_.end() && found->second == request) {
         not_sent_.erase(found);
     }
 }
 
-void AuthQuery::send() {
+void AuthConnection::send() {
     stop_sharing(requests_.begin()); // a later login may follow a password change that this answer misses
-    connection_.query(parameters_.query, NodeConnection::kNoDeadline,
+    connection_.query(requests_.front().query, NodeConnection::kNoDeadline,
                       [this](const PGresult &result) { on_connection_answer(result); }, {&requests_.front().user, 1});
 }
 
 // -- Answers and failures.
 
-void AuthQuery::on_connection_answer(const PGresult &answer) {
+void AuthConnection::on_connection_answer(const PGresult &answer) {
     const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
     if (sqlstate != nullptr && is_transient_error(sqlstate)) {
         attempt_failed(tidy_message(PQresultErrorMessage(&answer)), sqlstate);
@@ -220,13 +312,13 @@ void AuthQuery::on_connection_answer(const PGresult &answer) {
     Requests answered;
     answered.splice(answered.end(), requests_, requests_.begin());
     const Request &request = answered.front();
-    const FetchedSecret fetched = secrets_.take(scope(request.database), request.user,
-                                                read_auth_query_answer(answer, request.user), worker_.now_ms());
+    const FetchedSecret fetched =
+        secrets_.take(request.scope, request.user, read_auth_query_answer(answer, request.user), worker_.now_ms());
     notify(answered, fetched);
     resume();
 }
 
-void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
+void AuthConnection::on_connection_failed(const NodeConnection::Failure &failure) {
     limit_.disarm();
     // The end of an idle or previously working connection is not an error. A new connection shows the cause.
     const bool is_harmless = failure.during == NodeConnection::Stage::idle || has_answered_;
@@ -238,49 +330,54 @@ void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
                    failure.needs_password ? std::string_view("28P01") : find_sqlstate(failure.message));
 }
 
-void AuthQuery::on_timeout() {
-    const bool was_busy = connection_.is_busy();
+void AuthConnection::on_timeout() {
+    const bool was_busy = connection_.is_busy() || std::exchange(is_resolving_, false);
+    resolving_.cancel();
     connection_.close();
     if (was_busy) {
         attempt_failed("the server did not respond in time", {});
     }
 }
 
-void AuthQuery::attempt_failed(const std::string &why, std::string_view sqlstate) {
+void AuthConnection::attempt_failed(const std::string &why, std::string_view sqlstate) {
     limit_.disarm();
-    why_ = fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
+    why_ = is_plain() ? fmt::format("{}:{}: {}", target_.host, target_.port, why)
+                      : fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
     may_be_transient_ = may_be_transient_ || is_transient_error(sqlstate);
     tried_.push_back(node_);
     if (sqlstate.empty()) {
         avoided_until_ms_[node_] = worker_.now_ms() + kAvoidMs;
-        worker_.report_suspect(node_);
+        if (!is_plain()) {
+            worker_.report_suspect(node_);
+        }
     }
     schedule();
 }
 
 // Called when no node has answered. Tries again if the failures may be temporary, and otherwise refuses the logins.
-void AuthQuery::end_round(bool any_node) {
+void AuthConnection::end_round(bool any_node) {
     const int64_t now_ms = worker_.now_ms();
     const bool again = std::exchange(may_be_transient_, false) || !any_node;
     tried_.clear();
     const FetchedSecret refusal{.secret = {},
                                 .why_not = fmt::format("could not run auth_query: {}", why_),
                                 .may_log_in = true,
-                                .no_server = !any_node};
+                                .no_server = !any_node,
+                                .failure = again ? "server login has been failing, try again later" : ""};
     if (again) {
         const int64_t before_ms = now_ms - lookup_timeout_ms(worker_.config(), any_node);
         answer_matching([before_ms](const Request &request) { return request.since_ms <= before_ms; }, refusal);
-        next_.arm<&AuthQuery::resume>(loop_, kPauseBetweenRounds, this);
+        next_.arm<&AuthConnection::resume>(loop_, kPauseBetweenRounds, this);
         return;
     }
     refusal_ = refusal;
-    refusing_database_ = query_database(requests_.front());
+    refusing_database_ = requests_.front().query_database;
     refused_until_ms_ = now_ms + kRefusalMs;
-    answer_matching([this](const Request &request) { return query_database(request) == refusing_database_; }, refusal);
+    answer_matching([this](const Request &request) { return request.query_database == refusing_database_; }, refusal);
     schedule();
 }
 
-void AuthQuery::answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer) {
+void AuthConnection::answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer) {
     Requests answered;
     for (auto next = requests_.begin(); next != requests_.end();) {
         const auto request = next++;
@@ -293,7 +390,7 @@ void AuthQuery::answer_matching(const std::function<bool(const Request &)> &matc
 }
 
 // Gives the answer to the waiting sessions. A session may call fetch() again from its callback.
-void AuthQuery::notify(const Requests &answered, const FetchedSecret &answer) {
+void AuthConnection::notify(const Requests &answered, const FetchedSecret &answer) {
     for (const Request &request : answered) {
         for (const auto &[session, identity] : request.sessions) {
             worker_.on_secret_fetched(session, identity, answer);

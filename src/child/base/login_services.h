@@ -26,60 +26,40 @@ namespace pgbalancer {
 
 class Worker;
 
-// Asks the servers for the passwords of users without an entry in pool_passwd.
+// Runs auth_query as one user at one server: the nodes, or the hosts of a plain server.
 //
-// It has at most one connection, which belongs to auth_user. Nothing from a client reaches it except the user name, and
-// the database name if auth_database is empty. Queries run one at a time, and logins of the same user share a query
-// that is not sent yet. Any node that is up can answer; the primary is tried first.
-class AuthQuery {
+// It has at most one connection. Nothing from a client reaches it except the user name, and perhaps the database name.
+// Queries run one at a time, and logins of the same user share a query that is not sent yet. Any node that is up can
+// answer; the primary is tried first. The hosts of a plain server are tried in their order.
+class AuthConnection {
   public:
-    explicit AuthQuery(Worker &worker);
-
-    bool is_on() const { return !parameters_.user.empty(); }
-    // Returns the answer, valid until the next call, or null. After null, a later callback calls
-    // Worker::on_secret_fetched().
-    const FetchedSecret *fetch(const std::string &database, const std::string &user, uint32_t session,
-                               uint64_t identity);
-    // Called after a reload, which may have changed the auth_* parameters.
-    void apply_configuration();
-
-    // Returns the remembered secret of a user that has logged in before, or null.
-    const Secret *find(std::string_view database, std::string_view user) const {
-        return secrets_.find(scope(database), user);
-    }
-    void learn(std::string_view database, std::string_view user, Secret secret) {
-        secrets_.learn(scope(database), user, std::move(secret));
-    }
-
-  private:
     struct Request {
         std::string database; // the database that the client asked for
         std::string user;
+        std::string scope; // see FetchedSecrets
+        std::string query_database;
+        std::string query;
         int64_t since_ms;
         std::vector<std::pair<uint32_t, uint64_t>> sessions;
     };
     using Requests = std::list<Request>;
-    // The values of auth_user, auth_password, auth_database and auth_query.
-    struct Parameters {
-        std::string user;
-        std::string password;
-        std::string database;
-        std::string query;
-        bool operator==(const Parameters &) const = default;
-    };
 
-    static Parameters parameters_of(const Config &config);
-    // Returns the database for which an answer is valid, or an empty string if it is valid for all databases.
-    std::string_view scope(std::string_view database) const { return parameters_.database.empty() ? database : ""; }
-    const std::string &query_database(const Request &request) const {
-        return parameters_.database.empty() ? request.database : parameters_.database;
-    }
-    void schedule() { next_.arm<&AuthQuery::resume>(loop_, std::chrono::microseconds{0}, this); }
+    AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServer server);
+
+    const AuthServer &server() const { return server_; }
+    // Queues the request and returns null, or returns the recent refusal of the request's database.
+    const FetchedSecret *add(Request request);
+    Requests take_requests() { return std::move(requests_); } // before the object is destroyed
+
+  private:
+    bool is_plain() const { return !server_.hostnames.empty(); }
+    void schedule() { next_.arm<&AuthConnection::resume>(loop_, std::chrono::microseconds{0}, this); }
     void resume();
+    std::vector<LookupNode> candidates();
+    NodeTarget target_of(int node) const;
     void open(int node, bool others);
-    std::string key(std::string_view database, const std::string &user) const {
-        return user + '\0' + std::string(scope(database));
-    }
+    void on_addresses(const DnsClient::Addresses &found);
+    void connect(const NodeTarget &target);
     void stop_sharing(Requests::iterator request);
     void send();
     void end_round(bool any_node);
@@ -94,13 +74,16 @@ class AuthQuery {
 
     Worker &worker_;
     EventLoop &loop_;
-    Parameters parameters_;
-    FetchedSecrets secrets_;
+    FetchedSecrets &secrets_;
+    const AuthServer server_;
     Requests requests_;                                            // the first request is the one being run
-    std::unordered_map<std::string, Requests::iterator> not_sent_; // by key()
+    std::unordered_map<std::string, Requests::iterator> not_sent_; // by user and scope
     NodeConnection connection_;
     NodeTarget target_; // where connection_ goes
-    int node_ = -1;
+    DnsClient dns_;
+    ResolverTicket resolving_;
+    bool is_resolving_ = false;
+    int node_ = -1;                 // a node's index, or the index of a plain server's host
     bool has_answered_ = false;     // connection_ has answered at least one query
     std::vector<int> tried_;        // the nodes that have failed in this round
     std::string why_;               // why the last of those nodes failed
@@ -112,6 +95,39 @@ class AuthQuery {
     TimerEvent next_;
     TimerEvent limit_; // the time limit for the connection's current stage
     TimerEvent address_watch_;
+};
+
+// Asks the servers for the passwords of users without an entry in pool_passwd. Each server has an AuthConnection of its
+// own, so a server that hangs delays only the logins that need it. `database` is always the name that the client gave.
+class AuthQuery {
+  public:
+    explicit AuthQuery(Worker &worker) : worker_(worker) {}
+
+    bool is_on() const; // for any database
+    // Returns the answer, valid until the next call, or null. After null, a later callback calls
+    // Worker::on_secret_fetched().
+    const FetchedSecret *fetch(const std::string &database, const std::string &user, uint32_t session,
+                               uint64_t identity);
+    // Called after a reload, which may have changed the auth_* parameters or the entries.
+    void apply_configuration(const Config &before);
+
+    // Returns the remembered secret of a user that has logged in before, or null.
+    const Secret *find(std::string_view database, std::string_view user) const {
+        const Secret *own = secrets_.find(database, user);
+        return own != nullptr ? own : secrets_.find("", user);
+    }
+    void learn(std::string_view database, std::string_view user, Secret secret) {
+        secrets_.learn(scope(database), user, std::move(secret));
+    }
+
+  private:
+    // Returns the database for which an answer is valid, or an empty string if it is valid for all databases.
+    std::string_view scope(std::string_view database) const;
+
+    Worker &worker_;
+    FetchedSecrets secrets_;
+    std::list<AuthConnection> connections_;
+    FetchedSecret refusal_; // what fetch() returns if no server can be asked
 };
 
 // Logins that wait for information which a pool_hba rule needs: the client's host name, or the members of roles. The

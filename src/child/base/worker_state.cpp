@@ -47,7 +47,7 @@ bool Worker::load_credentials() {
     const Config &config = context_.config;
     FileProblems problems;
     if (!config.pool_passwd.empty()) {
-        if (auto loaded = PasswordFile::load(config.pool_passwd, problems)) {
+        if (auto loaded = PasswordFile::load(config, problems)) {
             passwords_ = std::move(*loaded);
             keys_.precompute(passwords_);
         }
@@ -60,11 +60,14 @@ bool Worker::load_credentials() {
             entry_passwords_.emplace(entry.name, std::move(*secret));
         }
     }
-    if (config.enable_pool_hba) {
+    if (uses_hba_rules(config)) {
         hba_.reload(config, problems);
     }
     load_certificate(problems);
     std::ranges::move(connectors_.load(config), std::back_inserter(problems.errors));
+    if (config.as_pgbouncer) {
+        return problems.errors.empty(); // the supervisor logs each problem once
+    }
     for (const auto &text : problems.warnings) {
         log_at(LogLevel::warning, "{}", text);
     }
@@ -125,10 +128,10 @@ const RoleMembers *Worker::members() {
 }
 
 void Worker::apply_configuration(const Config &config) {
-    context_.config = config_after_reload(context_.config, config);
+    const Config before = std::exchange(context_.config, config_after_reload(context_.config, config));
     routing_ = RoutingRules(context_.config, ++rules_made_);
     preferences_ = RedirectPreferences(context_.config);
-    auth_query_.apply_configuration();
+    auth_query_.apply_configuration(before);
     proxied_.trust(context_.config.proxy_protocol_networks);
 }
 

@@ -18,7 +18,7 @@ namespace pgbalancer {
 CredentialProblems check_credentials(const Config &config) {
     FileProblems problems;
     if (!config.pool_passwd.empty()) {
-        const auto users = PasswordFile::load(config.pool_passwd, problems);
+        const auto users = PasswordFile::load(config, problems);
         if (users && config.password_command.empty()) {
             for (const ServerUserEntry &entry : config.server_user_map) {
                 if (entry.server_user != entry.user && users->find(entry.server_user) == nullptr) {
@@ -29,14 +29,15 @@ CredentialProblems check_credentials(const Config &config) {
             }
         }
         const bool asks = config.enable_pool_hba || config.client_auth_method != ClientAuthMethod::trust;
-        if (users && users->size() == 0 && config.auth_user.empty() && asks) {
+        if (users && users->size() == 0 && config.auth_user.empty() && asks && !config.as_pgbouncer) {
             problems.warnings.push_back(config.pool_passwd +
                                         ": the file lists no users, so no client can log in with a password");
         }
     }
-    if (config.enable_pool_hba) {
+    if (uses_hba_rules(config)) {
         (void)HbaRules::load(config, problems);
     }
+    const size_t first_of_tls = problems.errors.size();
     std::string expired;
     const TlsAcceptorRef tls = TlsAcceptor::reload(config, nullptr, problems.warnings, problems.errors);
     if (tls && tls->expires_s() <= time(nullptr)) {
@@ -46,12 +47,15 @@ CredentialProblems check_credentials(const Config &config) {
         problems.warnings.push_back(std::move(obstacle));
     }
     std::ranges::move(TlsConnectors().load(config), std::back_inserter(problems.errors));
+    for (size_t i = first_of_tls; config.as_pgbouncer && i < problems.errors.size(); i++) {
+        problems.errors[i].insert(0, "TLS setup failed: ");
+    }
     return {std::move(problems.errors), std::move(problems.warnings), std::move(expired)};
 }
 
 bool has_external_auth(const Config &config) {
     FileProblems problems;
-    const auto rules = config.enable_pool_hba ? HbaRules::load(config, problems) : std::nullopt;
+    const auto rules = uses_hba_rules(config) ? HbaRules::load(config, problems) : std::nullopt;
     return rules && rules->has_external_rule();
 }
 

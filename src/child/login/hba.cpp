@@ -98,8 +98,12 @@ HbaMatch HbaRule::match(const HbaRequest &request) const {
     const HbaMatch database = first_match(databases, [&](const AuthName &name) {
         return match_database(name, request.database, request.user, request.replication, request.members);
     });
-    const HbaMatch user =
-        first_match(users, [&](const AuthName &name) { return match_role(name, request.user, request.members); });
+    const HbaMatch user = first_match(users, [&](const AuthName &name) {
+        // Only pgbouncer's files have sameuser among the users.
+        return name.kind == AuthName::Kind::sameuser
+                   ? match_database(name, request.database, request.user, Replication::none, nullptr)
+                   : match_role(name, request.user, request.members);
+    });
     if (database == HbaMatch::no || user == HbaMatch::no) {
         return HbaMatch::no;
     }
@@ -114,7 +118,43 @@ std::optional<HbaRules> HbaRules::load(const Config &config, FileProblems &probl
     return problems.errors.size() == errors ? std::optional(std::move(rules)) : std::nullopt;
 }
 
+bool uses_hba_rules(const Config &config) {
+    const ClientAuthMethod method = config.client_auth_method;
+    return config.enable_pool_hba || method == ClientAuthMethod::cert || method == ClientAuthMethod::pam ||
+           method == ClientAuthMethod::ldap;
+}
+
+void HbaRules::make_general_rules(const Config &config, FileProblems &problems) {
+    rules_.clear();
+    for (const auto connection : {HbaRule::Connection::local, HbaRule::Connection::host}) {
+        HbaRule &rule = rules_.emplace_back();
+        rule.connection = connection;
+        rule.databases.push_back({.kind = AuthName::Kind::all});
+        rule.databases.push_back({.kind = AuthName::Kind::replication});
+        rule.users.push_back({.kind = AuthName::Kind::all});
+        rule.file = config.source_path;
+        if (config.client_auth_method == ClientAuthMethod::cert) {
+            rule.method = HbaMethod::cert;
+            rule.client_cert = HbaRule::ClientCert::verify_full;
+        } else if (config.client_auth_method == ClientAuthMethod::pam) {
+            rule.method = HbaMethod::pam;
+            rule.external = std::make_shared<const ExternalRule>(PamRule{.service = "pgbouncer"});
+        } else if (const Status set = set_ldap_method(rule, split_hba_line(config.auth_ldap_options).fields); !set) {
+            problems.errors.push_back(fmt::format("auth_ldap_options: {}", set.error().message));
+            return;
+        }
+    }
+}
+
 void HbaRules::reload(const Config &config, FileProblems &problems) {
+    if (!config.enable_pool_hba) {
+        make_general_rules(config, problems);
+        return;
+    }
+    if (config.as_pgbouncer) {
+        load_for_pgbouncer(config, problems);
+        return;
+    }
     if (auto loaded = load_rules(config, problems)) {
         rules_ = std::move(loaded->rules_);
     }
@@ -196,7 +236,8 @@ AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule) {
     return {.sqlstate = "28000",
             .message = fmt::format("{} host \"{}\", user \"{}\", {}{}", what, request.address.text(), request.user,
                                    database, request.tls ? "SSL encryption" : "no encryption"),
-            .log_detail = rule != nullptr ? rule->location() : std::string()};
+            .log_detail = rule != nullptr ? rule->location() : std::string(),
+            .pgbouncer_reason = rule != nullptr ? "login rejected" : "no authentication method is found"};
 }
 
 // ---- The methods peer and cert ----

@@ -20,6 +20,7 @@
 
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -74,6 +75,9 @@ struct HbaDecision {
     HbaMatch match = HbaMatch::no; // a needs_* value means that the caller must look that up and ask again
 };
 
+// True if HbaRules decide about logins. The methods cert, pam and ldap are rules that match every client.
+bool uses_hba_rules(const Config &config);
+
 // The rules of pool_hba in file order, with the maps of pool_ident. An empty rule set refuses every client.
 class HbaRules {
   public:
@@ -96,6 +100,8 @@ class HbaRules {
 
   private:
     static std::optional<HbaRules> load_rules(const Config &config, FileProblems &problems);
+    void load_for_pgbouncer(const Config &config, FileProblems &problems); // pgbouncer_files.cpp
+    void make_general_rules(const Config &config, FileProblems &problems);
 
     std::vector<HbaRule> rules_;
     IdentMaps maps_;
@@ -125,6 +131,9 @@ class LdapOptions {
     bool has_search_option_ = false;    // an option of the search+bind mode was given
     bool has_base_dn_ = false;          // ldapbasedn, or a URL with a base DN, was given
 };
+
+// Gives `rule` the method ldap with these options. If they are wrong, the rule rejects, and the error is returned.
+Status set_ldap_method(HbaRule &rule, std::span<const HbaField> options);
 
 // Returns a line of pool_hba that is safe to show: the value of ldapbindpasswd is replaced with ***.
 std::string without_secrets(std::string_view line);

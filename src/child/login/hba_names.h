@@ -6,10 +6,12 @@
 #include "common/result.h"
 #include "shm/catalog_layout.h"
 
+#include <algorithm>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 namespace re2 {
@@ -73,11 +75,17 @@ HbaMatch match_database(const AuthName &name, std::string_view database, std::st
                         const RoleMembers *members);
 
 // The maps of pool_ident, which say which roles an operating system user or a certificate's subject may log in as
-// (PostgreSQL manual, "User Name Maps"). Immutable.
+// (PostgreSQL manual, "User Name Maps").
 class IdentMaps {
   public:
     // Parses the lines, and adds their errors and warnings to `problems`.
     static IdentMaps parse(const std::vector<AuthRecord> &records, FileProblems &problems);
+
+    // Adds a line whose system user is no pattern.
+    void add(std::string map, std::string system_user, AuthName role) {
+        lines_.push_back({std::move(map), {.text = std::move(system_user)}, std::move(role)});
+    }
+    bool has(std::string_view map) const { return std::ranges::find(lines_, map, &Line::map) != lines_.end(); }
 
     // Returns whether `system_user` may log in as `role`. If `map` is empty, the two names must be equal. `members` is
     // null if the role memberships are not known yet.

@@ -480,6 +480,16 @@ std::string_view to_string(HbaMethod method) {
     return std::ranges::find(kMethods, std::optional(method), &MethodEntry::method)->name;
 }
 
+Status set_ldap_method(HbaRule &rule, std::span<const HbaField> options) {
+    std::string error = set_hba_method("ldap", options, rule);
+    if (error.empty()) {
+        return Ok{};
+    }
+    rule.method = HbaMethod::reject;
+    rule.external = nullptr;
+    return Error{std::move(error)};
+}
+
 Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<AddressRange> &interfaces) {
     if (!record.error.empty()) {
         return Error{record.error};

@@ -87,8 +87,7 @@ void append_negotiation(std::string &out, const StartupMessage &startup) {
 // True if server_user_map maps this user only through `all`. The server usually checks a user name, by refusing a login
 // without a role of exactly that name. A name mapped through `all` never gets that check.
 bool is_mapped_only_by_all(const Config &config, const StartupMessage &startup) {
-    const bool has_database = !startup.replication || startup.replication_value == "database";
-    return config.server_user_for(has_database ? startup.database : std::string(), startup.user) != startup.user &&
+    return server_user_of(config, startup) != startup.user &&
            std::ranges::find(config.server_user_map, startup.user, &ServerUserEntry::user) ==
                config.server_user_map.end();
 }
@@ -99,7 +98,39 @@ bool has_own_account(int socket) {
     return getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.uid == getuid();
 }
 
+// pgbouncer's error for a client that a method without a password refuses.
+std::string_view pgbouncer_refusal(HbaMethod method) {
+    return method == HbaMethod::cert   ? "certificate authentication failed"
+           : method == HbaMethod::peer ? "unix socket login rejected"
+                                       : "\"trust\" authentication failed";
+}
+
+// Like check_certificate(). pgbouncer also accepts the certificate's alternative names.
+IdentityCheck check_any_name(const HbaRule &rule, HbaRequest request, const EncryptedClient &client,
+                             const IdentMaps &maps) {
+    for (const std::string &name : client.certificate_dns_names) {
+        request.client_cert_cn = name;
+        if (check_certificate(rule, request, maps).match == HbaMatch::yes) {
+            return {};
+        }
+    }
+    request.client_cert_cn = client.certificate_cn;
+    return check_certificate(rule, request, maps);
+}
+
 } // namespace
+
+const std::string &server_user_of(const Config &config, const StartupMessage &startup) {
+    const DatabaseConfig *own = config.find_database(startup.database);
+    if (!startup.replication || startup.replication_value == "database" || (own != nullptr && !own->user.empty())) {
+        return config.server_user_for(startup.database, startup.user);
+    }
+    // Physical replication follows its entry, but has no database for server_user_map.
+    const auto mapped = std::ranges::find_if(config.server_user_map, [&startup](const ServerUserEntry &entry) {
+        return entry.database.empty() && (entry.user.empty() || entry.user == startup.user);
+    });
+    return mapped != config.server_user_map.end() ? mapped->server_user : startup.user;
+}
 
 Login::Outcome Login::refuse(std::string sqlstate, std::string message, std::string log_detail) {
     refusal_ = {{std::move(sqlstate), std::move(message), {}, std::move(log_detail)}};
@@ -149,7 +180,7 @@ Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rule
         return Outcome::more;
     }
     taken = *length;
-    auto first = read_first_packet(data.substr(0, *length));
+    auto first = read_first_packet(data.substr(0, *length), rules.config.ignore_startup_parameters);
     if (!first) {
         return refuse(first.error().sqlstate, first.error().message);
     }
@@ -199,7 +230,7 @@ Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     }
     if (const std::string_view missing = missing_encryption(rules.config.ssl, address_, encrypted_.get());
         !missing.empty()) {
-        return fail_authentication({"28000", std::string(missing)});
+        return fail_authentication({"28000", std::string(missing), {}, {}, "SSL required"});
     }
     return decide(rules, out);
 }
@@ -221,23 +252,42 @@ Login::Outcome Login::resume(const std::string *host_name, const Rules &rules, s
 // Chooses the authentication method, from pool_hba if it is enabled and otherwise from client_auth_method.
 Login::Outcome Login::decide(const Rules &rules, std::string &out) {
     method_ = rules.config.client_auth_method;
-    if (rules.config.enable_pool_hba) {
+    if (uses_hba_rules(rules.config)) {
         if (const Outcome outcome = apply_hba_rules(rules); outcome != Outcome::more) {
             return outcome;
         }
-    } else if (method_ == ClientAuthMethod::trust &&
+    } else if ((method_ == ClientAuthMethod::trust || method_ == ClientAuthMethod::any) &&
                !trust_allowed(address_, rules.config.allow_trust_remote || rules.config.as_pgbouncer)) {
         return fail_authentication(
             {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
+    }
+    const DatabaseConfig *entry =
+        rules.config.is_console(startup_.database) ? nullptr : rules.config.find_database(startup_.database);
+    const char *mistake = entry == nullptr ? nullptr
+                          : method_ == ClientAuthMethod::any && !external_ && entry->user.empty()
+                              ? "the method \"any\" needs a database entry with a user"
+                          : external_ && rules.config.as_pgbouncer && !entry->auth_user.empty()
+                              ? "LDAP and PAM cannot be used for a database entry with an auth_user"
+                              : nullptr;
+    if (mistake != nullptr) {
+        return fail_authentication({"28000", mistake, {}, mistake, kBouncerConfigError});
     }
     if (external_) {
         append_authentication(out, kRequestCleartext);
         return Outcome::more;
     }
-    if (rules.uses_auth_query && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
+    // pgbouncer trusts only users that it knows.
+    const bool needs_user =
+        method_ != ClientAuthMethod::any && (method_ != ClientAuthMethod::trust || rules.config.as_pgbouncer);
+    if (rules.uses_auth_query && needs_user && !is_listed(rules)) {
         return Outcome::needs_secret;
     }
     return request_password(rules, out);
+}
+
+bool Login::is_listed(const Rules &rules) const {
+    return rules.passwords.find(startup_.user) != nullptr ||
+           (rules.config.as_pgbouncer && rules.passwords.without_secret().contains(startup_.user));
 }
 
 Login::Outcome Login::apply_hba_rules(const Rules &rules) {
@@ -261,9 +311,15 @@ Login::Outcome Login::apply_hba_rules(const Rules &rules) {
     }
     IdentityCheck identity{.match = match};
     if (match == HbaMatch::yes) {
+        hba_method_ = rule->method;
         identity = rule->method == HbaMethod::peer
-                       ? check_peer(*rule, request, peer_os_user(rules.socket), rules.hba.maps())
-                       : check_certificate(*rule, request, rules.hba.maps());
+                       ? check_peer(*rule, request,
+                                    address_.is_local_socket() ? peer_os_user(rules.socket)
+                                                               : Error{"the client does not use a Unix-domain socket"},
+                                    rules.hba.maps())
+                   : rules.config.as_pgbouncer ? check_any_name(*rule, request, client, rules.hba.maps())
+                                               : check_certificate(*rule, request, rules.hba.maps());
+        identity.refusal.pgbouncer_reason = pgbouncer_refusal(rule->method);
     }
     switch (identity.match) {
     case HbaMatch::no: return fail_authentication(std::move(identity.refusal));
@@ -287,10 +343,21 @@ Login::Outcome Login::apply_hba_rules(const Rules &rules) {
 
 Login::Outcome Login::resume(const FetchedSecret &fetched, const Rules &rules, std::string &out) {
     fetched_ = std::make_unique<FetchedSecret>(fetched);
+    if (rules.config.as_pgbouncer && !fetched.failure.empty()) {
+        return fail_authentication({"08P01", fetched.failure, {}, fetched.why_not});
+    }
     return request_password(rules, out);
 }
 
 Login::Outcome Login::request_password(const Rules &rules, std::string &out) {
+    if (method_ == ClientAuthMethod::trust && rules.config.as_pgbouncer &&
+        !(fetched_ ? fetched_->has_row : is_listed(rules))) {
+        return fail_authentication({"28000",
+                                    "no such user",
+                                    {},
+                                    fetched_ ? fetched_->why_not : "no such user: " + startup_.user,
+                                    fetched_ ? "no such user" : pgbouncer_refusal(hba_method_)});
+    }
     decision_ = decide_client_auth(method_, startup_.user, secret(rules));
     if (fetched_ && !fetched_->secret) {
         decision_.log_detail = fetched_->why_not;
@@ -337,6 +404,10 @@ Login::Outcome Login::take_password_message(std::string_view body, const Rules &
             if (decision_.doomed && !answer.error.log_detail.empty()) {
                 answer.error.log_detail = decision_.log_detail;
             }
+            // The text follows the method and not the exchange, so that it is the same for unknown users.
+            if (method_ == ClientAuthMethod::scram_sha_256) {
+                answer.error.pgbouncer_reason = "SASL authentication failed";
+            }
             return fail_authentication(std::move(answer.error));
         case ScramServer::Outcome::accepted:
             append_authentication(out, kSaslFinal, answer.data);
@@ -378,7 +449,9 @@ Login::Outcome Login::resume(const PasswordCheckResult &answer) {
                            : fail_authentication({.sqlstate = "28000",
                                                   .message = fmt::format("{} authentication failed for user \"{}\"",
                                                                          method, startup_.user),
-                                                  .log_detail = answer.why_not});
+                                                  .log_detail = answer.why_not,
+                                                  .pgbouncer_reason = method == "PAM" ? "PAM authentication failed"
+                                                                                      : "LDAP authentication failed"});
 }
 
 // Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.

@@ -58,6 +58,9 @@ int64_t note_failed_login(const SharedState &shared, const PeerAddress &address,
 
 // ---- The state machine ----
 
+// Returns the user as which this client's server connections log in.
+const std::string &server_user_of(const Config &config, const StartupMessage &startup);
+
 class Login {
   public:
     // The inputs that decide which clients may log in, and how.
@@ -113,6 +116,8 @@ class Login {
     // Records the completed TLS handshake. All further input from the client comes through TLS.
     void encrypted(std::unique_ptr<const EncryptedClient> client) { encrypted_ = std::move(client); }
 
+    const EncryptedClient *encryption() const { return encrypted_.get(); } // null without TLS
+
     bool has_asked_for_encryption() const { return encryption_requests_ > 0; }
 
     const PeerAddress &address() const { return address_; }
@@ -139,6 +144,7 @@ class Login {
     Outcome apply_hba_rules(const Rules &rules); // on Outcome::more, `method_` or `external_` says what to ask for
     Outcome take_password_message(std::string_view body, const Rules &rules, std::string &out);
     Outcome finish_authentication();
+    bool is_listed(const Rules &rules) const;
     const Secret *secret(const Rules &rules) const {
         return fetched_ ? fetched_->secret ? &*fetched_->secret : nullptr : rules.passwords.find(startup_.user);
     }
@@ -150,6 +156,7 @@ class Login {
     StartupMessage startup_;
     CancelRequest cancel_request_{};
     ClientAuthMethod method_{};
+    HbaMethod hba_method_ = HbaMethod::trust;      // of the rule, if one applies
     std::shared_ptr<const ExternalRule> external_; // null unless LDAP or PAM checks the password
     std::unique_ptr<const SecretText> password_;
     std::optional<std::string> host_name_;

@@ -14,7 +14,54 @@ std::string key_of_user(std::string_view database, std::string_view user) {
     return std::string(database).append(1, '\0').append(user);
 }
 
+// Returns the entry's own value of a parameter if it has one, and else the general value.
+const std::string &own_or(const DatabaseConfig *entry, std::string DatabaseConfig::*own, const std::string &general) {
+    return entry != nullptr && !(entry->*own).empty() ? entry->*own : general;
+}
+
+const DatabaseConfig *entry_of_client(const Config &config, std::string_view database) {
+    return config.is_console(database) ? nullptr : config.find_database(database);
+}
+
 } // namespace
+
+bool uses_auth_query(const Config &config, std::string_view database) {
+    const bool exists = config.is_console(database) || config.has_database(database);
+    return (exists || (!config.as_pgbouncer && !config.auth_database.empty())) &&
+           !own_or(entry_of_client(config, database), &DatabaseConfig::auth_user, config.auth_user).empty();
+}
+
+Result<AuthQueryPlan> plan_auth_query(const Config &config, const std::string &database) {
+    if (!uses_auth_query(config, database)) {
+        return Error{"the auth_query settings changed during the login"};
+    }
+    const DatabaseConfig *own = entry_of_client(config, database);
+    const std::string &named = own_or(own, &DatabaseConfig::auth_database, config.auth_database);
+    const std::string &name = named.empty() ? database : named;
+    if (config.is_console(name)) {
+        return make_error("cannot use the reserved \"{}\" database as an auth_dbname", name);
+    }
+    AuthQueryPlan plan{.server = {.user = own_or(own, &DatabaseConfig::auth_user, config.auth_user)},
+                       .entry = {},
+                       .database = name,
+                       .query = own_or(own, &DatabaseConfig::auth_query, config.auth_query)};
+    const DatabaseConfig *entry = config.find_database(name);
+    // In pgbalancer.conf, the general auth_database need not be an entry. It is then a database of the client's server.
+    const bool must_be_entry = config.as_pgbouncer || named.empty() || (own != nullptr && !own->auth_database.empty());
+    if (!must_be_entry && (entry == nullptr || entry->name != name)) {
+        entry = own;
+    } else if (entry != nullptr) {
+        plan.entry = named;
+        plan.database = own_or(entry, &DatabaseConfig::dbname, name);
+    } else if (!config.has_database(name)) {
+        return make_error("authentication database \"{}\" is not configured", name);
+    }
+    if (entry != nullptr && !entry->hostnames.empty()) {
+        plan.server.hostnames = entry->hostnames;
+        plan.server.port = entry->port;
+    }
+    return plan;
+}
 
 const FetchedSecrets::Entry *FetchedSecrets::find_entry(std::string_view database, std::string_view user) const {
     const auto found = entries_.find(key_of_user(database, user));
@@ -76,11 +123,13 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
         const std::string message = tidy_message(PQresultErrorMessage(&answer));
         return {.why_not = fmt::format("auth_query failed: {}",
-                                       message.empty() ? "the statement is not a query that returns rows" : message)};
+                                       message.empty() ? "the statement is not a query that returns rows" : message),
+                .failure = std::string(kBouncerConfigError)};
     }
     const int columns = PQnfields(&answer);
     if (columns != 2 && columns != 3) {
-        return {.why_not = fmt::format("auth_query must return two or three columns, not {}", columns)};
+        return {.why_not = fmt::format("auth_query must return two or three columns, not {}", columns),
+                .failure = std::string(kBouncerConfigError)};
     }
     if (PQntuples(&answer) == 0 || (PQntuples(&answer) == 1 && PQgetisnull(&answer, 0, 0) != 0)) {
         return {.why_not = "auth_query returned no row for the user"};
@@ -88,15 +137,17 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
     if (PQntuples(&answer) > 1 || user != PQgetvalue(&answer, 0, 0)) {
         return {.why_not = "auth_query returned a row for a different user, or more than one row"};
     }
+    const bool may_log_in = columns == 2 || std::string_view(PQgetvalue(&answer, 0, 2)) == "t";
     if (PQgetisnull(&answer, 0, 1) != 0) {
-        return {.why_not = "auth_query returned no password: the user has none, or the password has expired"};
+        return {.why_not = "auth_query returned no password: the user has none, or the password has expired",
+                .has_row = may_log_in};
     }
     Result<Secret> secret = parse_secret(PQgetvalue(&answer, 0, 1));
     if (!secret) {
-        return {.why_not = fmt::format("auth_query returned an unusable password: {}", secret.error().message)};
+        return {.why_not = fmt::format("auth_query returned an unusable password: {}", secret.error().message),
+                .has_row = may_log_in};
     }
-    const std::string_view may_log_in = columns == 3 ? PQgetvalue(&answer, 0, 2) : "t";
-    return {.secret = std::move(*secret), .may_log_in = may_log_in == "t"};
+    return {.secret = std::move(*secret), .may_log_in = may_log_in, .has_row = may_log_in};
 }
 
 int choose_lookup_node(std::span<const LookupNode> nodes) {

@@ -13,6 +13,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -22,7 +23,31 @@ struct FetchedSecret {
     bool may_log_in = true;            // if false, the client is refused after it has proved its password
     bool no_server = false;            // no server was available for the query
     bool hashes_are_md5 = false;       // the last hash fetched was md5, so an unknown user is asked for md5 too
+    bool has_row = false;              // the user exists and may log in, even if it has no usable password
+    std::string failure = {};          // if the query could not be run: what a client of pgbouncer is told
 };
+
+inline constexpr std::string_view kBouncerConfigError = "bouncer config error"; // pgbouncer's text
+
+// A server that runs auth_query, and the user that logs in there.
+struct AuthServer {
+    std::string user;
+    std::vector<std::string> hostnames = {}; // of a plain server; empty = the nodes
+    uint16_t port = 0;
+    bool operator==(const AuthServer &) const = default;
+};
+
+struct AuthQueryPlan {
+    AuthServer server;
+    std::string entry;    // the name that auth_database gives, if it is that of an entry
+    std::string database; // at the server
+    std::string query;
+};
+
+// `database` is the name that the client gave. An entry's own parameters win over the general ones.
+bool uses_auth_query(const Config &config, std::string_view database);
+// Returns where and how the passwords of this database's clients are looked up. An error is one of the configuration.
+Result<AuthQueryPlan> plan_auth_query(const Config &config, const std::string &database);
 
 // Caches the results of auth_query, for bursts of client logins and for pgbalancer's own logins to servers. One per
 // worker. A login normally gets a result that is newer than the login, so a password change applies at once. In a

@@ -13,7 +13,8 @@ namespace pgbalancer {
 AuthError password_authentication_failed(std::string_view user, std::string log_detail) {
     return {.sqlstate = "28P01",
             .message = fmt::format("password authentication failed for user \"{}\"", user),
-            .log_detail = std::move(log_detail)};
+            .log_detail = std::move(log_detail),
+            .pgbouncer_reason = "password authentication failed"};
 }
 
 // ---- pool_passwd ----

@@ -33,6 +33,7 @@ struct AuthError {
     std::string message;
     std::string detail = {};
     std::string log_detail = {};
+    std::string_view pgbouncer_reason = {}; // replaces the error under the name pgbouncer; a literal
 };
 
 // Returns error 28P01. A wrong password, an unknown user and an unusable entry all get this same error.
@@ -58,6 +59,9 @@ class PasswordFile {
   public:
     // Returns nullopt if there is any error; `problems` receives all of them. Group or world access causes a warning.
     static std::optional<PasswordFile> load(const std::string &path, FileProblems &problems);
+    // Loads pool_passwd, or pgbouncer's auth_file. The problems of an auth_file are only warnings: its users count up
+    // to the first bad line, and nullopt means that it is unreadable.
+    static std::optional<PasswordFile> load(const Config &config, FileProblems &problems);
     // `name` is the path shown in messages.
     static std::optional<PasswordFile> parse(std::string_view text, std::string_view name, FileProblems &problems);
 

@@ -1,6 +1,7 @@
 #include "child/protocol/startup.h"
 
 #include "child/protocol/wire.h"
+#include "common/text.h"
 
 #include <algorithm>
 
@@ -92,7 +93,16 @@ std::pair<std::string, std::string> setting_of_switch(const std::vector<std::str
     return {};
 }
 
-Result<StartupMessage> read_startup_message(uint32_t version, std::string_view body) {
+template <class Names> bool has_setting_name(const Names &names, std::string_view name) {
+    return std::ranges::any_of(names, [name](std::string_view one) { return equals_ignoring_case(one, name); });
+}
+
+// As in pgbouncer, these settings apply even if `options` is ignored.
+constexpr std::string_view kNeverIgnoredOptions[] = {
+    "application_name", "client_encoding", "datestyle", "intervalstyle", "standard_conforming_strings", "timezone"};
+
+Result<StartupMessage> read_startup_message(uint32_t version, std::string_view body,
+                                            std::span<const std::string> ignored) {
     StartupMessage out;
     out.minor = static_cast<uint16_t>(version & 0xffff);
     FieldReader fields(body);
@@ -119,9 +129,13 @@ Result<StartupMessage> read_startup_message(uint32_t version, std::string_view b
         if (!options) {
             return options.error();
         }
+        if (has_setting_name(ignored, "options")) {
+            std::erase_if(*options, [](const auto &one) { return !has_setting_name(kNeverIgnoredOptions, one.first); });
+        }
         // PostgreSQL applies `options` before the packet's other settings, so the latter win.
         out.settings.insert(out.settings.begin(), options->begin(), options->end());
     }
+    std::erase_if(out.settings, [ignored](const auto &setting) { return has_setting_name(ignored, setting.first); });
     if (!out.replication) {
         if (const Status read = extract_client_options(out); !read) {
             return read.error();
@@ -151,7 +165,7 @@ Result<uint32_t> startup_length(std::string_view bytes) {
     return length;
 }
 
-Result<FirstPacket> read_first_packet(std::string_view packet) {
+Result<FirstPacket> read_first_packet(std::string_view packet, std::span<const std::string> ignored) {
     const uint32_t code = read_u32(packet.data() + 4);
     const std::string_view body = packet.substr(8);
     if (code == kCancelRequestCode) {
@@ -166,7 +180,7 @@ Result<FirstPacket> read_first_packet(std::string_view packet) {
     if (code >> 16 != 3) {
         return unsupported_protocol(code);
     }
-    auto message = read_startup_message(code, body);
+    auto message = read_startup_message(code, body, ignored);
     if (!message) {
         return message.error();
     }

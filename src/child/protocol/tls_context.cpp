@@ -125,7 +125,7 @@ TlsContext context_with_certificate(const Config &config, const TlsAcceptor &for
     const TlsIdentity identity{.certificate = config.ssl_cert,
                                .key = config.ssl_key,
                                .passphrase = config.ssl_passphrase,
-                               .check_permissions = true};
+                               .check_permissions = !config.as_pgbouncer};
     if (!use_identity_or_previous(**context, identity, former.context(), errors)) {
         return nullptr;
     }
@@ -156,7 +156,7 @@ TlsAcceptorRef TlsAcceptor::reload(const Config &config, const TlsAcceptorRef &f
     }
     if (!config.ssl_ca_cert.empty()) {
         trust_authorities(*made->context_, config.ssl_ca_cert, config.ssl_crl_file, before.context(), errors);
-        made->set_client_certificates(config.ssl == ClientEncryption::verified);
+        made->set_client_certificates(config);
     }
     made->set_options(config);
     made->set_algorithms(config, before, errors);
@@ -167,7 +167,8 @@ TlsAcceptorRef TlsAcceptor::reload(const Config &config, const TlsAcceptorRef &f
     return made;
 }
 
-void TlsAcceptor::set_client_certificates(bool required) {
+void TlsAcceptor::set_client_certificates(const Config &config) {
+    const bool required = config.ssl == ClientEncryption::verified;
     // If the certificate came without a chain, build the chain once now. OpenSSL would otherwise do so per handshake.
     STACK_OF(X509) *chain = nullptr;
     if (SSL_CTX_get0_chain_certs(context_.get(), &chain) == 1 && sk_X509_num(chain) <= 0) {
@@ -176,7 +177,7 @@ void TlsAcceptor::set_client_certificates(bool required) {
                                                            SSL_BUILD_CHAIN_FLAG_CLEAR_ERROR);
     }
     SSL_CTX_set_verify(context_.get(), SSL_VERIFY_PEER | (required ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0), nullptr);
-    if (!required) {
+    if (!required && !config.as_pgbouncer) { // pgbouncer refuses a bad certificate even if it needs none
         SSL_CTX_set_cert_verify_callback(context_.get(), verify_without_failing, nullptr);
     }
 }
@@ -203,8 +204,9 @@ void TlsAcceptor::set_options(const Config &config) {
 void TlsAcceptor::set_algorithms(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors) {
     SSL_CTX *context = context_.get();
     ciphers_ = set_list(context, SSL_CTX_set_cipher_list, "ssl_ciphers", config.ssl_ciphers, former.ciphers_, errors);
-    tls13_ciphers_ = set_list(context, SSL_CTX_set_ciphersuites, "ssl_tls13_ciphers", config.ssl_tls13_ciphers,
-                              former.tls13_ciphers_, errors);
+    tls13_ciphers_ = set_list(context, SSL_CTX_set_ciphersuites,
+                              config.as_pgbouncer ? "failed to set the TLSv1.3 cipher suites" : "ssl_tls13_ciphers",
+                              config.ssl_tls13_ciphers, former.tls13_ciphers_, errors);
     groups_ = set_list(context, set_groups, "ssl_ecdh_curve", config.ssl_ecdh_curve, former.groups_, errors);
     if (const std::string own = curve_of(SSL_CTX_get0_privatekey(context)); !groups_.empty() && !own.empty()) {
         // Add the key's own curve. The call fails harmlessly if the curve is already in the list.
@@ -289,6 +291,20 @@ int verify_chain_and_name(X509_STORE_CTX *chain, void *host) noexcept {
 
 } // namespace
 
+std::vector<std::string> dns_names_in(const X509 &certificate) {
+    const CHandle<GENERAL_NAMES, GENERAL_NAMES_free> alternatives(
+        static_cast<GENERAL_NAMES *>(X509_get_ext_d2i(&certificate, NID_subject_alt_name, nullptr, nullptr)));
+    std::vector<std::string> names;
+    for (int i = 0; i < sk_GENERAL_NAME_num(alternatives.get()); i++) {
+        int kind = 0;
+        const void *value = GENERAL_NAME_get0_value(sk_GENERAL_NAME_value(alternatives.get(), i), &kind);
+        if (kind == GEN_DNS) {
+            names.emplace_back(bytes_in(static_cast<const ASN1_STRING *>(value)));
+        }
+    }
+    return names;
+}
+
 bool certificate_names_host(const X509 &certificate, const std::string &host) {
     const std::string address = address_bytes(host);
     const int kind_of_host = address.empty() ? GEN_DNS : GEN_IPADD;
@@ -319,7 +335,7 @@ bool certificate_names_host(const X509 &certificate, const std::string &host) {
 }
 
 TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
-                                     std::vector<std::string> &errors) {
+                                     std::vector<std::string> &errors, bool checks_key_mode) {
     const std::shared_ptr<TlsConnector> made(new TlsConnector(how, how.name_of(host)));
     if (how.mode == SslMode::disable) {
         return made;
@@ -347,8 +363,8 @@ TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &ho
         SSL_CTX_set_cert_verify_callback(&ctx, verify_chain_and_name, &made->host_);
     }
     if (!how.cert.empty()) {
-        use_identity_or_previous(ctx, {.certificate = how.cert, .key = how.key, .check_permissions = true}, before,
-                                 errors);
+        use_identity_or_previous(ctx, {.certificate = how.cert, .key = how.key, .check_permissions = checks_key_mode},
+                                 before, errors);
     }
     return former || errors.size() == known_errors ? made : nullptr;
 }
@@ -360,16 +376,12 @@ ServerTls plain_server_tls(const Config &config) {
     server.ssl_crl_file = config.backend_ssl_crl_file;
     server.ssl_cert = config.backend_ssl_cert;
     server.ssl_key = config.backend_ssl_key;
-    ServerTls how = server_tls_of(server);
-    if (config.as_pgbouncer && how.mode < SslMode::verify_ca) {
-        how.ca_cert.clear(); // pgbouncer does not verify in these modes
-    }
-    return how;
+    return server_tls_of(server);
 }
 
 TlsConnectorRef TlsConnectors::make(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                     std::vector<std::string> &errors) const {
-    TlsConnectorRef made = TlsConnector::reload(how, host, former, errors);
+    TlsConnectorRef made = TlsConnector::reload(how, host, former, errors, checks_key_mode_);
     if (SSL_CTX *context = made && made != former ? made->context() : nullptr) {
         set_list(context, SSL_CTX_set_cipher_list, "backend_ssl_ciphers", ciphers_, "", errors);
         set_list(context, SSL_CTX_set_ciphersuites, "backend_ssl_tls13_ciphers", tls13_ciphers_, "", errors);
@@ -381,6 +393,11 @@ TlsConnectorRef TlsConnectors::make(const ServerTls &how, const std::string &hos
 }
 
 std::vector<std::string> TlsConnectors::load(const Config &config) {
+    if (plain_tls_ != plain_server_tls(config) || min_version_ != config.backend_ssl_min_protocol_version ||
+        ciphers_ != config.backend_ssl_ciphers || tls13_ciphers_ != config.backend_ssl_tls13_ciphers) {
+        plain_version_++;
+    }
+    checks_key_mode_ = !config.as_pgbouncer;
     min_version_ = config.backend_ssl_min_protocol_version;
     ciphers_ = config.backend_ssl_ciphers;
     tls13_ciphers_ = config.backend_ssl_tls13_ciphers;

@@ -45,7 +45,7 @@ class TlsAcceptor {
     void set_options(const Config &config);
     void set_algorithms(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors);
     void set_dh_parameters(const std::string &path, const TlsAcceptor &former, std::vector<std::string> &errors);
-    void set_client_certificates(bool required);
+    void set_client_certificates(const Config &config);
     void check_own_certificate(const std::string &path, std::vector<std::string> &warnings);
 
     TlsContext context_;
@@ -65,6 +65,9 @@ class TlsAcceptor {
 // libpq and sessions do not; with other rules a server could be up while no session can use it.
 bool certificate_names_host(const X509 &certificate, const std::string &host);
 
+// Returns the certificate's alternative names of type DNS.
+std::vector<std::string> dns_names_in(const X509 &certificate);
+
 class TlsConnector;
 using TlsConnectorRef = std::shared_ptr<const TlsConnector>;
 
@@ -74,7 +77,7 @@ class TlsConnector {
     // Builds a new connector. A file that cannot be used is reported in `errors` and keeps its contents from `former`,
     // which may be null. With sslmode verify-full, the server's certificate must name `host`.
     static TlsConnectorRef reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
-                                  std::vector<std::string> &errors);
+                                  std::vector<std::string> &errors, bool checks_key_mode = true);
 
     SslMode mode() const { return how_.mode; }
     SSL_CTX *context() const { return context_.get(); }
@@ -110,6 +113,8 @@ class TlsConnectors {
     // Likewise for a plain server, to which the general backend_ssl* parameters apply. The first call for a host after
     // load() reads the files.
     TlsConnectorRef to_host(const std::string &host) const;
+    // Changes when load() finds other TLS parameters for the plain servers.
+    uint32_t plain_version() const { return plain_version_; }
 
   private:
     TlsConnectorRef make(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
@@ -118,6 +123,8 @@ class TlsConnectors {
     std::optional<TlsVersion> min_version_; // these three are the same for all servers
     std::string ciphers_;
     std::string tls13_ciphers_;
+    bool checks_key_mode_ = true;
+    uint32_t plain_version_ = 0;
     std::vector<TlsConnectorRef> connectors_;
     ServerTls plain_tls_;
     TlsConnectorRef plain_; // for no host; it supplies the contents of files that have become unusable

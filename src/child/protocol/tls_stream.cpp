@@ -321,6 +321,7 @@ std::string TlsStream::description() const {
 std::unique_ptr<EncryptedClient> TlsStream::client() {
     auto client = std::make_unique<EncryptedClient>();
     client->channel_binding_data = acceptor_->channel_binding_data();
+    client->protocol_and_cipher = fmt::format("{}/{}", SSL_get_version(ssl_.get()), SSL_get_cipher_name(ssl_.get()));
     const X509 *certificate = SSL_get0_peer_certificate(ssl_.get());
     if (certificate == nullptr || SSL_get_verify_result(ssl_.get()) != X509_V_OK) {
         return client;
@@ -329,6 +330,7 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
     client->certificate_verified = true;
     client->certificate_cn = common_name(name);
     client->certificate_dn = distinguished_name(name);
+    client->certificate_dns_names = dns_names_in(*certificate);
     // Reject a name with a zero byte: code that treats it as a C string would see only its start (CVE-2009-4034).
     if (client->certificate_cn.find('\0') != std::string::npos ||
         client->certificate_dn.find('\0') != std::string::npos) {

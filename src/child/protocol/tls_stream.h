@@ -11,6 +11,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -51,7 +52,9 @@ struct EncryptedClient {
     std::string channel_binding_data;  // see TlsAcceptor; empty if SCRAM-SHA-256-PLUS is not available
     bool certificate_verified = false; // a trusted authority signed the client's certificate; its names follow
     std::string certificate_cn;
-    std::string certificate_dn; // in RFC 2253 format
+    std::string certificate_dn;                     // in RFC 2253 format
+    std::vector<std::string> certificate_dns_names; // its alternative names
+    std::string protocol_and_cipher;                // "TLSv1.3/TLS_AES_256_GCM_SHA384"
 };
 
 // TLS on one socket, by OpenSSL.

@@ -1,5 +1,6 @@
 #include "child/session/client_login.h"
 
+#include "child/session/connection_log.h"
 #include "child/session/serving_worker.h"
 #include "common/clock.h"
 #include "common/passwords.h"
@@ -51,7 +52,7 @@ Login::Rules login_rules(Session &session) {
             .hba = session.worker.hba(),
             .passwords = session.worker.passwords(),
             .keys = session.worker.keys(),
-            .uses_auth_query = session.worker.auth_query().is_on(),
+            .uses_auth_query = uses_auth_query(session.worker.config(), session.login.database_name()),
             .members = session.worker.members(),
             .socket = session.descriptor(),
             .offers_tls = session.worker.tls() != nullptr};
@@ -75,20 +76,62 @@ bool count_client(Session &session, bool for_console) {
     return true;
 }
 
-// Returns the parameters cached from an earlier login with the same startup settings, or null. With
-// application_name_add_host, each client has a different application_name, so the lookup ignores that setting.
-ParameterSetRef cached_parameters(const Session &session) {
+// Returns the startup settings under which a pool caches the parameters to report. In two cases all clients with an
+// application_name share an entry: with application_name_add_host each has another name, and pgbouncer lets a client
+// with a new name log in while its pool is full or paused.
+ParameterSetRef cache_key_of(const Session &session) {
     const ParameterSetRef &start = session.settings.at_start();
-    return session.worker.config().application_name_add_host
-               ? with_name_of(session.pool()->reported_for(without_application_name(start)), start)
-               : session.pool()->reported_for(start);
+    const Config &config = session.worker.config();
+    const bool shares =
+        (config.application_name_add_host || config.as_pgbouncer) && start->find("application_name") != nullptr;
+    return shares ? start->table().with(*start, "application_name", "any") : start;
 }
 
-void cache_parameters(Session &session) {
+// Returns the parameters cached from an earlier login, or null.
+ParameterSetRef cached_parameters(const Session &session) {
     const ParameterSetRef &start = session.settings.at_start();
-    session.pool()->remember_reported(
-        session.worker.config().application_name_add_host ? without_application_name(start) : start,
-        session.settings.reported());
+    const ParameterSetRef key = cache_key_of(session);
+    const ParameterSetRef cached = session.pool()->reported_for(key);
+    return key == start
+               ? cached
+               : with_name_of(cached ? cached : session.pool()->reported_for(without_application_name(start)), start);
+}
+
+// pgbouncer looks at the server user here.
+bool is_in_session_mode(const Session &session) {
+    const Config &config = session.worker.config();
+    const std::string user(config.as_pgbouncer ? session.pool()->user() : session.user_name());
+    return config.pool_mode_for(session.pool()->name(), user) == PoolMode::session;
+}
+
+// Whether a client in session mode gets its server connection with its first statement, as in pgbouncer. More clients
+// can then log in than the pool has connections.
+bool pins_after_login(const Session &session) {
+    const Config &config = session.worker.config();
+    const PoolSettings limits = config.pool_settings(session.pool()->name(), session.pool()->user());
+    return config.as_pgbouncer || limits.pool_size != 0 || limits.max_db_connections != 0 ||
+           limits.max_user_connections != 0;
+}
+
+// True if only the entry for all other names knows this database, and no worker has a pool for it.
+bool is_new_auto_database(Worker &worker, std::string_view database) {
+    const uint64_t key = SharedState::name_key(database);
+    for (int row = 0; row < worker.shared().pool_rows(); row++) {
+        if (worker.shared().pool_row(row).database_key == key && worker.shared().pool_row(row).listed) {
+            return false;
+        }
+    }
+    return worker.config().find_database(database)->name == kOtherDatabases;
+}
+
+void log_attempt(const Session &session, const Login &login) {
+    const StartupMessage &startup = login.startup();
+    log_client(LogLevel::log, session,
+               fmt::format("login attempt: db={} user={} tls={} replication={}", startup.database, startup.user,
+                           login.encryption() != nullptr ? login.encryption()->protocol_and_cipher : "no",
+                           !startup.replication                      ? "no"
+                           : startup.replication_value == "database" ? "database"
+                                                                     : "yes"));
 }
 
 } // namespace
@@ -115,7 +158,7 @@ void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_v
     case Login::Outcome::cancels: {
         const CancelRequest request = login_->cancel_request();
         session.pause_input(Wait::own_query); // until on_cancel_done()
-        session.worker.route_cancel(session, uint64_t{request.pid} << 32 | request.secret);
+        session.worker.take_cancel_request(session, request);
         break;
     }
     case Login::Outcome::needs_secret:
@@ -160,6 +203,9 @@ void ClientLogin::begin_authentication(Session &session) {
     if (!count_client(session, for_console)) {
         return;
     }
+    if (config.as_pgbouncer && config.log_connections) {
+        log_attempt(session, *login_);
+    }
     std::string out;
     const Login::Outcome outcome = login_->authenticate(login_rules(session), out);
     if (outcome == Login::Outcome::more) {
@@ -169,7 +215,11 @@ void ClientLogin::begin_authentication(Session &session) {
 }
 
 void ClientLogin::refuse(Session &session, const Login::Refusal &why) {
-    if (why.auth_failed) {
+    if (why.auth_failed && session.worker.config().as_pgbouncer) {
+        if (!why.log_detail.empty()) {
+            log_client(LogLevel::warning, session, why.log_detail);
+        }
+    } else if (why.auth_failed) {
         const StartupMessage &startup = login_->startup();
         log_at(LogLevel::warning, "client {}, database \"{}\", user \"{}\": {}{}{}", session.client_address(),
                startup.database, startup.user, why.message, why.log_detail.empty() ? "" : ": ", why.log_detail);
@@ -203,9 +253,7 @@ bool ClientLogin::postpone_refusal(Session &session) {
 
 void ClientLogin::send_refusal(Session &session) {
     const Login::Refusal &why = login_->refusal();
-    std::string out;
-    append_error(out, "FATAL", why.sqlstate, why.message, why.detail);
-    session.end_with(out);
+    session.end({why.sqlstate, why.message, why.detail}, why.pgbouncer_reason);
 }
 
 // -- Waiting for auth_query, lookups and external password checks.
@@ -285,9 +333,10 @@ void ClientLogin::on_authenticated(Session &session) {
     if (!count_for_user_and_database(session)) {
         return;
     }
-    const bool has_database = !startup.replication || startup.replication_value == "database";
-    const std::string &server_user =
-        config.server_user_for(has_database ? startup.database : std::string(), startup.user);
+    if (config.as_pgbouncer && is_new_auto_database(session.worker, startup.database)) {
+        log_client(LogLevel::log, session, "registered new auto-database: " + startup.database);
+    }
+    const std::string &server_user = server_user_of(config, startup);
     if (server_user != startup.user) {
         set_client_user(startup.user);
     } else {
@@ -298,7 +347,8 @@ void ClientLogin::on_authenticated(Session &session) {
     session.worker.share_secret(*session.pool());
     session.phase_ = Phase::login;
     if (startup.replication) {
-        start_replication(session, server_user);
+        session.pins_ = kPinnedByReplication;
+        fetch_server_parameters(session);
         return;
     }
     const auto app_name =
@@ -314,8 +364,8 @@ void ClientLogin::on_authenticated(Session &session) {
         session.options.adopt(session, PoolerSettings(startup.client_options), {});
     }
     session.settings.start_with(startup_settings(session));
-    if (config.pool_mode_for(startup.database, startup.user) == PoolMode::session) {
-        session.pins_ = kPinnedByMode;
+    if (is_in_session_mode(session)) {
+        session.pins_ = pins_after_login(session) ? kNotPinned : kPinnedByMode;
         require_startup_settings(session);
     }
     fetch_server_parameters(session);
@@ -403,12 +453,12 @@ void ClientLogin::note_password(Session &session) {
 }
 
 // Opens a dedicated server connection for a replication client, with the client's own startup parameters.
-void ClientLogin::start_replication(Session &session, const std::string &server_user) {
+void ClientLogin::start_replication(Session &session) {
     const StartupMessage &startup = login_->startup();
-    session.pins_ = kPinnedByReplication;
     std::string packet;
     MessageWriter w(packet);
-    w.begin_untyped().u32(3 << 16).string("user").string(server_user).string("database").string(startup.database);
+    w.begin_untyped().u32(3 << 16).string("user").string(session.pool()->user());
+    w.string("database").string(session.pool()->database());
     w.string("replication").string(startup.replication_value);
     if (!startup.raw_options.empty()) {
         w.string("options").string(startup.raw_options);
@@ -425,7 +475,6 @@ void ClientLogin::start_replication(Session &session, const std::string &server_
         return;
     }
     session.buffer.await(Wait::lease);
-    session.waiting_since_ms_ = session.worker.now_ms();
 }
 
 ParameterSetRef ClientLogin::startup_settings(Session &session) {
@@ -444,6 +493,10 @@ void ClientLogin::fetch_server_parameters(Session &session) {
     const ParameterSetRef cached = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
     if (!session.repeats_request_) {
         session.waiting_since_ms_ = session.worker.now_ms();
+    }
+    if (session.is_replication()) {
+        start_replication(session);
+        return;
     }
     const Pools::Entry entry = session.worker.pools().admit(session, !cached);
     if (entry == Pools::Entry::waits) {
@@ -469,7 +522,8 @@ void ClientLogin::complete(Session &session) {
     if (session.server() != nullptr) {
         session.settings.note_reported(session.server()->reported());
         if (!session.is_replication() && !session.server()->stale()) {
-            cache_parameters(session); // not from a stale connection, whose defaults may be outdated
+            // Not from a stale connection, whose defaults may be outdated.
+            session.pool()->remember_reported(cache_key_of(session), session.settings.reported());
         }
     }
     std::string parameters;
@@ -485,6 +539,9 @@ void ClientLogin::complete(Session &session) {
             session.finish_lease();
         }
     }
+    if (session.is_open() && !session.is_replication() && is_in_session_mode(session)) {
+        session.set_pins(session.pins() | kPinnedByMode);
+    }
 }
 
 // Sends everything from AuthenticationOk to the first ReadyForQuery, and ends the login.
@@ -495,14 +552,20 @@ void ClientLogin::greet(Session &session, std::string_view parameters, Phase pha
     // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(). Otherwise
     // it is random and positive, and higher than that of any server process.
     const uint64_t random = random_u64();
-    const uint32_t pid = session.server() != nullptr && session.pins() != kNotPinned
-                             ? session.server()->server_pid()
-                             : static_cast<uint32_t>(random >> 34) + kLowestOwnPid;
-    const uint32_t secret = std::max(static_cast<uint32_t>(random), uint32_t{1}); // a key of 0 means no key
+    CancelRequest key{.pid = session.server() != nullptr && session.pins() != kNotPinned
+                                 ? session.server()->server_pid()
+                                 : static_cast<uint32_t>(random >> 34) + kLowestOwnPid,
+                      .secret = std::max(static_cast<uint32_t>(random), uint32_t{1})}; // a key of 0 means no key
+    if (session.worker.config().peer_id != 0) {
+        key = make_peer_key(session.worker.shared(), session.worker.config().peer_id);
+    }
     publish_client(session, monotonic_now_us());
-    session.registration.set_cancel_key(uint64_t{pid} << 32 | secret);
+    session.registration.set_cancel_key(uint64_t{key.pid} << 32 | key.secret);
     MessageWriter w(out);
-    w.begin('K').u32(pid).u32(secret).end();
+    w.begin('K').u32(key.pid).u32(key.secret).end();
+    if (const std::string &message = session.worker.config().login_notify_message; !message.empty()) {
+        append_notice(out, "NOTICE", "00000", message);
+    }
     append_ready(out, 'I');
     session.reply(out);
     session.phase_ = phase;

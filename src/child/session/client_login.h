@@ -81,7 +81,7 @@ class ClientLogin {
     void greet(Session &session, std::string_view parameters, Phase phase);
     bool count_for_user_and_database(Session &session);
     void note_password(Session &session);
-    void start_replication(Session &session, const std::string &server_user);
+    void start_replication(Session &session);
     ParameterSetRef startup_settings(Session &session);
 
     std::unique_ptr<Login> login_; // null once the client has logged in

@@ -222,7 +222,8 @@ void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
     bump(counters().connections);
     const bool proxied = this->proxied().trusts(address); // behind a proxy, the client's address is not known yet
     std::optional<ClientError> full = proxied ? std::nullopt : too_many_from(address);
-    if (!full && !has_login_slot()) {
+    const bool may_be_admin = address.is_local_socket() && config().is_console(kConsoleName);
+    if (!full && !may_be_admin && !has_login_slot()) {
         full = too_many_logins();
     }
     const auto index = !full ? find_free_index() : std::nullopt;
@@ -257,8 +258,10 @@ std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &addre
 
 bool ServingWorker::are_login_slots_full() {
     const int max_clients = config().max_login_connections;
-    return shared().logging_in_total() >=
-           static_cast<uint64_t>(max_clients == 0 ? config().max_client_conn : max_clients);
+    // The console's clients may exceed max_client_conn, and only the startup packet shows which clients these are.
+    const uint64_t usual = config().is_console(kConsoleName) ? shared().sizes().sessions_per_worker
+                                                             : static_cast<uint64_t>(config().max_client_conn);
+    return shared().logging_in_total() >= (max_clients == 0 ? usual : static_cast<uint64_t>(max_clients));
 }
 
 bool ServingWorker::is_full() {
@@ -300,19 +303,34 @@ void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) 
 
 // -- Passing a cancel request to the worker of its session, and notifying the sender when it has taken effect.
 
+CancelSender ServingWorker::await_cancel(const Session &sender) {
+    const CancelSender id{.identity = sender.identity(),
+                          .worker = static_cast<uint32_t>(index()),
+                          .worker_generation = shared().worker(index()).generation.load(std::memory_order_relaxed),
+                          .session = sender.index()};
+    awaited_cancels_.push_back({id, now_ms() + config().connect_timeout.count() + kLostCancelMs});
+    return id;
+}
+
+void ServingWorker::take_cancel_request(const Session &sender, CancelRequest request) {
+    const auto whole = [](CancelRequest key) { return uint64_t{key.pid} << 32 | key.secret; };
+    if (config().peer_id == 0 || shared().find_cancel_key(whole(request))) { // the key may be older than peer_id
+        route_cancel(sender, whole(request));
+    } else if (peer_id_in(request) == config().peer_id) {
+        route_cancel(sender, whole(original_key(request)));
+    } else {
+        cancel_peers_.send(request, await_cancel(sender));
+    }
+}
+
 void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool terminates) {
-    const CancelBody request{
-        .worker = 0, // pass_cancel() fills in this field and the next two
-        .worker_generation = 0,
-        .session = 0,
-        .key_pid = static_cast<uint32_t>(key >> 32),
-        .key_secret = static_cast<uint32_t>(key),
-        .terminates = terminates,
-        .sender = {.identity = sender.identity(),
-                   .worker = static_cast<uint32_t>(index()),
-                   .worker_generation = shared().worker(index()).generation.load(std::memory_order_relaxed),
-                   .session = sender.index()}};
-    awaited_cancels_.push_back({request.sender, now_ms() + config().connect_timeout.count() + kLostCancelMs});
+    const CancelBody request{.worker = 0, // pass_cancel() fills in this field and the next two
+                             .worker_generation = 0,
+                             .session = 0,
+                             .key_pid = static_cast<uint32_t>(key >> 32),
+                             .key_secret = static_cast<uint32_t>(key),
+                             .terminates = terminates,
+                             .sender = await_cancel(sender)};
     if (!pass_cancel(request)) {
         retry_cancel({.request = request, .by_client = is_unauthenticated(sender)});
     }
@@ -415,6 +433,7 @@ void ServingWorker::on_cancel_done(const CancelSender &sender) {
 
 void ServingWorker::tick_cancels() {
     peer_cancels_ = 0;
+    cancel_peers_.tick();
     std::vector<CancelSender> overdue;
     for (const AwaitedCancel &awaited : awaited_cancels_) {
         if (now_ms() >= awaited.until_ms) {

@@ -5,6 +5,7 @@
 
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
+#include "child/session/cancel_peers.h"
 #include "child/session/client_login.h"
 #include "child/session/session.h"
 #include "common/log.h"
@@ -90,6 +91,8 @@ class ServingWorker : public Worker {
     virtual void on_console_message(ControlMessage &message) = 0; // ControlType::console, from the inbox
 
     // -- Cancel requests.
+    // Handles a client's CancelRequest packet, whose key may be that of a peer's session. See route_cancel().
+    void take_cancel_request(const Session &sender, CancelRequest request);
     // Sends a cancel request to the session with this key. The sender then gets on_cancel_done(), perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);
     void on_cancel_done(const CancelSender &sender) override;
@@ -122,6 +125,7 @@ class ServingWorker : public Worker {
     bool are_login_slots_full();
     bool has_login_slot();
     void note_refusal(const char *limit, const PeerAddress &address);
+    CancelSender await_cancel(const Session &sender);
     bool pass_cancel(CancelBody request);
     struct LateCancel {
         CancelBody request;
@@ -143,6 +147,7 @@ class ServingWorker : public Worker {
     TimerEvent late_cancels_event_;
     Pools pools_;
     TlsQueue tls_queue_;
+    CancelPeers cancel_peers_{*this};
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
     std::vector<std::unique_ptr<Session>> closed_sessions_;
