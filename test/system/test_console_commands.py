@@ -389,13 +389,13 @@ def test_a_hundred_pauses_under_load_cause_no_error(start, join, operator):
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_ten_thousand_clients_are_shown_within_a_second(start, join, operator):
+def test_ten_thousand_clients_are_shown_within_a_second(start, join):
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     pooler = start(max_client_conn=10100)
-    for _ in range(10000):
-        join(pooler)
-    with pooler.console() as connection:
+    with pooler.console() as connection:  # first, because psycopg needs a low descriptor
+        for _ in range(10000):
+            join(pooler)
         began = time.monotonic()
         count = connection.execute("SHOW CLIENTS").rowcount
         seconds = time.monotonic() - began

@@ -20,12 +20,13 @@ pytestmark = pytest.mark.pooler_only
 REPORTS = """POOLS STATS STATS_TOTALS STATS_AVERAGES TOTALS DATABASES USERS CLIENTS SERVERS SOCKETS ACTIVE_SOCKETS LISTS CONFIG VERSION MEM
 DNS_HOSTS DNS_ZONES""".split()
 NEWER_REPORTS = ["STATE", "PEERS", "PEER_POOLS"]  # pgbouncer 1.18 lacks these
+SETTINGS = {"stats_users": "other", "pool_mode": "transaction", "ignore_startup_parameters": "extra_float_digits"}
 RENAMED = {"reserve_pool": "reserve_pool_size"}  # in pgbouncer 1.24
 
 
 @pytest.fixture(scope="module")
 def bouncer(session_directory, cluster):
-    made = Bouncer(session_directory, cluster, "shop = $server dbname=postgres", stats_users="other", pool_mode="transaction")
+    made = Bouncer(session_directory, cluster, "shop = $server dbname=postgres", **SETTINGS)
     made.query("SELECT repeat('x', 30000)", dbname="shop")
     yield made
     made.stop()
@@ -33,7 +34,7 @@ def bouncer(session_directory, cluster):
 
 @pytest.fixture
 def oracle(make_bouncer):
-    made = make_bouncer("shop = $server dbname=postgres", stats_users="other", pool_mode="transaction", oracle=True)
+    made = make_bouncer("shop = $server dbname=postgres", oracle=True, **SETTINGS)
     made.query("SELECT 1", dbname="shop")
     return made
 
