@@ -58,14 +58,6 @@ ServersByName servers_by(Worker &worker, std::string PoolState::*name) {
     return servers;
 }
 
-uint64_t clients_by(Worker &worker, std::string PoolState::*field, const std::string &name) {
-    uint64_t clients = 0;
-    for (const PoolState &pool : read_pool_states(worker)) {
-        clients += pool.*field == name ? pool.clients : 0;
-    }
-    return clients;
-}
-
 ServersByName known_databases(Worker &worker) {
     ServersByName databases = servers_by(worker, &PoolState::database);
     for (const DatabaseConfig &entry : worker.config().databases) {
@@ -118,7 +110,7 @@ void show_databases(ConsoleCall &call) {
              host_order_cell(&entry), entry.max_connections != 0 ? entry.max_connections : config.max_db_connections,
              servers,
              entry.max_client_connections != 0 ? entry.max_client_connections : config.max_db_client_connections,
-             clients_by(call.worker, &PoolState::database, name), (flags & kDatabasePaused) != 0 ? 1 : 0,
+             shared.clients_by_name(LimitKind::database, name), (flags & kDatabasePaused) != 0 ? 1 : 0,
              (flags & kDatabaseDisabled) != 0 ? 1 : 0});
     }
 }
@@ -133,7 +125,7 @@ void show_users(ConsoleCall &call) {
             {name, size_text(entry.pool_size), size_text(entry.reserve_pool_size), mode_cell(entry.pool_mode),
              entry.max_connections != 0 ? entry.max_connections : config.max_user_connections, servers,
              entry.max_client_connections != 0 ? entry.max_client_connections : config.max_user_client_connections,
-             clients_by(call.worker, &PoolState::user, name)});
+             call.worker.shared().clients_by_name(LimitKind::user, name)});
     }
 }
 
