@@ -568,6 +568,10 @@ size_t ServerConnection::process_login(std::string_view data) {
         }
         case LoginToServer::Outcome::failed: {
             const Error &why = opening_->login.failure();
+            if (worker_.config().as_pgbouncer && why.sqlstate == "28000") {
+                fail_login("server login failed: wrong password type", "08P01", why.message);
+                return pos;
+            }
             fail_login(
                 fmt::format("could not log in to the server as user \"{}\"", pool_.user()), why.sqlstate, why.message,
                 "Check the user's password in pool_passwd, and the authentication method in the server's pg_hba.conf.");

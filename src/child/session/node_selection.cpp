@@ -68,6 +68,8 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
     Route route;
     if (session.node_choice.is_retried()) {
         route = {.node = nodes.primary(), .reason = RouteReason::retried};
+    } else if ((session.pins() & kPinnedByMode) != 0) { // the session has logged in without a server connection
+        route = {.node = nodes.primary(), .reason = RouteReason::session_mode};
     } else if (session.statements.real_names()) {
         // The session uses the client's own statement names, which exist only on its own server connection.
         route = {.node = nodes.primary(), .reason = RouteReason::session};

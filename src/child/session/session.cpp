@@ -484,7 +484,11 @@ void Session::end(const ClientError &error, std::string_view pgbouncer_reason) {
         append_error(out, "FATAL", error);
     }
     if (is_open()) {
-        log_closing(*this, is_replaced ? pgbouncer_reason : error.message);
+        const std::string_view reason = is_replaced ? pgbouncer_reason : error.message;
+        log_closing(*this, reason);
+        if (worker.config().log_pooler_errors) {
+            log_client(LogLevel::warning, *this, fmt::format("pooler error: {}", reason));
+        }
     }
     end_with(out);
 }

@@ -1,0 +1,213 @@
+"""Sizes and limits of pools hold over all workers together: pool_size, the minimum, the reserve, and the limits per database and user."""
+
+import concurrent.futures
+import contextlib
+import os
+import signal
+import statistics
+import threading
+import time
+
+import psycopg
+import pytest
+
+from support import frontend as fe
+from support.freshness import Sessions
+from support.raw_client import connected
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+
+def connections(cluster, dbname, user="app"):
+    return cluster.primary.scalar("SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND usename LIKE %s", (dbname, user))
+
+
+@contextlib.contextmanager
+def on_both_workers(balancer, *names, each=3, **parameters):
+    """Sessions that stay on their workers, as clients with TLS do."""
+    with contextlib.closing(Sessions(balancer)) as sessions:
+        yield [sessions.open(worker, name, **parameters) for worker in sessions.workers() for name in names for _ in range(each)]
+
+
+def run_together(sessions, sql, times):
+    """Returns the first value of each answer."""
+    with concurrent.futures.ThreadPoolExecutor(len(sessions)) as threads:
+        return [value for values in threads.map(lambda one: [one.value(sql) for _ in range(times)], sessions) for value in values]
+
+
+def most_connections(sessions, where):
+    """The highest number of server processes that any statement sees, while all sessions are busy."""
+    return max(map(int, run_together(sessions, f"SELECT count(*), pg_sleep(0.01) FROM pg_stat_activity WHERE {where}", 15)))
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_pool_stays_within_its_size(make_balancer, dbname, size):
+    balancer = make_balancer(num_init_children=2, default_pool_size=size)
+    with on_both_workers(balancer, dbname) as sessions:
+        assert most_connections(sessions, f"datname = '{dbname}' AND usename = 'app'") == size
+
+
+def test_a_users_size_wins_over_the_databases(make_balancer, dbname):
+    entries = {"database_name0": dbname, "database_pool_size0": 3, "user_name0": "app", "user_pool_size0": 2}
+    balancer = make_balancer(num_init_children=2, default_pool_size=4, **entries)
+    for user, size in ("app", 2), ("other", 3):
+        with on_both_workers(balancer, dbname, user=user) as sessions:
+            assert most_connections(sessions, f"datname = '{dbname}' AND usename = '{user}'") == size
+
+
+def test_users_share_the_limit_of_a_database(make_balancer, dbname):
+    balancer = make_balancer(num_init_children=2, max_db_connections=2)
+    with on_both_workers(balancer, dbname, each=2) as first, on_both_workers(balancer, dbname, each=2, user="other") as second:
+        assert most_connections(first + second, f"datname = '{dbname}' AND usename IN ('app', 'other')") == 2
+
+
+def test_databases_share_the_limit_of_a_user(make_balancer, dbname):
+    entries = {"database_name0": "*", "database_dbname0": dbname}
+    balancer = make_balancer(num_init_children=2, max_user_connections=2, **entries)
+    with on_both_workers(balancer, "one", "two", "three", each=1) as sessions:
+        assert most_connections(sessions, f"datname = '{dbname}' AND usename = 'app'") == 2
+
+
+def test_a_client_moves_to_the_worker_that_has_the_connection(make_balancer, dbname):
+    balancer = make_balancer(num_init_children=2, default_pool_size=1)
+    with contextlib.ExitStack() as stack:
+        sessions = [stack.enter_context(connected(balancer, dbname)) for _ in range(30)]
+        assert len({session.value("SELECT pg_backend_pid()") for session in sessions}) <= 2
+
+
+def test_the_reserve_serves_a_client_that_has_waited(make_balancer, dbname):
+    balancer = make_balancer(default_pool_size=1, reserve_pool_size=1, reserve_pool_timeout="300ms", query_wait_timeout="1s")
+    with connected(balancer, dbname) as first, connected(balancer, dbname) as second, connected(balancer, dbname) as third:
+        first.rows("BEGIN; SELECT 1")
+        began = time.monotonic()
+        second.rows("BEGIN; SELECT 1")
+        assert time.monotonic() - began >= 0.25
+        [error] = [message for message in third.query("SELECT 1") if message.kind == b"E"]
+        assert error.sqlstate == "53300"
+
+
+def test_the_minimum_is_kept_for_a_forced_user_without_clients(make_balancer, cluster, dbname):
+    entries = {"database_name0": dbname, "database_user0": "app", "database_min_pool_size0": 3}
+    make_balancer(num_init_children=2, connection_life_time="100ms", **entries)
+    await_condition(lambda: connections(cluster, dbname) == 3)
+    cluster.primary.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = %s", (dbname,))
+    await_condition(lambda: connections(cluster, dbname) == 3)
+
+
+def test_a_reload_changes_the_size(make_bouncer, cluster, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=2)
+    where = f"datname = '{dbname}' AND usename = 'app'"
+    with on_both_workers(bouncer, dbname) as sessions:
+        assert most_connections(sessions, where) == 2
+        bouncer.reload(default_pool_size=5)
+        assert most_connections(sessions, where) == 5
+        bouncer.reload(default_pool_size=1)
+        await_condition(lambda: connections(cluster, dbname) == 1)
+
+
+def test_a_dead_workers_places_are_free_again(make_balancer, dbname):
+    balancer = make_balancer(num_init_children=2, default_pool_size=1)
+    with on_both_workers(balancer, dbname, each=1) as (first, second):
+        first.rows("BEGIN; SELECT 1")
+        second.send(fe.query("SELECT 2"))
+        os.kill(min(balancer.worker_pids()), signal.SIGKILL)
+        assert [message.values for message in second.receive_ready() if message.kind == b"D"] == [[b"2"]]
+
+
+def test_sessions_in_session_mode_take_turns(make_either, dbname):
+    bouncer = make_either(pool_mode="session", default_pool_size=1)
+    with connected(bouncer, dbname) as first, connected(bouncer, dbname, application_name="another") as second:
+        first.rows("SET work_mem = '77MB'")
+        second.send(fe.query("SHOW work_mem"))
+        assert second.is_silent(0.2)
+        first.close()
+        assert [message.values for message in second.receive_ready() if message.kind == b"D"] == [[b"4MB"]]
+
+
+def test_a_replication_client_waits_for_a_place(make_bouncer, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1)
+    with bouncer.connect(dbname=dbname, user="postgres") as holder, concurrent.futures.ThreadPoolExecutor(1) as thread:
+        holder.execute("BEGIN; SELECT 1")
+        system = thread.submit(bouncer.query, "IDENTIFY_SYSTEM", dbname=dbname, user="postgres", replication="database")
+        assert not concurrent.futures.wait([system], 0.3).done
+        holder.execute("COMMIT")
+        assert system.result(10)[0][3] == dbname
+
+
+def test_a_waiting_client_is_told_and_then_ended(make_bouncer, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1, query_wait_notify=1, query_wait_timeout=1.5)
+    with bouncer.connect(dbname=dbname) as holder, bouncer.connect(dbname=dbname) as waiter:
+        notices = []
+        waiter.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        holder.execute("BEGIN; SELECT 1")
+        with pytest.raises(psycopg.OperationalError, match="query_wait_timeout"):
+            waiter.execute("SELECT 1")
+        assert len(notices) == 1 and "being queued" in notices[0]
+
+
+# Figures: pytest test/system/test_pool_sizes.py -m long -s
+
+
+@contextlib.contextmanager
+def load(sessions, sql):
+    """Runs the statement in a loop on each session. Yields the durations, one list per session."""
+    stop, durations = threading.Event(), [[] for _ in sessions]
+
+    def loop(session, own):
+        while not stop.is_set():
+            began = time.monotonic()
+            session.rows(sql)
+            own.append(time.monotonic() - began)
+
+    with concurrent.futures.ThreadPoolExecutor(len(sessions)) as threads:
+        running = [threads.submit(loop, *each) for each in zip(sessions, durations)]
+        try:
+            yield durations
+        finally:
+            stop.set()
+        for each in running:
+            each.result()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(700)
+def test_no_sample_in_ten_minutes_is_above_the_size(make_bouncer, cluster, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=3, server_lifetime=2)
+    samples, end = [], time.monotonic() + 600
+    with on_both_workers(bouncer, dbname, each=8) as sessions, load(sessions, "SELECT pg_sleep(random() * 0.02)") as durations:
+        while time.monotonic() < end:
+            samples.append(cluster.primary.scalar("SELECT count(*), pg_sleep(0.01) FROM pg_stat_activity WHERE datname = %s", (dbname,)))
+    print(f"{len(samples)} samples, {sum(count > 3 for count in samples)} above the size; {sum(map(len, durations))} statements")
+    assert max(samples) == 3
+
+
+@pytest.mark.long
+def test_one_connection_serves_two_workers_evenly(make_bouncer, cluster, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1)
+    with on_both_workers(bouncer, dbname, each=5) as sessions, load(sessions, "SELECT pg_sleep(0.005)") as durations:
+        cluster.primary.query("SELECT pg_sleep(15)")
+    waits = [each for own in durations for each in own]
+    print(f"{len(waits)} statements; mean {statistics.mean(waits):.3f} s, longest {max(waits):.3f} s")
+    assert max(waits) <= statistics.mean(waits) + 0.3
+
+
+@pytest.mark.long
+def test_greedy_clients_do_not_slow_another_user(make_bouncer, cluster, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", max_client_conn=300, users="other = pool_size=2")
+
+    def p99(sessions):
+        with load(sessions, "SELECT pg_sleep(0.002)") as durations:
+            cluster.primary.query("SELECT pg_sleep(5)")
+        return statistics.quantiles([each for own in durations for each in own], n=100)[98]
+
+    with contextlib.ExitStack() as stack:
+        light = [stack.enter_context(connected(bouncer, dbname, "other")) for _ in range(2)]
+        greedy = [stack.enter_context(connected(bouncer, dbname)) for _ in range(200)]
+        alone, beside = [], []
+        for _ in range(3):
+            alone.append(p99(light))
+            with load(greedy, "SELECT pg_sleep(0.2)"):
+                beside.append(p99(light))
+    print(f"p99 alone {statistics.median(alone) * 1000:.2f} ms, beside 200 greedy clients {statistics.median(beside) * 1000:.2f} ms")
+    assert statistics.median(beside) <= 1.2 * statistics.median(alone)
