@@ -226,18 +226,19 @@ def test_pg_prepared_statements_shows_the_sessions_own(make_bouncer, dbname):
 @pytest.mark.parametrize(
     "messages",
     [
-        [fe.parse("n" * 70 + "1", "SELECT 1"), fe.parse("n" * 70 + "2", "SELECT 2"), fe.sync()],
+        [fe.parse("n" * 20000, "SELECT 1"), fe.describe_statement("n" * 20000), fe.sync()],
         [fe.parse("bad", "SELECT nothing"), fe.parse("good", "SELECT 1"), fe.sync(), fe.bind("", "good"), fe.execute(""), fe.sync()],
     ],
-    ids=["names that are equal in 63 bytes", "a Parse behind a failed one"],
+    ids=["a very long name", "a Parse behind a failed one"],
 )
 def test_what_postgresql_refuses_is_refused(make_bouncer, cluster, dbname, messages):
     answers = []
     for target in cluster.primary, make_bouncer(pool_mode="transaction"):
         with connected(target, dbname) as session:
             session.send(*messages)
-            answers.append([sqlstates(session.receive_ready()) for _ in range(messages.count(fe.sync()))])
-    assert answers[0] == answers[1] and answers[0][-1]
+            session.send(fe.query("SELECT 1"), fe.terminate())
+            answers.append([message.values for message in session.receive_to_end() if message.kind == b"D"])
+    assert answers[0] == answers[1] and len(answers[0]) < 2
 
 
 @pytest.mark.parametrize("kind", ["database", "true"])

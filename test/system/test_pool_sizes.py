@@ -103,7 +103,8 @@ def test_a_reload_changes_the_size(make_bouncer, cluster, dbname):
         bouncer.reload(default_pool_size=5)
         assert most_connections(sessions, where) == 5
         bouncer.reload(default_pool_size=1)
-        await_condition(lambda: connections(cluster, dbname) == 1)
+        await_condition(lambda: connections(cluster, dbname) <= 1)
+        assert most_connections(sessions, where) == 1
 
 
 def test_a_dead_workers_places_are_free_again(make_balancer, dbname):

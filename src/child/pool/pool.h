@@ -184,6 +184,7 @@ struct PoolTarget {
     uint16_t port = 0;
     std::string connect_query = {};
     std::vector<std::pair<std::string, std::string>> settings = {};
+    uint32_t tls_version = 0; // TlsConnectors::plain_version()
 
     // Returns a name for a database of this server that differs from the names of other servers' databases.
     std::string qualified(std::string_view name) const;
@@ -218,6 +219,9 @@ class Pool {
     // -- Shared memory; see shm/pool_layout.h.
     int row() const { return row_; }
     PoolCountersShm &counters() const { return counters_; }
+    void count_prepared(CounterShm PoolCountersShm::*counter) const {
+        bump(counters_.*counter, counts_prepared_ ? 1 : 0);
+    }
     PoolPlacesShm &places() const { return places_; }
 
     // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
@@ -302,6 +306,7 @@ class Pool {
     bool refuses_blocks_ = false;
     bool has_forced_user_ = false;
     bool rotates_hosts_ = true;
+    bool counts_prepared_ = true;
     uint32_t flags_ = 0; // DatabaseFlag
     size_t next_host_ = 0;
     PoolSettings settings_{};
@@ -610,6 +615,7 @@ class Pools {
     bool refuses_logins(int node) const;
     void open_for(Subpool &subpool);
     bool open_one(Subpool &subpool);
+    bool is_served_soon(const Subpool &subpool) const;
     ServerConnection &open_slot(Subpool &subpool);
     const Session *first_unserved(const Subpool &subpool) const;
     template <class MayClose> ServerConnection *oldest_idle(MayClose may_close) const;

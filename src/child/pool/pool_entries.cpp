@@ -16,7 +16,8 @@ namespace {
 
 constexpr const char *kEntryChanged = "database configuration changed";
 
-PoolTarget target_of(const Config &config, const std::string &name) {
+PoolTarget target_of(const Worker &worker, const std::string &name) {
+    const Config &config = worker.config();
     const DatabaseConfig *entry = config.is_console(name) ? nullptr : config.find_database(name);
     if (entry == nullptr) {
         return {.database = name};
@@ -25,7 +26,8 @@ PoolTarget target_of(const Config &config, const std::string &name) {
             .hosts = entry->hostnames,
             .port = entry->hostnames.empty() ? uint16_t{0} : entry->port,
             .connect_query = entry->connect_query,
-            .settings = entry->settings};
+            .settings = entry->settings,
+            .tls_version = entry->hostnames.empty() ? 0 : worker.connectors().plain_version()};
 }
 
 } // namespace
@@ -76,7 +78,7 @@ Pool &Pools::find_or_make(const std::string &name, const std::string &user) {
         return *at->second;
     }
     SharedState &shared = worker_.shared();
-    PoolTarget target = target_of(worker_.config(), name);
+    PoolTarget target = target_of(worker_, name);
     const std::string qualified = target.qualified(target.database);
     auto &known = databases_[qualified];
     if (known == nullptr) {
@@ -132,7 +134,7 @@ void Pools::on_reload() {
             limited_.push_back(pool.get());
         }
         const bool exists = config.has_database(pool->name()) || config.is_console(pool->name());
-        if (!pool->is_replaced() && (!exists || target_of(config, pool->name()) != pool->target())) {
+        if (!pool->is_replaced() && (!exists || target_of(worker_, pool->name()) != pool->target())) {
             changed.push_back(key);
         }
     }

@@ -17,7 +17,8 @@ namespace {
 
 // The delay before the next attempt to connect to a standby. Its reads go to the primary meanwhile.
 constexpr int64_t kRetryStandbyMs = 1000;
-constexpr int64_t kLongestRetryMs = 1000;
+constexpr int64_t kLongestRetryMs = 1000; // for a plain server that cannot be reached
+constexpr int64_t kFreeSoonMs = 300;      // see is_served_soon()
 // A subpool opens at most this many connections at a time, or as many as it already has if that is more. So a newly
 // promoted primary does not get the logins of all waiting sessions at once.
 constexpr int kFirstOpenings = 8;
@@ -82,6 +83,17 @@ bool Pools::may_open(const Subpool &subpool, NodeSnapshot &node) {
                                             worker_.shared().read_node(subpool.node, node);
 }
 
+// Whether a pool with a size has enough connections that are only being cleaned, or are reading the catalog. Such a
+// pool opens no more connections than its clients need at one time.
+bool Pools::is_served_soon(const Subpool &subpool) const {
+    const auto is_free_soon = [&](const auto &server) {
+        return server != nullptr && server->is_internal() && &subpool_of(*server) == &subpool && !server->stale() &&
+               worker_.now_ms() - server->internal_since_ms() < kFreeSoonMs;
+    };
+    return subpool.pool->limits().any() &&
+           subpool.opening + std::ranges::count_if(slots_, is_free_soon) >= std::ssize(subpool.waiters);
+}
+
 bool Pools::open_one(Subpool &subpool) {
     if (worker_.now_ms() < subpool.place_retry_ms && subpool.idle.empty()) {
         claim_place(subpool, subpool.waiters.front()->waiting_since_ms());
@@ -89,7 +101,7 @@ bool Pools::open_one(Subpool &subpool) {
     }
     NodeSnapshot node;
     const Session *waiter = may_open(subpool, node) ? first_unserved(subpool) : nullptr;
-    if (waiter == nullptr || (free_slot() < 0 && !make_room(subpool, false))) {
+    if (waiter == nullptr || is_served_soon(subpool) || (free_slot() < 0 && !make_room(subpool, false))) {
         return false;
     }
     if (!take_place(subpool, waiter->waiting_since_ms())) {

@@ -26,6 +26,7 @@ constexpr int64_t kBudgetRetryMs = 100;
 // A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
 constexpr int64_t kLoginSettingsValidMs = 8000;
 constexpr int64_t kCheckLateMs = 1000;
+constexpr int64_t kLoginProvesMs = 1000; // a new connection needs no server_check_query for this long
 
 // Returns the key under which workers share this result of a function check; see FunctionChecksShm.
 uint64_t check_result_key(const ServerConnection &server, const std::string &digest) {
@@ -222,8 +223,11 @@ void Pools::on_connect_query(ServerConnection &server, const Error *error) {
     on_server_checked(server, server.transaction_status() != 'I');
 }
 
-// Sends server_check_query on a connection that was idle for server_check_delay. Returns true.
+// Sends server_check_query on a connection that was idle for server_check_delay. Returns true if it did.
 bool Pools::check_server(ServerConnection &server) {
+    if (!server.was_used() && worker_.now_ms() - server.opened_ms() < kLoginProvesMs) {
+        return false;
+    }
     server.inspection().checked_ms = worker_.now_ms();
     begin_inspection(server, worker_.config().server_check_query.value_or(""), Purpose::server_check);
     return true;

@@ -444,11 +444,14 @@ void ServerConnection::lease_to(Session &session) {
     unanswered_ = false;
     input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     state_ = State::leased;
-    bump(pool_.counters().assignments);
     if (leases_++ > 0) {
         bump(worker_.counters().reuses);
-    } else if (pool_.settings().connection_max_age == kOneUse) {
-        mark_stale("server lifetime over");
+    }
+    if (session.logged_in() || session.pins() != kNotPinned) {
+        bump(pool_.counters().assignments);
+        if (!std::exchange(was_used_, true) && pool_.settings().connection_max_age == kOneUse) {
+            mark_stale("server lifetime over");
+        }
     }
     publish_lease();
 }
@@ -510,6 +513,7 @@ void ServerConnection::abandon() {
         return;
     }
     state_ = State::internal;
+    internal_since_ms_ = worker_.now_ms();
     publish_lease();
     resume_reading();
     const bool discards =
@@ -613,6 +617,7 @@ void ServerConnection::begin_own_query(Purpose purpose) {
     }
     if (state_ == State::idle) { // no session holds the connection, so the query is the pool's
         state_ = State::internal;
+        internal_since_ms_ = worker_.now_ms();
         publish_lease();
     }
 }

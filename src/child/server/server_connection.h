@@ -243,6 +243,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     ConnectionSettings &connection_settings() { return settings_; }
     Inspection &inspection() { return inspection_; }
     bool was_leased() const { return leases_ > 0; }
+    // Like was_leased(), but a lease that only fetched the parameters for a client's login does not count.
+    bool was_used() const { return was_used_; }
+    int64_t internal_since_ms() const { return internal_since_ms_; } // when is_internal() last became true
     // The client user of the last lease if server_user_map gave it another server user; else empty.
     std::string &mapped_user() { return mapped_user_; }
 
@@ -403,6 +406,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     State state_ = State::resolving;
     Reuse reuse_ = Reuse::yes;
     bool close_needed_ = false;
+    bool was_used_ = false;
     const char *stale_reason_ = "";
     End end_ = End::none;
     Termination termination_ = Termination::none;
@@ -410,6 +414,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint32_t cancels_in_flight_ = 0;
     int64_t opened_ms_;
     int64_t idle_since_ms_ = 0;
+    int64_t internal_since_ms_ = 0;
     std::string fatal_error_;
 
     // Traffic

@@ -31,7 +31,6 @@ bool is_analyzed(const Classification &what) { return what.runs_query || takes_p
 
 void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
                 uint32_t note) {
-    bump(server.pool().counters().server_parses, name.empty() ? 0 : 1);
     std::string message;
     message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
     MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
@@ -173,6 +172,7 @@ StatementReplay::Parsed StatementReplay::parse_named(std::string_view name, cons
         evict(server_, statement, version);
     } else {
         make_room(server_);
+        server_.pool().count_prepared(&PoolCountersShm::server_parses);
     }
     named.undecided = server_.add_note(std::move(note));
     server_.statements().add(statement, named.version, named.undecided, named.batch);
@@ -250,6 +250,7 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
                 evict(server_, statement, there.version);
             } else {
                 make_room(server_);
+                server_.pool().count_prepared(&PoolCountersShm::server_parses);
             }
             note_number = add_statement(server_, statement, version);
         }

@@ -328,7 +328,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
     case StatementReplay::Parsed::pins_session: session.this_lease.traces.add(kPinSession); break;
     }
     if (!name.empty()) {
-        bump(session.pool()->counters().client_parses);
+        session.pool()->count_prepared(&PoolCountersShm::client_parses);
     }
     return true;
 }
@@ -395,7 +395,7 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
     }
     open_deferred_transaction(session);
     if (!bind.name.empty()) {
-        bump(session.pool()->counters().binds);
+        session.pool()->count_prepared(&PoolCountersShm::binds);
     }
     return statement != nullptr ? bind_known(session, bind, *named, next) : bind_unknown(session, bind);
 }

@@ -283,7 +283,9 @@ CommandContext console_context(Session &session) {
             .client_encoding = session.settings.client_encoding(),
             .route = state,
             .node = session.server() != nullptr ? session.server()->node() : -1,
-            .reported = *session.settings.reported()};
+            .reported = *session.settings.reported(),
+            .plain_hosts = session.pool()->target().hosts,
+            .plain_port = session.pool()->target().port};
 }
 
 // -- Counting.
