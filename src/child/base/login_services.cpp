@@ -75,7 +75,7 @@ void AuthQuery::apply_configuration(const Config &before) {
     const Config &now = worker_.config();
     const auto parameters = [](const Config &config) {
         return std::tie(config.auth_user, config.auth_password, config.auth_database, config.auth_query,
-                        config.databases);
+                        config.pgbouncer_auth, config.databases);
     };
     if (parameters(now) == parameters(before)) {
         return;
@@ -134,7 +134,7 @@ AuthConnection::AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServ
     : worker_(worker), loop_(worker.loop()), secrets_(secrets), server_(std::move(server)),
       connection_(
           loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
-          worker.config().as_pgbouncer || is_plain() ? "" : kFixedSettings),
+          worker.config().pgbouncer_auth || is_plain() ? "" : kFixedSettings),
       dns_(loop_) {}
 
 const FetchedSecret *AuthConnection::add(Request request) {
@@ -224,7 +224,7 @@ NodeTarget AuthConnection::target_of(int node) const {
         }
     }
     const auto *listed = std::get_if<PlainSecret>(worker_.passwords().find(server_.user));
-    if (target.password.empty() && listed != nullptr && !config.databases.empty()) {
+    if (target.password.empty() && listed != nullptr && (config.pgbouncer_auth || !config.databases.empty())) {
         target.password = listed->password.view();
     }
     return target;

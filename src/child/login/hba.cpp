@@ -151,7 +151,7 @@ void HbaRules::reload(const Config &config, FileProblems &problems) {
         make_general_rules(config, problems);
         return;
     }
-    if (config.as_pgbouncer) {
+    if (config.pgbouncer_auth) {
         load_for_pgbouncer(config, problems);
         return;
     }

@@ -257,7 +257,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
             return outcome;
         }
     } else if ((method_ == ClientAuthMethod::trust || method_ == ClientAuthMethod::any) &&
-               !trust_allowed(address_, rules.config.allow_trust_remote || rules.config.as_pgbouncer)) {
+               !trust_allowed(address_, rules.config.allow_trust_remote)) {
         return fail_authentication(
             {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
     }
@@ -266,7 +266,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
     const char *mistake = entry == nullptr ? nullptr
                           : method_ == ClientAuthMethod::any && !external_ && entry->user.empty()
                               ? "the method \"any\" needs a database entry with a user"
-                          : external_ && rules.config.as_pgbouncer && !entry->auth_user.empty()
+                          : external_ && rules.config.pgbouncer_auth && !entry->auth_user.empty()
                               ? "LDAP and PAM cannot be used for a database entry with an auth_user"
                               : nullptr;
     if (mistake != nullptr) {
@@ -278,7 +278,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
     }
     // pgbouncer trusts only users that it knows.
     const bool needs_user =
-        method_ != ClientAuthMethod::any && (method_ != ClientAuthMethod::trust || rules.config.as_pgbouncer);
+        method_ != ClientAuthMethod::any && (method_ != ClientAuthMethod::trust || rules.config.pgbouncer_auth);
     if (rules.uses_auth_query && needs_user && !is_listed(rules)) {
         return Outcome::needs_secret;
     }
@@ -287,7 +287,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
 
 bool Login::is_listed(const Rules &rules) const {
     return rules.passwords.find(startup_.user) != nullptr ||
-           (rules.config.as_pgbouncer && rules.passwords.without_secret().contains(startup_.user));
+           (rules.config.pgbouncer_auth && rules.passwords.without_secret().contains(startup_.user));
 }
 
 Login::Outcome Login::apply_hba_rules(const Rules &rules) {
@@ -317,8 +317,8 @@ Login::Outcome Login::apply_hba_rules(const Rules &rules) {
                                     address_.is_local_socket() ? peer_os_user(rules.socket)
                                                                : Error{"the client does not use a Unix-domain socket"},
                                     rules.hba.maps())
-                   : rules.config.as_pgbouncer ? check_any_name(*rule, request, client, rules.hba.maps())
-                                               : check_certificate(*rule, request, rules.hba.maps());
+                   : rules.config.pgbouncer_auth ? check_any_name(*rule, request, client, rules.hba.maps())
+                                                 : check_certificate(*rule, request, rules.hba.maps());
         identity.refusal.pgbouncer_reason = pgbouncer_refusal(rule->method);
     }
     switch (identity.match) {
@@ -350,10 +350,10 @@ Login::Outcome Login::resume(const FetchedSecret &fetched, const Rules &rules, s
 }
 
 Login::Outcome Login::request_password(const Rules &rules, std::string &out) {
-    if (method_ == ClientAuthMethod::trust && rules.config.as_pgbouncer &&
+    if (method_ == ClientAuthMethod::trust && rules.config.pgbouncer_auth &&
         !(fetched_ ? fetched_->has_row : is_listed(rules))) {
         return fail_authentication({"28000",
-                                    "no such user",
+                                    fmt::format("user \"{}\" is not known", startup_.user),
                                     {},
                                     fetched_ ? fetched_->why_not : "no such user: " + startup_.user,
                                     fetched_ ? "no such user" : pgbouncer_refusal(hba_method_)});

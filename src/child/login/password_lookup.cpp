@@ -27,7 +27,7 @@ const DatabaseConfig *entry_of_client(const Config &config, std::string_view dat
 
 bool uses_auth_query(const Config &config, std::string_view database) {
     const bool exists = config.is_console(database) || config.has_database(database);
-    return (exists || (!config.as_pgbouncer && !config.auth_database.empty())) &&
+    return (exists || (!config.pgbouncer_auth && !config.auth_database.empty())) &&
            !own_or(entry_of_client(config, database), &DatabaseConfig::auth_user, config.auth_user).empty();
 }
 
@@ -46,8 +46,10 @@ Result<AuthQueryPlan> plan_auth_query(const Config &config, const std::string &d
                        .database = name,
                        .query = own_or(own, &DatabaseConfig::auth_query, config.auth_query)};
     const DatabaseConfig *entry = config.find_database(name);
-    // In pgbalancer.conf, the general auth_database need not be an entry. It is then a database of the client's server.
-    const bool must_be_entry = config.as_pgbouncer || named.empty() || (own != nullptr && !own->auth_database.empty());
+    // Without pgbouncer_auth, the general auth_database need not be an entry. It is then a database of the client's
+    // server.
+    const bool must_be_entry =
+        config.pgbouncer_auth || named.empty() || (own != nullptr && !own->auth_database.empty());
     if (!must_be_entry && (entry == nullptr || entry->name != name)) {
         entry = own;
     } else if (entry != nullptr) {

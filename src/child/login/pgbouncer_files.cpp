@@ -178,10 +178,13 @@ Result<HbaRule> parse_pgbouncer_rule(const AuthRecord &record, const IdentMaps &
 } // namespace
 
 std::optional<PasswordFile> PasswordFile::load(const Config &config, FileProblems &problems) {
-    if (!config.as_pgbouncer) {
+    FileProblems ignored;
+    const auto whole = config.pgbouncer_auth
+                           ? read_or_warn(config.pool_passwd, config.as_pgbouncer ? problems : ignored)
+                           : std::nullopt;
+    if (!config.as_pgbouncer && !(whole && is_userlist(whole->view()))) {
         return load(config.pool_passwd, problems);
     }
-    const auto whole = read_or_warn(config.pool_passwd, problems);
     if (!whole) {
         return std::nullopt;
     }

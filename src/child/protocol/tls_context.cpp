@@ -177,7 +177,7 @@ void TlsAcceptor::set_client_certificates(const Config &config) {
                                                            SSL_BUILD_CHAIN_FLAG_CLEAR_ERROR);
     }
     SSL_CTX_set_verify(context_.get(), SSL_VERIFY_PEER | (required ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0), nullptr);
-    if (!required && !config.as_pgbouncer) { // pgbouncer refuses a bad certificate even if it needs none
+    if (!required && !config.pgbouncer_auth) { // pgbouncer refuses a bad certificate even if it needs none
         SSL_CTX_set_cert_verify_callback(context_.get(), verify_without_failing, nullptr);
     }
 }
