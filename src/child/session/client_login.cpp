@@ -347,6 +347,7 @@ void ClientLogin::on_authenticated(Session &session) {
     session.worker.share_secret(*session.pool());
     session.phase_ = Phase::login;
     if (startup.replication) {
+        is_physical_replication_ = startup.replication_value != "database";
         session.pins_ = kPinnedByReplication;
         fetch_server_parameters(session);
         return;

@@ -38,6 +38,7 @@ class ClientLogin {
     std::string_view user_name() const { return login_ ? login_->startup().user : std::string_view(); }
     // Whether the client may give every command of the console, and not only SHOW. Decided at the login.
     bool is_admin() const { return is_admin_; }
+    bool is_physical_replication() const { return is_physical_replication_; }
     // These three are valid only until the login is complete.
     int64_t connected_ms() const { return login_->connected_ms(); } // when the client connected
     int64_t refusal_due_ms() const { return login_->refusal_due_ms(); }
@@ -87,6 +88,7 @@ class ClientLogin {
     std::unique_ptr<Login> login_; // null once the client has logged in
     std::unique_ptr<const std::string> client_user_;
     bool is_admin_ = false;
+    bool is_physical_replication_ = false;
 };
 
 void publish_client(Session &session, int64_t active_us);
