@@ -81,6 +81,14 @@ def test_clients_servers_and_totals_cover_all_workers(start, join):
     assert pooler.show("STATS", database="shop", total_xact_count=count, total_query_count=2 * count + 1)
 
 
+def test_replication_connections_show_their_kind(start, join):
+    pooler = start()
+    join(pooler, user="postgres", replication="true")
+    join(pooler, user="postgres", replication="database")
+    for report in "CLIENTS", "SERVERS":
+        assert sorted(row["replication"] for row in pooler.show(report, state="active")) == ["logical", "physical"]
+
+
 def test_the_console_answers_when_every_limit_is_reached(start, join):
     pooler = start(default_pool_size=1, max_client_conn=2)
     holder, waiter = join(pooler), join(pooler)
@@ -113,7 +121,7 @@ def test_console_version_adds_the_count_of_logins(start):
 
 
 def test_an_idle_pool_leaves_the_list(start):
-    pooler = start(pool_idle_timeout=1, server_lifetime=0)
+    pooler = start(pool_idle_timeout=1, server_idle_timeout=0.1)
     pooler.query("SELECT 1", dbname="shop")
     assert pooler.show("POOLS", database="shop")
     pooler.await_log("cleaning up idle pool for user app on db shop")
@@ -335,8 +343,8 @@ def test_the_console_of_pgbalancer_conf_sees_and_ends_a_pause(make_balancer, ope
     console.rows("RESUME")
     assert balancer.query("SELECT 1", dbname="postgres") == [(1,)]
     console.rows("SET application_name_add_host = 1")
-    console.rows("SET stats_users = 'other, it''s # me'")
-    assert [row[1] for row in console.rows("SHOW CONFIG") if row[0] == b"stats_users"][0].endswith(b"it's # me")
+    console.rows("SET login_notify_message = 'it''s # me'")
+    assert [row[1] for row in console.rows("SHOW CONFIG") if row[0] == b"login_notify_message"] == [b"it's # me"]
     assert [row[0] for row in console.rows("SHOW DATABASES")] == [b"pgbouncer", b"postgres"]
 
 

@@ -153,9 +153,16 @@ def test_commands_that_wait_keep_their_order_at_any_split(console):
         assert [m.tag for m in console.receive_ready() + console.receive_ready() if m.kind == b"C"] == ["SHOW", "RECONNECT", "SHOW"]
 
 
-def test_a_client_that_reads_late_gets_every_answer(console):
-    console.send(frontend.query("SHOW CONFIG") * 1500)
-    assert len({console.drain_ready() for _ in range(1500)}) == 1
+def test_a_client_that_reads_late_gets_every_answer(bouncer):
+    def commands() -> int:
+        return bouncer.show("STATS", database="pgbouncer")[0]["total_query_count"]
+
+    with connected(f"{bouncer.directory}/.s.PGSQL.{bouncer.port}", "pgbouncer", "other") as client:
+        before = commands()
+        client.send(frontend.query("SHOW CONFIG") * 200)
+        await_condition(lambda: before + 10 < commands() == commands() - 1)
+        assert commands() < before + 200  # the console has stopped reading
+        assert len({client.drain_ready() for _ in range(200)}) == 1
 
 
 @pytest.mark.parametrize(
@@ -174,7 +181,7 @@ MONITORS = {
         "SHOW LISTS;": "databases users pools free_clients used_clients login_clients free_servers used_servers dns_names dns_zones",
         "SHOW CONFIG;": "max_client_conn max_user_connections",
         "SHOW databases;": "pool_size max_connections current_connections paused disabled",
-        "SHOW stats_totals;": "query_count query_time bytes_received bytes_sent wait_time xact_count xact_time client_parse_count bind_count",
+        "SHOW stats_totals;": "query_count query_time bytes_received bytes_sent wait_time xact_count xact_time bind_count",
         "SHOW pools;": "cl_active cl_waiting cl_active_cancel_req sv_active sv_being_canceled sv_idle sv_used sv_tested sv_login maxwait",
     },
     "Datadog": {

@@ -19,7 +19,7 @@ ConnectionRecord record_of_socket(const Endpoint &endpoint, const Session *sessi
     record.encryption.set(endpoint.encryption());
     if (session != nullptr && session->is_replication()) {
         using enum ConnectionRecord::Replication;
-        record.replication = session->pool()->database().empty() ? physical : logical;
+        record.replication = session->login.is_physical_replication() ? physical : logical;
     }
     return record;
 }
