@@ -383,6 +383,9 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     if (!listeners) {
         return refuse_to_start(listeners.error().message);
     }
+    if (config.as_pgbouncer && listeners->descriptors().empty()) {
+        return refuse_to_start("nowhere to listen on: listen_addr and unix_socket_dir are both empty");
+    }
     auto control_socket = ControlSocket::open(config.work_dir);
     if (!control_socket) {
         return refuse_to_start(control_socket.error().message);
