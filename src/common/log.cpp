@@ -56,7 +56,8 @@ constexpr int kSyslogPriorities[] = {LOG_DEBUG, LOG_INFO, LOG_NOTICE, LOG_WARNIN
 constexpr const char *kPgbouncerLevelNames[] = {"DEBUG", "DEBUG", "LOG", "WARNING", "ERROR", "LOG", "FATAL"};
 static_assert(std::size(kLevelNames) == static_cast<size_t>(LogLevel::fatal) + 1);
 
-int facility_named(std::string_view name) {
+int facility_named(std::string_view written) {
+    const std::string name = lower_case(written);
     if (name.size() == 6 && name.starts_with("local") && name[5] >= '0' && name[5] <= '7') {
         return LOG_LOCAL0 + (name[5] - '0') * (LOG_LOCAL1 - LOG_LOCAL0);
     }

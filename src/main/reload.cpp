@@ -105,7 +105,7 @@ Result<ReloadResult> reload_configuration(const Config &running, const std::stri
         return first_error(load);
     }
     load.config->ssl_passphrase = running.ssl_passphrase;
-    const CredentialProblems files = check_and_log_named_files(*load.config, "reload: ");
+    const CredentialProblems files = check_and_log_named_files(*load.config);
     if (const std::string obstacle = why_no_kernel_tls(*load.config); !obstacle.empty()) {
         log_at(LogLevel::warning, "reload: {}", obstacle);
     }
@@ -147,7 +147,7 @@ Result<ReloadResult> reload_with_change(const Config &running, const std::string
         return first_error(load);
     }
     load.config->ssl_passphrase = running.ssl_passphrase;
-    (void)check_and_log_named_files(*load.config, {}); // not an error, because several files are set one by one
+    (void)check_and_log_named_files(*load.config); // not an error, because several files are set one by one
     auto reloaded = seal_configuration(running, load);
     if (reloaded && !log_configure(log_options(reloaded->config))) {
         return system_error("could not open the log file", reloaded->config.log_file);

@@ -95,7 +95,8 @@ CredentialProblems check_named_files(const Config &config) {
     return problems;
 }
 
-CredentialProblems check_and_log_named_files(const Config &config, std::string_view prefix) {
+CredentialProblems check_and_log_named_files(const Config &config) {
+    const char *prefix = config.as_pgbouncer ? "" : "reload: ";
     load_private_keys(config);
     CredentialProblems problems = check_named_files(config);
     for (const std::string &problem : problems.errors) {
@@ -309,8 +310,8 @@ Status check_logins(const Config &config) {
     }
     static constexpr const char *kTlsFailed = "TLS setup failed";
     const auto is_about_tls = [](const std::string &error) { return error.starts_with(kTlsFailed); };
-    return std::ranges::any_of(check_and_log_named_files(config, {}).errors, is_about_tls) ? Status(Error{kTlsFailed})
-                                                                                           : Ok{};
+    return std::ranges::any_of(check_and_log_named_files(config).errors, is_about_tls) ? Status(Error{kTlsFailed})
+                                                                                       : Ok{};
 }
 
 // Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.

@@ -21,9 +21,9 @@ namespace pgbalancer {
 // API's users and keys.
 CredentialProblems check_named_files(const Config &config);
 
-// Like check_named_files(), and logs the problems, each after `prefix`. The workers log the other warnings themselves,
-// except under the name pgbouncer.
-CredentialProblems check_and_log_named_files(const Config &config, std::string_view prefix);
+// Like check_named_files(), and logs the errors and exposed files of a reload. The workers log the other warnings.
+// Under the name pgbouncer they do not, so this function logs all problems, also at the start.
+CredentialProblems check_and_log_named_files(const Config &config);
 
 // Reads the private keys that only root may read, if this process can, for use by the others; see privileges.h.
 void load_private_keys(const Config &config);
