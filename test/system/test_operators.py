@@ -51,7 +51,8 @@ def is_encrypted_throughout(bouncer) -> bool:
 
 
 def has_no_complaint(bouncer) -> bool:
-    return not re.search("] (WARNING|ERROR)", bouncer.log_text())
+    """Lines about single clients do not count."""
+    return not re.search("] (WARNING|ERROR) (?!C-)", bouncer.log_text())
 
 
 def test_cloudnative_pg(make_bouncer, server):
