@@ -52,7 +52,8 @@ bool lists_any_user(const std::string &pool_passwd) {
     std::string_view rest = file ? file->text.view() : std::string_view();
     while (!rest.empty()) {
         const std::string_view line = take_until(rest, '\n');
-        if (!line.starts_with('#') && line.find(':') != std::string_view::npos && !is_pgpass_line(line)) {
+        if (parse_userlist_line(line) ||
+            (!line.starts_with('#') && line.find(':') != std::string_view::npos && !is_pgpass_line(line))) {
             return true;
         }
     }
@@ -60,8 +61,13 @@ bool lists_any_user(const std::string &pool_passwd) {
 }
 
 bool refuses_all_clients(const Config &config) {
-    return !config.enable_pool_hba && config.client_auth_method != ClientAuthMethod::trust &&
-           config.auth_user.empty() && !lists_any_user(config.pool_passwd);
+    using enum ClientAuthMethod;
+    const ClientAuthMethod method = config.client_auth_method;
+    const bool needs_user =
+        method == scram_sha_256 || method == md5 || method == password || (method == trust && config.pgbouncer_auth);
+    return !config.enable_pool_hba && needs_user && config.auth_user.empty() &&
+           std::ranges::all_of(config.databases, &std::string::empty, &DatabaseConfig::auth_user) &&
+           !lists_any_user(config.pool_passwd);
 }
 
 // Returns the needed directories that are missing or not writable. Omits those that pgbalancer or a service manager
@@ -81,8 +87,9 @@ std::vector<std::string> missing_directories(const Config &config) {
     if (!config.log_file.empty()) {
         needed.push_back(std::filesystem::path(config.log_file).parent_path());
     }
-    std::erase_if(needed, [](const std::string &path) {
-        return is_writable_directory(path) || (errno != ENOENT && errno != EACCES);
+    std::erase_if(needed, [](const std::string &path) { // a pgbouncer.ini has no work_dir, and may have no pid file
+        return path.empty() || path.starts_with('@') || is_writable_directory(path) ||
+               (errno != ENOENT && errno != EACCES);
     });
     std::ranges::sort(needed);
     needed.erase(std::unique(needed.begin(), needed.end()), needed.end());
@@ -106,6 +113,9 @@ std::set<std::string> own_certificates(const Config &config) {
     }
     for (const BackendConfig &backend : config.backends) {
         paths.insert(backend.ssl_cert);
+    }
+    if (config.backends.empty()) {
+        paths.insert(config.backend_ssl_cert);
     }
     paths.erase("");
     return paths;
@@ -144,6 +154,33 @@ bool try_logins(const Config &config) {
                     hint ? ("\n  " + *hint).c_str() : "");
             all_work = all_work && works;
         }
+    }
+    return all_work;
+}
+
+// Connects once to each plain server, and prints each result. pgbalancer has no login of its own there, so a server
+// that asks for a password or refuses the user counts as reached. Returns false if any server cannot be reached.
+bool try_plain_servers(const Config &config) {
+    std::set<std::pair<std::string, uint16_t>> servers;
+    for (const DatabaseConfig &entry : config.databases) {
+        for (const std::string &host : entry.hostnames) {
+            servers.emplace(host, entry.port);
+        }
+    }
+    bool all_work = true;
+    for (const auto &[host, port] : servers) {
+        BackendConfig server;
+        server.hostname = host;
+        server.port = port;
+        const LoginAttempt attempt =
+            log_in(server, {.user = {}, .password = {}, .database = "postgres"}, login_timeout(config));
+        const LoginTestResult result = attempt.problem.empty()
+                                           ? LoginTestResult()
+                                           : classify_login_failure(attempt.problem, attempt.needs_password);
+        fprintf(result.accepts_no_logins ? stderr : stdout, "plain server %s %s%s\n", host_and_port(host, port).c_str(),
+                result.accepts_no_logins ? "cannot be reached: " : "answers; no login was checked",
+                result.accepts_no_logins ? result.reason.c_str() : "");
+        all_work = all_work && !result.accepts_no_logins;
     }
     return all_work;
 }
@@ -475,7 +512,12 @@ std::vector<std::string> find_setup_problems(const Config &config) {
             found.push_back(std::move(problem));
         }
     }
-    if (refuses_all_clients(config)) {
+    if (config.as_pgbouncer && config.databases.empty()) {
+        found.emplace_back("clients can use only the console: [databases] is empty");
+    }
+    if (config.as_pgbouncer && refuses_all_clients(config)) {
+        found.emplace_back("no client can log in: auth_user is not set, and auth_file lists no user");
+    } else if (refuses_all_clients(config)) {
         found.emplace_back("no client can log in: auth_user is not set, and pool_passwd lists no user; set auth_user, "
                            "or run \"pgbalancer passwd --plain USER\", then \"pgbalancer reload\"");
     }
@@ -529,11 +571,12 @@ int run_check(const CommandLine &line) {
         fprintf(stderr, "%s: %s\n", config->source_path.c_str(), text.c_str());
     }
     if (line.online) {
-        if (config->backends.empty()) {
+        if (config->backends.empty() && !config->backend_discovery.empty()) {
             fprintf(stderr, "warning: no server was checked, because backend_discovery finds the nodes only while "
                             "pgbalancer runs\n");
         }
         bool works = try_logins(*config);
+        works = try_plain_servers(*config) && works;
         fflush(stdout);
         for (const ClusterFinding &finding : ClusterCheck(*config).run()) {
             fprintf(stderr, "%s\n", finding.text.c_str());

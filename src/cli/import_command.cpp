@@ -35,7 +35,7 @@ See "Moving from pgpool-II or pgbouncer" in QUICK_START.md.
 
   --output-directory=DIR  write pgbalancer.conf, pool_passwd and pool_hba.conf to DIR. Without this option, the new
                           configuration refers to the existing password and rule files.
-  --accept=NAME           drop this unsupported parameter, although security or data may depend on it
+  --accept=NAME           continue although this parameter is lost or incomplete; security or data may depend on it
 
 Exit code: 0 success, 2 the import was refused and nothing was written.
 )";
@@ -165,7 +165,7 @@ int run_import(const CommandLine &line) {
         return 0;
     }
     request.random_key = random_key();
-    const auto defaults = parse_existing_config(request.path, "");
+    const auto defaults = parse_existing_config("pgbalancer.conf", "");
     if (const auto owner = find_service_owner(defaults ? defaults->config.work_dir : "")) {
         request.account = owner->name;
         request.may_write = [owner = *owner](const std::string &directory) { return may_write(owner, directory); };
@@ -179,7 +179,7 @@ int run_import(const CommandLine &line) {
         !written) {
         return report_error(written.error());
     }
-    check_imported_files(*imported, request.directory.empty() ? request.path : files.configuration());
+    check_imported_files(*imported, files.configuration());
     print_remarks(RemarkKind::changed, "Changed", imported->remarks);
     print_remarks(RemarkKind::dropped, "Dropped as not needed", imported->remarks);
     print_remarks(RemarkKind::lost, "Lost", imported->remarks);

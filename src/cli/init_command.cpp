@@ -420,18 +420,20 @@ std::vector<ConfigSection> InitCommand::sections() const {
 // Builds text_ and config_. config_ lists the nodes even with backend_discovery, because the later checks need them.
 Status InitCommand::load_draft() {
     std::vector<ConfigSection> all = sections();
-    auto text = append_sections(existing_, all);
+    ExistingConfig base = existing_;
+    base.text = without_plain_server(existing_, cluster_.members.front().address);
+    auto text = append_sections(base, all);
     if (!text) {
         return text.error();
     }
     config_ = std::move(*load_config_text(*text, config_file_).config);
     if (existing_.sets("backend_discovery")) {
         all.erase(all.begin());
-        text = append_sections(existing_, all);
+        text = append_sections(base, all);
     } else if (!discovery_.empty()) {
         all.front() = {.comment = "pgbalancer gets the list of servers from Patroni. Patroni chooses the primary.",
                        .settings = {{"backend_discovery", discovery_}}};
-        text = append_sections(existing_, all);
+        text = append_sections(base, all);
     }
     if (!text) {
         return text.error();

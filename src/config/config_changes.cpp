@@ -188,6 +188,7 @@ Config config_after_reload(const Config &running, const Config &next) {
     merged.databases_by_name = next.databases_by_name;
     merged.users = next.users;
     merged.users_by_name = next.users_by_name;
+    merged.counts_prepared_statements = next.counts_prepared_statements;
     merged.cancel_peers = next.cancel_peers;
     std::erase_if(merged.pgbouncer_values,
                   [](const auto &value) { return find_pgbouncer_key(value.first)->changeable; });

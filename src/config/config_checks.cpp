@@ -221,8 +221,10 @@ void check_tcp_timeout(const ConfigCheck &check) {
 void check_listeners(const ConfigCheck &check) {
     // Both lists have a default, so they are empty only if the configuration says so.
     if (check.config.listen_addresses.empty() && check.config.unix_socket_directories.empty()) {
-        check.error("unix_socket_directories",
-                    "no client can connect: listen_addresses and unix_socket_directories are both empty");
+        // Under the name pgbouncer, a service manager may pass the sockets.
+        check.problems.add(check.line_of("unix_socket_directories"),
+                           "no client can connect: listen_addresses and unix_socket_directories are both empty",
+                           check.config.as_pgbouncer ? ConfigSeverity::warning : ConfigSeverity::error);
     }
 }
 

@@ -103,14 +103,19 @@ class ConfigBuilder {
             return;
         }
         const PgbouncerFile file = read_pgbouncer_file(parts, read_other, problems_);
-        const bool has_nodes = std::ranges::any_of(variables, [](const ConfigVariable &variable) {
-            return lower_case(variable.parameter).starts_with(kBackendHostname);
-        });
-        for (const Setting &setting : settings_of(file, has_nodes, read_other, problems_)) {
+        std::set<int> nodes;
+        for (const ConfigVariable &variable : variables) {
+            const auto ref = find_parameter(variable.parameter);
+            if (ref && ref->parameter->name == kBackendHostname && !variable.value.empty()) {
+                nodes.insert({0, ref->number});
+            }
+        }
+        for (const Setting &setting : settings_of(file, nodes, read_other, problems_)) {
             apply(setting, problems_);
         }
         std::erase_if(origins_, [](const auto &origin) { return origin.second.line == 0; }); // pgbouncer's defaults
         config_.pgbouncer_values = pgbouncer_values(file.general);
+        config_.counts_prepared_statements = config_.pgbouncer_values["max_prepared_statements"] != "0";
         complete_ = !problems_.has_errors();
     }
 
@@ -486,6 +491,16 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
 
 ConfigLoad load_pgbouncer_file(const std::string &path) {
     return load_files(path, new_parts(absolute(".")), nullptr, nullptr);
+}
+
+ConfigLoad load_pgbouncer_text(std::string text, const std::string &path, const std::string &directory,
+                               const FileReader &read_included) {
+    ConfigText parts = new_parts(directory);
+    parts.file = std::move(text);
+    ConfigBuilder builder(path);
+    builder.read_pgbouncer(parts, {}, read_included);
+    builder.check();
+    return builder.finish({});
 }
 
 ConfigLoad reload_config_file(const Config &running, const std::string *overrides, const std::string *members) {

@@ -28,11 +28,9 @@ constexpr std::string_view kLostConnection =
 constexpr std::string_view kRecovery = "recovery uses recovery_command and cluster_admin_user instead";
 constexpr std::string_view kWatchdog = "the pgbalancers monitor each other automatically";
 constexpr std::string_view kAddress = "pgbalancer sets the virtual IP address without external programs";
-constexpr std::string_view kNotNeeded = "pgbalancer does not need this setting";
 constexpr std::string_view kOneFile = "include directives are not supported: put all parameters in one file";
 constexpr std::string_view kNoStandbys =
     "pgbalancer sends writes only to the primary, so servers that are not standbys would miss them";
-constexpr std::string_view kDatabaseSetting = "use ALTER ROLE ... SET or ALTER DATABASE ... SET instead";
 
 // clang-format off
 constexpr ForeignParameter kForeign[] = {
@@ -70,7 +68,7 @@ constexpr ForeignParameter kForeign[] = {
 
     // --- pgpool-II: modes ---
     {"replication_mode", pgpool, refused, "", kNoStandbys, "off"},
-    {"replicate_select", pgpool, refused, "", kNoStandbys, "off"},
+    {"replicate_select", pgpool, obsolete, "", kReplication},
     {"backend_clustering_mode", pgpool, refused, "", "only streaming replication is supported; with other modes, writes would reach only one server", "streaming_replication"},
     {"master_slave_mode", pgpool, refused, "", "when this parameter and replication_mode are off, pgpool-II uses only node 0; pgbalancer uses all nodes", "on"},
     {"master_slave_sub_mode", pgpool, refused, "", "only streaming replication is supported", "stream"},
@@ -164,8 +162,8 @@ constexpr ForeignParameter kForeign[] = {
     {"log_pcp_processes", pgpool, obsolete, "", kPcp},
     {"client_min_messages", pgpool, obsolete, "", "clients can set client_min_messages in their own sessions"},
     {"debug_level", pgpool, translated, "", "set log_min_messages = debug for more detail", "0"},
-    {"syslog_facility", pgpool, missing, "", "the syslog facility cannot be changed", "LOCAL0"},
-    {"syslog_ident", pgpool, missing, "", "the program name in syslog cannot be changed", "pgpool"},
+    {"syslog_facility", pgpool, translated, "syslog_facility", "", "LOCAL0"},
+    {"syslog_ident", pgpool, translated, "syslog_ident", "", "pgpool"},
     {"logging_collector", pgpool, translated, "", "set log_destination = file and log_file instead", "off"},
     {"log_directory", pgpool, translated, "", "set log_file to the full path instead"},
     {"log_filename", pgpool, translated, "", "set log_file to the full path instead"},
@@ -173,103 +171,6 @@ constexpr ForeignParameter kForeign[] = {
     {"log_rotation_age", pgpool, obsolete, "", kRotation},
     {"log_rotation_size", pgpool, obsolete, "", kRotation},
     {"log_truncate_on_rotation", pgpool, obsolete, "", kRotation},
-
-    // --- pgbouncer: connections ---
-    {"listen_addr", pgbouncer, translated, "listen_addresses", ""},
-    {"listen_port", pgbouncer, translated, "port", ""},
-    {"unix_socket_dir", pgbouncer, translated, "unix_socket_directories", ""},
-    {"unix_socket_mode", pgbouncer, translated, "unix_socket_permissions", ""},
-    {"user", pgbouncer, obsolete, "", "set pgbalancer_user, or User= in the systemd unit, instead"},
-    {"logfile", pgbouncer, translated, "log_file", ""},
-    {"pidfile", pgbouncer, translated, "pid_file_name", ""},
-    {"default_pool_size", pgbouncer, translated, "max_pool", ""},
-    {"min_pool_size", pgbouncer, obsolete, "", "this setting is not needed, because pgbalancer opens server connections on demand"},
-    {"reserve_pool_size", pgbouncer, obsolete, "", "this setting is not needed, because pgbalancer opens server connections on demand"},
-    {"reserve_pool_timeout", pgbouncer, obsolete, "", "this setting is not needed, because pgbalancer opens server connections on demand"},
-    {"max_db_connections", pgbouncer, missing, "", "the only limit on pooled server connections is num_init_children x max_pool", "0"},
-    {"max_user_connections", pgbouncer, missing, "", "the only limit on pooled server connections is num_init_children x max_pool", "0"},
-
-    // --- pgbouncer: logins ---
-    {"auth_type", pgbouncer, translated, "client_auth_method", ""},
-    {"auth_file", pgbouncer, translated, "pool_passwd", ""},
-    {"auth_hba_file", pgbouncer, translated, "pool_hba_file", ""},
-    {"auth_ident_file", pgbouncer, translated, "pool_ident_file", ""},
-    {"auth_dbname", pgbouncer, translated, "auth_database", ""},
-    {"auth_ldap_options", pgbouncer, translated, "", "write the options after the method ldap in pool_hba_file"},
-    {"admin_users", pgbouncer, missing, "", "every user can run the SHOW POOL_* commands; use bctl to make changes"},
-    {"stats_users", pgbouncer, missing, "", "every user can run the SHOW POOL_* commands; use bctl to make changes"},
-
-    // --- pgbouncer: TLS ---
-    {"client_tls_sslmode", pgbouncer, translated, "ssl", "", "disable"},
-    {"client_tls_cert_file", pgbouncer, translated, "ssl_cert", ""},
-    {"client_tls_key_file", pgbouncer, translated, "ssl_key", ""},
-    {"client_tls_ca_file", pgbouncer, translated, "ssl_ca_cert", ""},
-    {"client_tls_protocols", pgbouncer, translated, "ssl_min_protocol_version", ""},
-    {"client_tls_ciphers", pgbouncer, translated, "ssl_ciphers", ""},
-    {"client_tls13_ciphers", pgbouncer, translated, "ssl_tls13_ciphers", ""},
-    {"client_tls_ecdhcurve", pgbouncer, translated, "ssl_ecdh_curve", ""},
-    {"client_tls_dheparams", pgbouncer, translated, "ssl_dh_params_file", ""},
-    {"server_tls_sslmode", pgbouncer, translated, "backend_sslmode", ""},
-    {"server_tls_ca_file", pgbouncer, translated, "backend_ssl_ca_cert", ""},
-    {"server_tls_cert_file", pgbouncer, translated, "backend_ssl_cert", ""},
-    {"server_tls_key_file", pgbouncer, translated, "backend_ssl_key", ""},
-    {"server_tls_protocols", pgbouncer, obsolete, "", "server connections use the settings in openssl.cnf"},
-    {"server_tls_ciphers", pgbouncer, obsolete, "", "server connections use the settings in openssl.cnf"},
-    {"server_tls13_ciphers", pgbouncer, obsolete, "", "server connections use the settings in openssl.cnf"},
-
-    // --- pgbouncer: sessions and servers ---
-    {"ignore_startup_parameters", pgbouncer, obsolete, "", "pgbalancer tracks the settings of each session automatically"},
-    {"track_extra_parameters", pgbouncer, obsolete, "", "pgbalancer tracks the settings of each session automatically"},
-    {"server_reset_query", pgbouncer, obsolete, "", "pgbalancer resets session state automatically"},
-    {"server_reset_query_always", pgbouncer, obsolete, "", "pgbalancer resets session state automatically"},
-    {"server_check_query", pgbouncer, obsolete, "", "health checks monitor the servers instead"},
-    {"server_check_delay", pgbouncer, obsolete, "", "health checks monitor the servers instead"},
-    {"server_lifetime", pgbouncer, translated, "connection_max_age", ""},
-    {"server_idle_timeout", pgbouncer, translated, "connection_life_time", ""},
-    {"server_connect_timeout", pgbouncer, translated, "connect_timeout", ""},
-    {"client_login_timeout", pgbouncer, translated, "authentication_timeout", ""},
-    {"client_idle_timeout", pgbouncer, translated, "client_idle_limit", ""},
-    {"query_timeout", pgbouncer, missing, "", "use PostgreSQL's statement_timeout instead", "0"},
-    {"transaction_timeout", pgbouncer, missing, "", "use PostgreSQL's transaction_timeout instead", "0"},
-    {"disable_pqexec", pgbouncer, refused, "", "pgbalancer cannot forbid multiple statements in one query", "0"},
-    {"max_prepared_statements", pgbouncer, translated, "prepared_statement_cache_size", "", "0"},
-    {"connect_query", pgbouncer, missing, "", kDatabaseSetting},
-    {"client_encoding", pgbouncer, missing, "", kDatabaseSetting},
-    {"datestyle", pgbouncer, missing, "", kDatabaseSetting},
-    {"timezone", pgbouncer, missing, "", kDatabaseSetting},
-    {"verbose", pgbouncer, translated, "", "set log_min_messages = debug for more detail", "0"},
-    {"syslog", pgbouncer, translated, "", "set log_destination = syslog instead", "0"},
-    {"log_pooler_errors", pgbouncer, obsolete, "", "errors are always logged"},
-    {"log_stats", pgbouncer, obsolete, "", "statistics are available as metrics instead"},
-    {"stats_period", pgbouncer, obsolete, "", "statistics are available as metrics instead"},
-    {"tcp_keepalive", pgbouncer, translated, "", "keepalives are always on; tcp_keepalives_idle sets when they begin", "1"},
-    {"tcp_keepidle", pgbouncer, translated, "tcp_keepalives_idle", ""},
-    {"tcp_keepintvl", pgbouncer, translated, "tcp_keepalives_interval", ""},
-    {"tcp_keepcnt", pgbouncer, translated, "tcp_keepalives_count", ""},
-    {"tcp_defer_accept", pgbouncer, obsolete, "", kNotNeeded},
-    {"tcp_socket_buffer", pgbouncer, obsolete, "", kNotNeeded},
-    {"dns_*", pgbouncer, obsolete, "", kNotNeeded},
-    {"server_login_retry", pgbouncer, obsolete, "", kNotNeeded},
-    {"server_fast_close", pgbouncer, obsolete, "", kNotNeeded},
-    {"server_round_robin", pgbouncer, obsolete, "", kNotNeeded},
-    {"cancel_wait_timeout", pgbouncer, obsolete, "", kNotNeeded},
-    {"suspend_timeout", pgbouncer, obsolete, "", kNotNeeded},
-    {"query_wait_notify", pgbouncer, obsolete, "", kNotNeeded},
-    {"login_notify_message", pgbouncer, obsolete, "", kNotNeeded},
-    {"resolv_conf", pgbouncer, obsolete, "", kNotNeeded},
-    {"autodb_idle_timeout", pgbouncer, obsolete, "", kNotNeeded},
-    {"pool_idle_timeout", pgbouncer, obsolete, "", kNotNeeded},
-    {"user_idle_timeout", pgbouncer, obsolete, "", kNotNeeded},
-    {"peer_id", pgbouncer, obsolete, "", kNotNeeded},
-    {"so_reuseport", pgbouncer, obsolete, "", kNotNeeded},
-    {"listen_backlog", pgbouncer, obsolete, "", kNotNeeded},
-    {"pkt_buf", pgbouncer, obsolete, "", kNotNeeded},
-    {"max_packet_size", pgbouncer, obsolete, "", kNotNeeded},
-    {"sbuf_loopcnt", pgbouncer, obsolete, "", kNotNeeded},
-    {"scram_iterations", pgbouncer, obsolete, "", kNotNeeded},
-    {"service_name", pgbouncer, obsolete, "", kNotNeeded},
-    {"job_name", pgbouncer, obsolete, "", kNotNeeded},
-    {"conffile", pgbouncer, obsolete, "", kNotNeeded},
 
     // --- PostgreSQL ---
     {"ssl_cert_file", postgresql, translated, "ssl_cert", ""},
@@ -308,7 +209,7 @@ bool is_pgbouncer_text(std::string_view text) {
     while (!text.empty()) {
         const std::string_view line = trimmed(take_until(text, '\n'));
         if (equals_ignoring_case(line.substr(0, 11), "[databases]") ||
-            equals_ignoring_case(line.substr(0, 11), "[pgbouncer]")) {
+            equals_ignoring_case(line.substr(0, 11), "[pgbouncer]") || line.starts_with("%include")) {
             return true;
         }
     }

@@ -206,7 +206,9 @@ Result<std::vector<std::string>> ListType::parse(RawValue raw) const {
             return Error{"has an empty item"};
         }
         Status valid = Ok{};
-        if (kind == ListKind::directories || (kind == ListKind::hosts && item.starts_with('/'))) {
+        if (item.starts_with('@') && (kind == ListKind::directories || kind == ListKind::hosts)) { // an abstract socket
+            valid = check_socket_directory(item);
+        } else if (kind == ListKind::directories || (kind == ListKind::hosts && item.starts_with('/'))) {
             item = absolute_path(item, raw.base_directory);
             valid = check_socket_directory(item);
         } else if (kind != ListKind::names) {

@@ -4,6 +4,7 @@
 #include "common/text.h"
 #include "config/config_loader.h"
 #include "config/foreign_parameters.h"
+#include "config/pgbouncer_file.h"
 
 #include <algorithm>
 #include <set>
@@ -123,7 +124,9 @@ constexpr NumberedKind kNumberedKinds[] = {
     {"user", 999999}, {"peer", 16383}};
 
 Secrets secrets_for(Viewer viewer) {
-    return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
+    return viewer == Viewer::importer        ? Secrets::plain
+           : viewer == Viewer::administrator ? Secrets::commands_plain
+                                             : Secrets::masked;
 }
 
 } // namespace
@@ -132,6 +135,9 @@ Secrets secrets_for(Viewer viewer) {
 std::string nearest_name(std::string_view unknown) {
     if (const ForeignParameter *foreign = find_foreign_parameter(unknown)) {
         return translated_name(*foreign, unknown);
+    }
+    if (const PgbouncerKey *key = find_pgbouncer_key(unknown)) {
+        return std::string(key->local_name);
     }
     const auto [stem, digits] = split_number(unknown);
     size_t best_distance = std::max<size_t>(1, std::min<size_t>(4, unknown.size() / 4)) + 1;
@@ -218,6 +224,9 @@ std::string unknown_parameter_message(std::string_view name) {
     }
     if (const std::string nearest = nearest_name(name); !nearest.empty()) {
         return fmt::format("{}, did you mean \"{}\"?", unknown, nearest);
+    }
+    if (find_pgbouncer_key(name) != nullptr) {
+        return unknown + " of pgbouncer: pgbalancer does not need this setting";
     }
     const ForeignParameter *foreign = find_foreign_parameter(name);
     return foreign == nullptr ? unknown

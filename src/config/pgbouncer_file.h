@@ -6,9 +6,9 @@
 
 #include "config/config_reader.h"
 
-#include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -65,18 +65,15 @@ struct PgbouncerFile {
     std::string absolute(std::string_view path) const;
 };
 
-// Returns the text of the file with this absolute path.
-using FileReader = std::function<Result<std::string>(const std::string &path)>;
-
 // Reads parts.file and its includes, on top of parts.kept and below parts.console. A faulty line is reported and
 // skipped.
 PgbouncerFile read_pgbouncer_file(const ConfigText &parts, const FileReader &read, ProblemList &problems);
 // Reads lines `key = value` of [pgbouncer].
 PgbouncerValues read_pgbouncer_lines(std::string_view text, ProblemList &problems);
 
-// Converts a whole file, including pgbouncer's defaults, which have line 0. With `has_nodes`, the server of the entry
-// `*` becomes node 0.
-std::vector<Setting> settings_of(const PgbouncerFile &file, bool has_nodes, const FileReader &read,
+// Converts a whole file, including pgbouncer's defaults, which have line 0. `nodes` are the numbers of the nodes; if
+// there are any, the server of the entry `*` becomes node 0.
+std::vector<Setting> settings_of(const PgbouncerFile &file, const std::set<int> &nodes, const FileReader &read,
                                  ProblemList &problems);
 // Converts one parameter.
 std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues &values, ProblemList &problems);

@@ -1,6 +1,7 @@
 // pgbouncer_parameters.cpp: the names, defaults and meanings of pgbouncer's parameters, and their conversion to
 // pgbalancer's parameters and back.
 #include "common/passwords.h"
+#include "common/privileges.h"
 #include "common/text.h"
 #include "config/parameters.h"
 #include "config/pgbouncer_file.h"
@@ -298,7 +299,7 @@ std::string local_text(const PgbouncerKey &key, const std::string &value) {
 }
 
 // Some values of a whole file count only together with others.
-PgbouncerValues values_in_effect(PgbouncerValues values, ProblemList &problems) {
+PgbouncerValues values_in_effect(PgbouncerValues values) {
     const auto drop = [&](std::initializer_list<const char *> keys) {
         for (const char *key : keys) {
             values.by_key.erase(key);
@@ -321,9 +322,6 @@ PgbouncerValues values_in_effect(PgbouncerValues values, ProblemList &problems) 
         (!has_both && values.line("server_tls_cert_file") + values.line("server_tls_key_file") == 0)) {
         drop({"server_tls_cert_file", "server_tls_key_file"});
     }
-    if (values.value("unix_socket_dir").starts_with('@')) {
-        problems.error(values.line("unix_socket_dir"), "unix_socket_dir: abstract sockets are not supported");
-    }
     return values;
 }
 
@@ -344,6 +342,7 @@ class EntryConverter {
         }
         node_ = &*entry;
         add("backend_hostname0", host_of(*entry), entry->line);
+        add("backend_weight0", "0", 0); // reads go to the other nodes
         add("backend_port0", value_of(*entry, "port", "5432"), entry->line);
         const std::string user = value_of(*entry, "auth_user", file_.general.value("auth_user"));
         add("health_check_user", user.empty() ? value_of(*entry, "user", "") : user, 0);
@@ -398,7 +397,8 @@ class EntryConverter {
 
     std::string host_of(const PgbouncerEntry &entry) const {
         const std::string directory = entry.values.contains("host") ? "" : file_.general.value("unix_socket_dir");
-        return value_of(entry, "host", directory.empty() ? "" : file_.absolute(directory));
+        return value_of(entry, "host",
+                        directory.empty() || directory.starts_with('@') ? directory : file_.absolute(directory));
     }
 
     // Returns the user's plain password from auth_file, or an empty string.
@@ -543,21 +543,27 @@ std::vector<Setting> settings_of(const PgbouncerKey &key, const PgbouncerValues 
     return settings;
 }
 
-std::vector<Setting> settings_of(const PgbouncerFile &file, bool has_nodes, const FileReader &read,
+std::vector<Setting> settings_of(const PgbouncerFile &file, const std::set<int> &nodes, const FileReader &read,
                                  ProblemList &problems) {
     using namespace pgbouncer_keys;
     std::vector<Setting> settings{
-        {.name = "enable_rest_api", .value = "off", .line = 0},   {.name = "work_dir", .value = "", .line = 0},
+        {.name = "enable_rest_api", .value = "off", .line = 0},
+        {.name = "work_dir", .value = "", .line = 0},
         {.name = "max_pool", .value = "4096", .line = 0}, // the pools' sizes are the limit
-        {.name = "login_failure_delay", .value = "0", .line = 0}, {.name = "pgbouncer_auth", .value = "on", .line = 0},
+        {.name = "login_failure_delay", .value = "0", .line = 0},
+        {.name = "num_init_children", .value = std::to_string(std::min(cpus_within_quota(), 1024)), .line = 0},
+        {.name = "pgbouncer_auth", .value = "on", .line = 0},
         {.name = "allow_trust_remote", .value = "on", .line = 0}};
-    const PgbouncerValues values = values_in_effect(file.general, problems);
+    const PgbouncerValues values = values_in_effect(file.general);
     for (const PgbouncerKey &key : kKeys) {
         std::ranges::move(settings_of(key, values, problems), std::back_inserter(settings));
     }
     EntryConverter entries(file, settings, problems);
-    if (has_nodes) {
+    if (!nodes.empty()) {
         entries.add_first_node(read);
+    }
+    for (const int node : nodes) { // beside pgbouncer, another tool promotes standbys
+        settings.push_back({.name = fmt::format("backend_flag{}", node), .value = "DISALLOW_TO_FAILOVER", .line = 0});
     }
     entries.add_entries();
     return settings;

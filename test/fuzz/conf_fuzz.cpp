@@ -1,4 +1,4 @@
-// Any text as a configuration file, in both syntaxes: the readers end within their bounds, and what they accept,
+// Any text as a configuration file, in all three syntaxes: the readers end within their bounds, and what they accept,
 // shown and read again, is the same configuration.
 #include "config/config_loader.h"
 #include "config/config_reader.h"
@@ -28,18 +28,14 @@ void load_and_show(std::string_view text, const char *path) {
     if (!load.config) {
         return;
     }
-    // Secrets are shown masked and would come back as the mask.
-    Config config = *load.config;
-    config.health_check_password.clear();
-    config.sr_check_password.clear();
-    config.cluster_admin_password.clear();
-    config.replication_password.clear();
-    for (BackendConfig &backend : config.backends) {
-        backend.health_check_password.clear();
+    const Config &config = *load.config;
+    if (config.as_pgbouncer) { // a pgbouncer.ini may lack what a pgbalancer.conf needs, such as a server
+        const ConfigLoad set = load_with_setting(config, text, "pool_mode", "session");
+        require(set.config && !pgbouncer_parameters(config_after_reload(config, *set.config)).empty());
+        return;
     }
-    config.rest_api_secret_key.clear();
     std::string shown;
-    for (const ParameterStatus &status : describe_parameters(config)) {
+    for (const ParameterStatus &status : describe_parameters(config, Viewer::importer)) {
         const Backslashes backslashes = status.keeps_backslashes ? Backslashes::keep : Backslashes::escape;
         shown += status.name + " = " + conf_quoted(status.value, backslashes) + "\n";
     }
@@ -57,5 +53,6 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     const std::string_view text(reinterpret_cast<const char *>(data), size);
     load_and_show(text, "/dir/file.conf");
     load_and_show(text, "/dir/file.yaml");
+    load_and_show(text, "/dir/file.ini");
     return 0;
 }

@@ -1,6 +1,5 @@
 // draft.cpp: collects the lines of an imported configuration, and turns them into the text of a file. Pure.
 #include "cli/migration/translation.h"
-#include "common/passwords.h"
 #include "common/text.h"
 #include "config/config_loader.h"
 
@@ -121,14 +120,17 @@ bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
 // Returns the lines in the manual's order, each with its reason as a comment.
 std::string commented_text(const std::vector<DraftLine> &lines, const Config &config) {
     std::string text;
-    for (const ParameterStatus &parameter : describe_parameters(config, Viewer::administrator)) {
-        const auto line = std::ranges::find_if(
-            lines, [&](const DraftLine &one) { return equals_ignoring_case(one.name, parameter.name); });
-        if (line == lines.end() ||
+    std::map<std::string, const DraftLine *> by_name;
+    for (const DraftLine &line : lines) {
+        by_name.emplace(lower_case(line.name), &line);
+    }
+    for (const ParameterStatus &parameter : describe_parameters(config, Viewer::importer)) {
+        const DraftLine *line = by_name[parameter.name];
+        if (line == nullptr ||
             ((line->why.empty() || line->is_renamed) && parameter.value == parameter.default_value)) {
             continue;
         }
-        std::string written = setting_line(parameter.name, parameter.value == kMask ? line->value : parameter.value);
+        std::string written = setting_line(parameter.name, parameter.value);
         const bool fits_on_line = written.size() + line->why.size() < kCommentWidth - kCommentStart.size();
         if (fits_on_line && !line->why.empty()) {
             written.insert(written.size() - 1, std::string(kCommentStart) + line->why);

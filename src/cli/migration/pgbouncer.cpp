@@ -1,690 +1,287 @@
-// pgbouncer.cpp: reads a pgbouncer.ini, and converts the parameters that need more than renaming. Each function
-// handles a group of related parameters; kConversions, near the end, says which.
+// pgbouncer.cpp: imports a pgbouncer.ini. src/config reads the file; this file copies the resulting parameters, and
+// remarks on what a pgbalancer service does differently.
 #include "cli/migration/translation.h"
-#include "common/network.h"
 #include "common/text.h"
-#include "config/value_text.h"
+#include "config/config_loader.h"
 
 #include <algorithm>
 #include <filesystem>
+#include <set>
 #include <utility>
 
 namespace pgbalancer {
 
-// A namespace is needed because pgpool.cpp and pgbouncer.cpp share function names, and are compiled as one unit.
+// A namespace keeps these names apart from those of the other files, which are compiled as one unit.
 namespace from_pgbouncer {
 namespace {
 
-// --- The reader: sections, lines of `name = value` to the line's end, and comments that begin with ; or # ---
+// --- Loading ---
 
-// A line of [databases] or [users]: a name and its settings.
-struct PgbouncerEntry {
-    std::string name; // "*" stands for all other names
-    std::string location;
-    ForeignSettings settings;
-};
+using Lines = std::set<std::pair<std::string, int>>; // file and line
 
-struct PgbouncerFile {
-    std::vector<PgbouncerEntry> databases;
-    std::vector<PgbouncerEntry> users;
-    ForeignSettings general;
-};
-
-// Takes an optionally quoted text from `rest`; a doubled quote is literal. Returns nullopt if the closing quote is
-// missing.
-std::optional<std::string> take_text(std::string_view &rest, char quote, std::string_view ends) {
-    if (!rest.starts_with(quote)) {
-        const std::string_view plain = rest.substr(0, rest.find_first_of(ends));
-        rest.remove_prefix(plain.size());
-        return std::string(plain);
+std::string without_lines(std::string_view text, const std::string &path, const Lines &omitted) {
+    std::string rest;
+    for (int number = 1; !text.empty(); number++) {
+        const std::string_view line = take_until(text, '\n');
+        rest.append(omitted.contains({path, number}) ? "" : line).append("\n");
     }
-    rest.remove_prefix(1);
-    std::string text;
-    while (rest.find(quote) != std::string_view::npos) {
-        text += take_until(rest, quote);
-        if (!rest.starts_with(quote)) {
-            return text;
-        }
-        text += quote;
-        rest.remove_prefix(1);
-    }
-    return std::nullopt;
+    return rest;
 }
 
-class PgbouncerReader {
-  public:
-    explicit PgbouncerReader(Draft &out) : out_(out) {}
+ConfigLoad load_in(const std::string &directory, const std::string &path, std::string_view text,
+                   const Lines &omitted = {}) {
+    const auto read = [&](const std::string &included) -> Result<std::string> {
+        const auto content = read_source_file(included);
+        return content ? Result(without_lines(content->view(), included, omitted)) : Error{"cannot read the file"};
+    };
+    return load_pgbouncer_text(without_lines(text, path, omitted), path, directory, read);
+}
 
-    void read(std::string_view text, const std::string &path, int depth) {
-        for (int number = 1; !text.empty(); number++) {
-            const std::string line = with_plain_spaces(take_until(text, '\n'), '\'');
-            read_line(trimmed(line), path, fmt::format("{}:{}", path, number), depth);
-        }
+bool finds_its_files(const ConfigLoad &load) {
+    const auto is_found = [](const std::string &path) { return path.empty() || read_source_file(path); };
+    return load.config ? is_found(load.config->pool_passwd) && is_found(load.config->pool_hba_file)
+                       : std::ranges::none_of(load.problems, [](const ConfigProblem &problem) {
+                             return problem.message.starts_with("%include");
+                         });
+}
+
+// Returns the name under which the user may accept that the line with this error is dropped, or an empty string. An
+// entry is never dropped, because its clients would then reach the entry `*`.
+std::string droppable_parameter(std::string_view message) {
+    constexpr std::string_view kUnknown = "unknown parameter \"";
+    if (message.starts_with(kUnknown)) {
+        return std::string(message.substr(kUnknown.size(), message.size() - kUnknown.size() - 1));
     }
+    return message.starts_with("%include") ? "include" : "";
+}
 
-    PgbouncerFile take() { return std::move(file_); }
-
-  private:
-    void read_line(std::string_view line, const std::string &path, const std::string &location, int depth) {
-        constexpr std::string_view kInclude = "%include";
-        if (line.empty() || line.starts_with(';') || line.starts_with('#')) {
-            return;
-        }
-        if (line.starts_with('[')) {
-            section_ = lower_case(line.substr(1, line.find(']') - 1));
-        } else if (line.starts_with(kInclude)) {
-            include(std::string(trimmed(line.substr(kInclude.size()))), path, location, depth);
-        } else if (section_ == "databases") {
-            read_entry(line, location, file_.databases);
-        } else if (section_ == "users") {
-            read_entry(line, location, file_.users);
-        } else if (section_ == "pgbouncer") {
-            const std::string_view name = trimmed(take_until(line, '='));
-            file_.general.add({.name = std::string(name), .value = std::string(trimmed(line)), .location = location});
-        } else if (section_ != "peers") { // [peers] is not needed: workers forward cancel requests themselves
-            out_.remark(RemarkKind::refused, location,
-                        section_.empty() ? "this line is outside any section"
-                                         : fmt::format("pgbouncer has no section [{}]", printable(section_)));
-        }
+// Returns nullopt if the file has errors, which become refusals.
+std::optional<ConfigLoad> load_source(Translation &translation, std::string_view text) {
+    const std::string &path = translation.request.path;
+    std::error_code unused;
+    const std::string beside = std::exchange(translation.directory, std::filesystem::current_path(unused));
+    ConfigLoad load = load_in(translation.directory, path, text);
+    if (!finds_its_files(load) && finds_its_files(load_in(beside, path, text))) {
+        translation.directory = beside;
+        load = load_in(beside, path, text);
+        translation.out.remark(
+            RemarkKind::changed, "relative paths",
+            fmt::format("the files are not in the working directory, so they are taken from \"{}\"", beside));
     }
-
-    void include(const std::string &name, const std::string &path, const std::string &location, int depth) {
-        const std::string other = (std::filesystem::path(path).parent_path() / name).string();
-        const auto text = depth < kMaxIncludeDepth ? read_source_file(other) : std::nullopt;
-        if (text) {
-            read(text->view(), other, depth + 1);
-        } else {
-            out_.refuse("include", location + ": %include", fmt::format("\"{}\" cannot be read", other));
-        }
-    }
-
-    // Parses a line of the form: name = key=value key='a value' ...
-    void read_entry(std::string_view line, const std::string &location, std::vector<PgbouncerEntry> &entries) {
-        const auto name = take_text(line, '"', " \t=");
-        line = trimmed(line);
-        if (!name || !line.starts_with('=')) {
-            out_.remark(RemarkKind::refused, location, "expected name = settings");
-            return;
-        }
-        PgbouncerEntry entry{.name = *name, .location = location, .settings = {}};
-        for (line = trimmed(line.substr(1)); !line.empty(); line = trimmed(line)) {
-            const std::string_view key = trimmed(take_until(line, '='));
-            line = trimmed(line);
-            auto value = take_text(line, '\'', " \t");
-            if (!value) {
-                out_.remark(RemarkKind::refused, location,
-                            fmt::format("the value of {} has no closing quote", printable(key)));
-                return;
+    for (Lines omitted; !load.config; load = load_in(translation.directory, path, text, omitted)) {
+        for (const ConfigProblem &problem : load.problems) {
+            const std::string place =
+                problem.line == 0 ? problem.file : fmt::format("{}:{}", problem.file, problem.line);
+            const std::string name = droppable_parameter(problem.message);
+            if (problem.severity != ConfigSeverity::error) {
+                continue;
             }
-            entry.settings.add({.name = std::string(key), .value = std::move(*value), .location = location});
+            if (name.empty() || !omitted.emplace(problem.file, problem.line).second) {
+                translation.out.remark(RemarkKind::refused, place, problem.message);
+            } else {
+                translation.out.refuse(name, place, problem.message);
+            }
         }
-        entries.push_back(std::move(entry));
+        if (translation.out.is_refused()) {
+            return std::nullopt;
+        }
     }
-
-    Draft &out_;
-    PgbouncerFile file_;
-    std::string section_;
-};
-
-// --- [databases] and [users]: the servers of one cluster, and per-database and per-user settings ---
-
-constexpr std::string_view kAll = "*";
-
-using Server = std::pair<std::string, std::string>; // host, port
-
-// localhost, 127.0.0.1 and a socket lead to one server.
-bool is_same_server(const Server &a, const Server &b) {
-    return a.second == b.second && (a.first == b.first || (is_local_host(a.first) && is_local_host(b.first)));
+    return load;
 }
 
-std::string entry_name(const PgbouncerEntry &entry) { return entry.location + ": " + printable(entry.name); }
+// --- Copying ---
 
-class EntryTranslator {
+class PgbouncerImport {
   public:
-    EntryTranslator(Translation &translation, const PgbouncerFile &file)
-        : translation_(translation), out_(translation.out), file_(file) {}
+    PgbouncerImport(Translation &translation, const ConfigLoad &load)
+        : translation_(translation), out_(translation.out), load_(load), config_(*load.config) {
+        for (const PgbouncerParameter &parameter : pgbouncer_parameters(config_)) {
+            const std::string value = parameter.value.value_or("");
+            if (parameter.local_name.empty() && parameter.value != parameter.default_value &&
+                parameter.key != "conffile" && parameter.key != "tcp_keepalive") {
+                out_.remark(RemarkKind::dropped, std::string(parameter.key), "pgbalancer does not need this setting");
+            }
+            const auto source = load.sources.find(parameter.local_name);
+            originals_[std::string(parameter.local_name)] = {std::string(parameter.key), value,
+                                                             source != load.sources.end() ? source->second : ""};
+        }
+    }
 
     void run() {
-        convert_servers();
-        convert_modes(file_.databases, "database_pool_mode", adopt_wildcard_mode());
-        convert_modes(file_.users, "user_pool_mode", "");
-        for (const char *name : {"auth_user", "auth_query", "auth_dbname"}) {
-            make_general(name);
+        for (const ConfigProblem &problem : load_.problems) {
+            out_.remark(RemarkKind::to_do, fmt::format("{}:{}", problem.file, problem.line), problem.message);
         }
-        convert_server_users();
-        for (const PgbouncerEntry &database : file_.databases) {
-            refuse_alias(database);
-            report_lost_settings(database,
-                                 {"host", "port", "dbname", "user", "password", "pool_mode", "pool_size", "auth_user",
-                                  "auth_query", "auth_dbname", "min_pool_size", "reserve_pool", "reserve_pool_size"});
+        for (const ParameterStatus &parameter : describe_parameters(config_, Viewer::importer)) {
+            if (parameter.value != parameter.default_value && is_copied(parameter.name)) {
+                copy(parameter);
+            }
         }
-        for (const PgbouncerEntry &user : file_.users) {
-            report_lost_settings(user, {"pool_mode", "pool_size", "min_pool_size", "reserve_pool_size"});
+        convert_places();
+        convert_auth_file();
+        convert_rules();
+        if (config_.databases.empty()) {
+            out_.remark(RemarkKind::refused, "[databases]",
+                        "no client could be served, because the file lists no database");
+            out_.lines().clear();
+            return;
         }
-        convert_pool_sizes();
+        out_.remark(RemarkKind::to_do, "database_hostnameN",
+                    "as in pgbouncer, these servers get no health checks and no failover; to make one of them the "
+                    "primary of a cluster, run \"pgbalancer init\"");
     }
 
   private:
-    // Returns the distinct servers that [databases] names, in order. A host setting may be a list.
-    std::vector<Server> listed_servers() const {
-        std::vector<Server> servers;
-        const std::string socket = translation_.in.value("unix_socket_dir", "/tmp");
-        for (const PgbouncerEntry &database : file_.databases) {
-            const std::string hosts = database.settings.value("host", socket);
-            for (std::string_view rest = hosts; !rest.empty();) {
-                Server server{std::string(trimmed(take_until(rest, ','))), database.settings.value("port", "5432")};
-                if (std::ranges::none_of(servers, [&](const Server &known) { return is_same_server(known, server); })) {
-                    servers.push_back(std::move(server));
-                }
+    bool has_auth_user() const {
+        return !config_.auth_user.empty() ||
+               !std::ranges::all_of(config_.databases, &std::string::empty, &DatabaseConfig::auth_user);
+    }
+
+    bool uses(ClientAuthMethod method) const {
+        return !config_.enable_pool_hba && config_.client_auth_method == method;
+    }
+
+    // Returns false for parameters that are converted below, have no effect, or should keep the default of a service.
+    bool is_copied(std::string_view name) const {
+        constexpr std::string_view kOmitted[] = {
+            "pool_passwd",        "pool_hba_file",   "log_destination", "log_file",        "unix_socket_directories",
+            "pid_file_name",      "pgbalancer_user", "work_dir",        "enable_rest_api", "num_init_children",
+            "login_failure_delay"};
+        if (name == "allow_trust_remote") {
+            return uses(ClientAuthMethod::trust) || uses(ClientAuthMethod::any);
+        }
+        if (name == "auth_query" || name == "auth_database") {
+            return has_auth_user();
+        }
+        if (name == "syslog_ident") {
+            return load_.sources.contains(name);
+        }
+        return (config_.ssl != ClientEncryption::off || !name.starts_with("ssl_")) &&
+               std::ranges::find(kOmitted, name) == std::end(kOmitted);
+    }
+
+    // Returns the setting of [pgbouncer] behind a parameter, or null if the file does not have it.
+    const ForeignSetting *original_of(std::string_view name) const {
+        const auto found = originals_.find(name);
+        return found != originals_.end() && !found->second.location.empty() ? &found->second : nullptr;
+    }
+
+    void copy(const ParameterStatus &parameter) {
+        const ForeignSetting *original = original_of(parameter.name);
+        const auto source = load_.sources.find(parameter.name);
+        if (original != nullptr && original->name != parameter.name) {
+            out_.rename(parameter.name, parameter.value, *original);
+        } else if (source != load_.sources.end()) {
+            out_.copy({.name = parameter.name, .value = parameter.value, .location = source->second});
+        } else {
+            const char *why = parameter.name == "max_pool" ? "the sizes of the pools are the limit" : "as in pgbouncer";
+            out_.lines().push_back({.name = parameter.name,
+                                    .value = parameter.value,
+                                    .why = why,
+                                    .origin = parameter.name,
+                                    .subject = parameter.name});
+        }
+    }
+
+    void convert_places() {
+        if (const ForeignSetting *sockets = original_of("unix_socket_directories")) {
+            ForeignSetting absolute = *sockets;
+            absolute.value = config_.unix_socket_directories.empty() ? "" : config_.unix_socket_directories.front();
+            use_socket_directories(translation_, absolute);
+        }
+        if (config_.log_destination == LogDestination::syslog) {
+            out_.set("log_destination", "syslog", "syslog was on", original_of("log_destination"));
+        } else if (!config_.log_file.empty()) {
+            use_log_file(translation_, std::filesystem::path(config_.log_file).replace_filename("pgbalancer.log"),
+                         original_of("log_file"));
+        }
+        if (!config_.pid_file_name.empty()) {
+            out_.remark(RemarkKind::dropped, "pidfile",
+                        "pgbalancer uses its own PID file, so that pgbouncer can keep running");
+        }
+        if (!config_.pgbalancer_user.empty()) {
+            out_.remark(RemarkKind::dropped, "user", "set pgbalancer_user, or User= in the systemd unit, instead");
+        }
+    }
+
+    void convert_auth_file() {
+        const std::string &path = config_.pool_passwd;
+        const auto text = path.empty() ? std::nullopt : read_source_file(path);
+        const ForeignSetting *setting = original_of("pool_passwd");
+        if (!path.empty() && (!text || !is_userlist(text->view()))) {
+            out_.remark(RemarkKind::to_do, path,
+                        text ? "this file lists no user" : "could not read this file, so its users cannot log in");
+        }
+        const PasswordList &users = translation_.passwords =
+            text && is_userlist(text->view()) ? PasswordList::parse(text->view()) : PasswordList();
+        const auto names = users.users_where([](std::string_view) { return true; });
+        const bool needs_passwords =
+            uses(ClientAuthMethod::md5) || uses(ClientAuthMethod::scram_sha_256) || uses(ClientAuthMethod::password);
+        const auto without_password = users.users_where([](std::string_view secret) { return secret.empty(); });
+        for (const std::string &user : needs_passwords ? without_password : std::vector<std::string>()) {
+            out_.remark(RemarkKind::lost, printable(user), "this user has no password in auth_file and cannot log in");
+        }
+        // pool_passwd's own format, which `pgbalancer passwd` can edit, cannot hold every user.
+        const bool fits =
+            (needs_passwords || without_password.empty()) && std::ranges::none_of(names, [](const std::string &name) {
+                return name.find_first_of(":#\" ") != std::string::npos;
+            });
+        if (!translation_.request.directory.empty()) {
+            translation_.pool_passwd = fits ? users.text() : *text;
+            out_.set("pool_passwd", "pool_passwd", "made from auth_file", setting);
+        } else if (text && is_userlist(text->view())) {
+            out_.set("pool_passwd", path,
+                     "pgbalancer reads the original file, not a copy; keep it when you remove pgbouncer", setting);
+        }
+        knows_users_ = has_auth_user() || names.size() > (needs_passwords ? without_password.size() : 0);
+    }
+
+    // Also refuses a configuration with which no client can log in.
+    void convert_rules() {
+        bool needs_users =
+            !uses(ClientAuthMethod::any) && !uses(ClientAuthMethod::pam) && !uses(ClientAuthMethod::ldap);
+        if (config_.enable_pool_hba) {
+            const auto rules = read_source_file(config_.pool_hba_file);
+            if (!rules || !has_rule_with(rules->view(), {"trust", "md5", "password", "scram-sha-256", "cert", "peer",
+                                                         "ldap", "pam"})) {
+                out_.remark(RemarkKind::refused, "auth_hba_file",
+                            fmt::format("no client could log in, because \"{}\" {}", config_.pool_hba_file,
+                                        rules ? "has no rule that admits one" : "cannot be read"));
             }
-        }
-        return servers;
-    }
-
-    void convert_servers() {
-        std::vector<Server> servers = listed_servers();
-        if (servers.empty()) {
-            out_.remark(RemarkKind::to_do, "backend_hostname0",
-                        "set the address of the server: the file lists no database");
-            servers.emplace_back("localhost", "5432");
-        }
-        if (servers.size() > 1) {
-            std::string names;
-            for (const auto &[host, port] : servers) {
-                names += (names.empty() ? "" : ", ") + host + ":" + port;
+            if (!use_client_rules(translation_, config_.pool_hba_file, original_of("pool_hba_file"))) {
+                out_.lines().clear();
             }
-            out_.refuse("host", "[databases]",
-                        fmt::format("pgbalancer serves only one primary and its standbys. Continue only if {} form one "
-                                    "cluster; otherwise run a separate pgbalancer for each",
-                                    names));
+            needs_users = rules && !has_rule_with(rules->view(), {"ldap", "pam"});
         }
-        for (size_t i = 0; i < servers.size(); i++) {
-            const std::string number = std::to_string(i);
-            add("backend_hostname" + number, servers[i].first);
-            add("backend_port" + number, servers[i].second);
-            if (servers.size() > 1) {
-                out_.set("backend_flag" + number, "DISALLOW_TO_FAILOVER",
-                         "pgbouncer never promotes a standby; remove DISALLOW_TO_FAILOVER to enable failover", nullptr);
-            }
+        if (needs_users && !knows_users_) {
+            out_.refuse("auth_file", "auth_file",
+                        "no client could log in, because auth_file has no usable user and auth_user is not set");
         }
-    }
-
-    void add(const std::string &name, const std::string &value) {
-        out_.copy({.name = name, .value = value, .location = "[databases]"});
-    }
-
-    // Makes the mode of "*" the general pool_mode. Returns the previous general mode if it differs, otherwise "".
-    std::string adopt_wildcard_mode() {
-        const auto rest = std::ranges::find(file_.databases, kAll, &PgbouncerEntry::name);
-        const ForeignSetting *mode = rest == file_.databases.end() ? nullptr : rest->settings.find("pool_mode");
-        if (mode == nullptr) {
-            return "";
+        if (uses(ClientAuthMethod::any) &&
+            std::ranges::all_of(config_.databases, &std::string::empty, &DatabaseConfig::user)) {
+            out_.remark(RemarkKind::refused, "auth_type = any",
+                        "no client could log in, because no database has user=");
         }
-        const std::string before = translation_.in.value("pool_mode", "session");
-        translation_.in.add(*mode);
-        return before == mode->value ? "" : before;
-    }
-
-    // Turns a per-database setting into a general one, because pgbalancer has one value for all databases.
-    void make_general(const char *name) {
-        for (const PgbouncerEntry &database : file_.databases) {
-            const ForeignSetting *own = database.settings.find(name);
-            const ForeignSetting *known = translation_.in.find(name);
-            if (own != nullptr && known == nullptr) {
-                translation_.in.add(*own);
-            } else if (own != nullptr && known->value != own->value) {
-                out_.remark(RemarkKind::lost, own->describe(),
-                            fmt::format("pgbalancer uses one value for all databases: {}", known->value));
-            }
+        if (uses(ClientAuthMethod::cert) && config_.ssl_ca_cert.empty()) {
+            out_.remark(RemarkKind::refused, "auth_type = cert",
+                        "no client could log in, because client certificates are not verified");
         }
-    }
-
-    // `fallback` is the mode for entries that set none. If it is empty, those entries use the general pool_mode.
-    void convert_modes(const std::vector<PgbouncerEntry> &entries, const char *name, const std::string &fallback) {
-        NamedWords modes;
-        for (const PgbouncerEntry &entry : entries) {
-            const std::string mode = entry.settings.value("pool_mode", fallback);
-            if (!mode.empty() && entry.name != kAll) {
-                modes.emplace_back(entry.name, equals_ignoring_case(mode, "session") ? "session" : "transaction");
-            }
-        }
-        if (!modes.empty()) {
-            add(name, named_words_text(modes));
-        }
-    }
-
-    // Converts the user= settings to server_user_map, which names the user that logs in to the server for the clients.
-    void convert_server_users() {
-        std::string map;
-        std::string for_others;
-        bool some_have_none = false;
-        for (const PgbouncerEntry &database : file_.databases) {
-            const std::string user = database.settings.value("user");
-            some_have_none |= user.empty();
-            if (user.empty() && database.settings.find("password") != nullptr) {
-                out_.remark(RemarkKind::lost, entry_name(database) + ": password",
-                            "password= is ignored without user=; each user's password comes from pool_passwd");
-            }
-            if (user.empty() || !add_password(database, user)) {
-                continue;
-            }
-            if (database.name == kAll) {
-                for_others = fmt::format("all:all:\"{}\"", user);
-            } else {
-                map += fmt::format("{}\"{}\":all:\"{}\"", map.empty() ? "" : ", ", database.name, user);
-            }
-        }
-        if (!for_others.empty() && some_have_none) {
-            out_.refuse("user", "[databases] *",
-                        "the user= of the * entry would also apply to listed databases that have no user=: set user= "
-                        "for every listed database");
-        } else if (!for_others.empty()) {
-            map += (map.empty() ? "" : ", ") + for_others;
-        }
-        if (!map.empty()) {
-            out_.set("server_user_map", map, "made from the user= settings in [databases]", nullptr);
-        }
-    }
-
-    // Adds the entry's password to pool_passwd, where pgbalancer needs it. Returns false if the import is refused.
-    bool add_password(const PgbouncerEntry &database, const std::string &user) {
-        const std::string password = database.settings.value("password");
-        const auto known = translation_.passwords.password_of(user);
-        if (password.empty() || (known && known->view() == password)) {
-            return true;
-        }
-        if (translation_.request.directory.empty()) {
-            return out_.refuse(
-                "password", entry_name(database),
-                fmt::format(
-                    "the password of \"{}\" must be in pool_passwd: use --output-directory=DIR to create that file",
-                    user));
-        }
-        SecretText secret("TEXT");
-        secret.append(password);
-        translation_.passwords.add(user, std::move(secret));
-        return true;
-    }
-
-    void refuse_alias(const PgbouncerEntry &database) {
-        const std::string name = database.settings.value("dbname", database.name);
-        if (name != database.name) {
-            out_.refuse(
-                "dbname", entry_name(database),
-                fmt::format(
-                    "database aliases are not supported: clients must connect to \"{}\", the name on the server",
-                    name));
-        }
-    }
-
-    void report_lost_settings(const PgbouncerEntry &entry, std::initializer_list<std::string_view> converted) {
-        for (const ForeignSetting &setting : entry.settings.list()) {
-            if (std::ranges::find(converted, lower_case(setting.name)) != converted.end()) {
-                continue;
-            }
-            const ForeignParameter *row = find_foreign_parameter(setting.name, ForeignProgram::pgbouncer);
-            const bool has_reason = row != nullptr && row->action == ImportAction::missing;
-            out_.remark(RemarkKind::lost, entry_name(entry) + ": " + setting.name,
-                        has_reason ? std::string(row->reason)
-                                   : "this setting is not supported for an individual database or user");
-        }
-    }
-
-    // Derives max_pool. pgbouncer limits server connections per database and user, but pgbalancer per worker.
-    void convert_pool_sizes() {
-        const int fallback = parse_number<int>(translation_.in.value("default_pool_size")).value_or(20);
-        int sum = 0;
-        for (const PgbouncerEntry &database : file_.databases) {
-            sum += parse_number<int>(database.settings.value("pool_size")).value_or(fallback);
-        }
-        out_.set("max_pool", translation_.connections_per_worker(std::max(sum, fallback)),
-                 fmt::format("server connections for each of {} workers; the total covers the pools of all databases, "
-                             "assuming one user per database",
-                             translation_.workers),
-                 translation_.in.find("default_pool_size"));
     }
 
     Translation &translation_;
     Draft &out_;
-    const PgbouncerFile &file_;
-};
-
-// --- Authentication and TLS ---
-
-// Authentication methods that pgbalancer offers only through a rule in pool_hba.conf.
-struct MethodRule {
-    std::string_view method;
-    std::string_view rules; // the rules, without the method's options
-};
-constexpr MethodRule kRules[] = {
-    {"cert", "hostssl all all all cert"},
-    {"peer", "local all all peer"},
-    {"pam", "local all all pam\nhost all all all pam"},
-    {"ldap", "host all all all ldap"},
-};
-
-void create_hba_rule(Translation &translation, const ForeignSetting &type, const MethodRule &rule) {
-    if (translation.request.directory.empty()) {
-        translation.out.refuse(
-            type, "this method needs a rule in pool_hba.conf: use --output-directory=DIR to create that file");
-        return;
-    }
-    const std::string options = translation.in.value("auth_ldap_options");
-    translation.pool_hba = std::string(rule.rules) + (options.empty() ? "" : " " + options) + "\n";
-    translation.out.set("enable_pool_hba", "on", fmt::format("auth_type was {}", type.value), &type);
-    translation.out.set("pool_hba_file", "pool_hba.conf", "created for the method in auth_type", &type);
-}
-
-void use_hba_file(Translation &translation, const ForeignSetting &type) {
-    const ForeignSettings &in = translation.in;
-    const std::string path = translation.absolute(in.value("auth_hba_file"));
-    if (!use_client_rules(translation, path, in.find("auth_hba_file"))) {
-        translation.out.refuse(type, fmt::format("auth_hba_file, \"{}\", cannot be read", path));
-        return;
-    }
-    translation.out.set("enable_pool_hba", "on", "auth_type was hba", &type);
-    if (const ForeignSetting *maps = in.find_nonempty("auth_ident_file")) {
-        translation.out.set("pool_ident_file", translation.absolute(maps->value),
-                            "pgbalancer reads the original file, not a copy", maps);
-    }
-}
-
-// Detects a name without a schema, as in "SELECT * FROM user_search($1)". auth_query searches only pg_catalog.
-bool lacks_schema(std::string_view query) {
-    constexpr std::string_view kFrom = " from ";
-    const std::string lower = lower_case(query);
-    const size_t at = lower.find(kFrom);
-    if (at == std::string::npos) {
-        return false;
-    }
-    const std::string_view rest = trimmed(std::string_view(lower).substr(at + kFrom.size()));
-    const std::string_view name = rest.substr(0, rest.find_first_of(" ("));
-    return name.find('.') == std::string_view::npos && !name.starts_with("pg_");
-}
-
-void copy_path(Translation &translation, std::string_view source, const char *target) {
-    if (const ForeignSetting *setting = translation.in.find_nonempty(source)) {
-        translation.out.rename(target, translation.absolute(setting->value), *setting);
-    }
-}
-
-// Converts a TLS setting, unless its value is a pgbouncer keyword such as "secure"; pgbalancer's default applies then.
-void copy_unless_keyword(Translation &translation, std::string_view name) {
-    constexpr std::string_view kWords[] = {"", "default", "secure", "fast", "normal", "all", "auto", "legacy", "none"};
-    const ForeignSetting *setting = translation.in.find(name);
-    if (setting != nullptr && std::ranges::find(kWords, lower_case(setting->value)) == std::end(kWords)) {
-        translate_by_table(translation, *setting);
-    }
-}
-
-void read_auth_file(Translation &translation) {
-    const std::string path = translation.absolute(translation.in.value("auth_file"));
-    if (const auto text = path.empty() ? std::nullopt : read_source_file(path)) {
-        translation.passwords = PasswordList::parse(text->view());
-    } else if (!path.empty()) {
-        translation.out.remark(RemarkKind::to_do, path, "could not read this file, so its users cannot log in");
-    }
-    for (const std::string &user :
-         translation.passwords.users_where([](std::string_view secret) { return secret.empty(); })) {
-        translation.out.remark(RemarkKind::lost, printable(user),
-                               "this user has no password in auth_file and cannot log in");
-    }
-}
-
-// Chooses a user for health checks, which pgbouncer does not have. Any user with a known plain password works, but a
-// user that pgbouncer itself logs in as is preferred.
-void choose_health_check_user(Translation &translation, const PgbouncerFile &file) {
-    std::vector<std::string> users;
-    std::string database;
-    for (const PgbouncerEntry &entry : file.databases) {
-        users.push_back(entry.settings.value("user"));
-        database = database.empty() && entry.name != "*" ? entry.settings.value("dbname", entry.name) : database;
-    }
-    users.push_back(translation.in.value("auth_user"));
-    users.push_back(translation.passwords.first_with_password());
-    for (const std::string &user : users) {
-        if (const auto password = translation.passwords.password_of(user)) {
-            translation.out.set("health_check_user", user,
-                                "pgbalancer needs a user for health checks; consider creating a dedicated user",
-                                nullptr);
-            translation.out.copy(
-                {.name = "health_check_password", .value = std::string(password->view()), .location = {}});
-            if (!database.empty()) {
-                translation.out.copy({.name = "health_check_database", .value = database, .location = {}});
-            }
-            return;
-        }
-    }
-    translation.out.remark(
-        RemarkKind::to_do, "health_check_user",
-        "set health_check_user and health_check_password: clients cannot log in until a health check succeeds");
-}
-
-void convert_auth_type(Translation &translation) {
-    const ForeignSetting *setting = translation.in.find("auth_type");
-    const ForeignSetting type{.name = "auth_type",
-                              .value = lower_case(setting == nullptr ? "md5" : setting->value),
-                              .location = setting == nullptr ? translation.request.path : setting->location};
-    const auto *rule = std::ranges::find(kRules, type.value, &MethodRule::method);
-    if (rule != std::end(kRules)) {
-        create_hba_rule(translation, type, *rule);
-    } else if (type.value == "hba") {
-        use_hba_file(translation, type);
-    } else if (type.value == "any") {
-        translation.out.refuse(type, "this method is not supported, because any client could log in as any user");
-    } else {
-        const std::string method = type.value == "plain" ? "password" : type.value;
-        translation.out.set("client_auth_method", method, "renamed from auth_type", &type);
-        if (method == "trust" && !is_local_host(translation.in.value("listen_addr", "localhost"))) {
-            translation.out.remark(RemarkKind::to_do, type.describe(),
-                                   "to trust clients on other machines, set allow_trust_remote = on");
-        }
-    }
-}
-
-void convert_auth_query(Translation &translation) {
-    const ForeignSettings &in = translation.in;
-    const ForeignSetting *user = in.find_nonempty("auth_user");
-    if (user == nullptr) {
-        return;
-    }
-    translation.out.copy(*user);
-    if (const auto password = translation.passwords.password_of(user->value)) {
-        translation.out.set("auth_password", std::string(password->view()), "taken from auth_file", user);
-    }
-    translation.out.set("auth_database", in.value("auth_dbname"),
-                        in.find("auth_dbname") != nullptr ? "renamed from auth_dbname"
-                                                          : "pgbouncer runs auth_query in the client's database",
-                        in.find("auth_dbname"));
-    if (const ForeignSetting *query = in.find_nonempty("auth_query")) {
-        translation.out.copy(*query);
-        if (lacks_schema(query->value)) {
-            translation.out.remark(
-                RemarkKind::to_do, "auth_query",
-                "add the schema to the table or function after FROM, because auth_query searches only pg_catalog");
-        }
-    }
-}
-
-void convert_auth_file(Translation &translation) {
-    const ForeignSetting *setting = translation.in.find("auth_file");
-    if (!translation.request.directory.empty()) {
-        translation.pool_passwd = translation.passwords.text();
-        translation.out.set("pool_passwd", "pool_passwd", "made from auth_file", setting);
-        return;
-    }
-    const std::string path = translation.absolute(translation.in.value("auth_file"));
-    if (!path.empty() && read_source_file(path)) {
-        translation.out.set("pool_passwd", path,
-                            "pgbalancer reads the original file, not a copy; keep it when you remove pgbouncer",
-                            setting);
-    }
-}
-
-void convert_client_tls(Translation &translation) {
-    const ForeignSetting *mode = translation.in.find("client_tls_sslmode");
-    const std::string word = mode == nullptr ? "disable" : lower_case(mode->value);
-    if (word == "disable") {
-        return;
-    }
-    const bool verifies = word.starts_with("verify");
-    translation.out.set("ssl",
-                        verifies            ? "verify-ca"
-                        : word == "require" ? "require"
-                                            : "on",
-                        fmt::format("client_tls_sslmode was {}", word), mode);
-    copy_path(translation, "client_tls_cert_file", "ssl_cert");
-    copy_path(translation, "client_tls_key_file", "ssl_key");
-    copy_path(translation, "client_tls_ca_file", "ssl_ca_cert");
-    const std::string protocols = lower_case(translation.in.value("client_tls_protocols"));
-    if (protocols == "tlsv1.3") {
-        translation.out.set("ssl_min_protocol_version", "TLSv1.3", "client_tls_protocols allowed only this version",
-                            translation.in.find("client_tls_protocols"));
-    }
-    for (const char *name :
-         {"client_tls_ciphers", "client_tls13_ciphers", "client_tls_ecdhcurve", "client_tls_dheparams"}) {
-        copy_unless_keyword(translation, name);
-    }
-}
-
-void convert_server_tls(Translation &translation) {
-    const ForeignSetting *mode = translation.in.find("server_tls_sslmode");
-    translation.out.set(
-        "backend_sslmode", mode == nullptr ? "prefer" : lower_case(mode->value),
-        mode == nullptr ? "the default of recent pgbouncer versions" : "renamed from server_tls_sslmode", mode);
-    copy_path(translation, "server_tls_ca_file", "backend_ssl_ca_cert");
-    copy_path(translation, "server_tls_cert_file", "backend_ssl_cert");
-    copy_path(translation, "server_tls_key_file", "backend_ssl_key");
-}
-
-// --- Listeners, limits and logging ---
-
-// Converts the parameter `source` to `target`. If it is unset, writes pgbouncer's default, since ours differs.
-void convert_with_default(Translation &translation, std::string_view source, const char *target,
-                          std::string_view fallback) {
-    const ForeignSetting *setting = translation.in.find(source);
-    if (setting != nullptr && source == target) {
-        translation.out.copy(*setting);
-    } else if (setting != nullptr) {
-        translation.out.rename(target, setting->value, *setting);
-    } else {
-        translation.out.set(target, std::string(fallback), "the default of pgbouncer", nullptr);
-    }
-}
-
-void convert_listeners(Translation &translation) {
-    convert_with_default(translation, "listen_addr", "listen_addresses", "");
-    convert_with_default(translation, "listen_port", "port", "6432");
-    convert_with_default(translation, "max_client_conn", "max_client_conn", "100");
-}
-
-void convert_connection_log(Translation &translation) {
-    convert_with_default(translation, "log_connections", "log_connections", "on");
-    convert_with_default(translation, "log_disconnections", "log_disconnections", "on");
-}
-
-void convert_pool_mode(Translation &translation) {
-    const ForeignSetting *setting = translation.in.find("pool_mode");
-    if (setting != nullptr && equals_ignoring_case(setting->value, "statement")) {
-        translation.out.set("pool_mode", "transaction",
-                            "statement mode is not supported; transaction mode is the closest", setting);
-    } else {
-        convert_with_default(translation, "pool_mode", "pool_mode", "session");
-    }
-}
-
-void convert_log(Translation &translation) {
-    const ForeignSettings &in = translation.in;
-    const ForeignSetting *file = in.find("logfile");
-    if (in.is_on("syslog")) {
-        translation.out.set("log_destination", "syslog", "syslog was on", in.find("syslog"));
-    } else if (file != nullptr && !file->value.empty()) {
-        const std::string path = translation.absolute(file->value);
-        use_log_file(translation, std::filesystem::path(path).replace_filename("pgbalancer.log").string(), file);
-    }
-    if (const ForeignSetting *verbose = in.find("verbose"); verbose != nullptr && !same_value(verbose->value, "0")) {
-        translation.out.set("log_min_messages", "debug", "verbose was more than 0", verbose);
-    }
-}
-
-void convert_pid_file(Translation &translation) {
-    if (translation.in.find("pidfile") != nullptr) {
-        translation.out.remark(RemarkKind::dropped, "pidfile",
-                               "pgbalancer uses its own PID file, so that pgbouncer can keep running");
-    }
-}
-
-void convert_sockets(Translation &translation) {
-    if (const ForeignSetting *setting = translation.in.find("unix_socket_dir")) {
-        use_socket_directories(translation, *setting);
-    }
-}
-
-void convert_connect_timeout(Translation &translation) {
-    if (const ForeignSetting *setting = translation.in.find("server_connect_timeout")) {
-        translation.out.rename("connect_timeout", setting->value + "s", *setting);
-    }
-}
-
-// The tcp_* parameters have the same units in both programs, and 0 means the system's default in both.
-void convert_keepalives(Translation &translation) {
-    const bool is_on = translation.in.is_on("tcp_keepalive", true);
-    for (const char *name : {"tcp_keepidle", "tcp_keepintvl", "tcp_keepcnt"}) {
-        const ForeignSetting *setting = translation.in.find(name);
-        if (!is_on) {
-            translation.out.set(std::string(find_foreign_parameter(name)->local_name), "0",
-                                "keepalives cannot be turned off; the system's defaults send the first after two hours",
-                                translation.in.find("tcp_keepalive"));
-        } else if (setting != nullptr) {
-            translate_by_table(translation, *setting);
-        }
-    }
-}
-
-constexpr Conversion kConversions[] = {
-    {"listen_addr", convert_listeners},
-    {"listen_port", nullptr},
-    {"max_client_conn", nullptr},
-    {"pool_mode", convert_pool_mode},
-    {"default_pool_size", nullptr},
-    {"auth_type", convert_auth_type},
-    {"auth_hba_file", nullptr},
-    {"auth_ident_file", nullptr},
-    {"auth_ldap_options", nullptr},
-    {"auth_user", convert_auth_query},
-    {"auth_query", nullptr},
-    {"auth_dbname", nullptr},
-    {"auth_file", convert_auth_file},
-    {"client_tls_sslmode", convert_client_tls},
-    {"client_tls*", nullptr},
-    {"server_tls_sslmode", convert_server_tls},
-    {"server_tls_ca_file", nullptr},
-    {"server_tls_cert_file", nullptr},
-    {"server_tls_key_file", nullptr},
-    {"server_connect_timeout", convert_connect_timeout},
-    {"tcp_keep*", convert_keepalives},
-    {"logfile", convert_log},
-    {"syslog*", nullptr},
-    {"verbose", nullptr},
-    {"pidfile", convert_pid_file},
-    {"unix_socket_dir", convert_sockets},
-    {"log_connections", convert_connection_log},
-    {"log_disconnections", nullptr},
+    const ConfigLoad &load_;
+    const Config &config_;
+    std::map<std::string, ForeignSetting, std::less<>> originals_; // the values of [pgbouncer], by pgbalancer's names
+    bool knows_users_ = false;
 };
 
 } // namespace
 } // namespace from_pgbouncer
 
 void translate_pgbouncer(Translation &translation, std::string_view text) {
-    using namespace from_pgbouncer;
-    PgbouncerReader reader(translation.out);
-    reader.read(text, translation.request.path, 0);
-    const PgbouncerFile file = reader.take();
-    translation.in = file.general;
-    read_auth_file(translation);
-    EntryTranslator(translation, file).run(); // precedes translate(), because it adds general settings
-    choose_health_check_user(translation, file);
-    translate(translation, kConversions);
+    if (const auto load = from_pgbouncer::load_source(translation, text)) {
+        from_pgbouncer::PgbouncerImport(translation, *load).run();
+    }
 }
 
 } // namespace pgbalancer

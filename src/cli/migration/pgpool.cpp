@@ -14,7 +14,7 @@
 
 namespace pgbalancer {
 
-// A namespace is needed because pgpool.cpp and pgbouncer.cpp share function names, and are compiled as one unit.
+// A namespace keeps these names apart from those of the other files, which are compiled as one unit.
 namespace from_pgpool {
 namespace {
 
@@ -71,7 +71,8 @@ void convert_servers(Translation &translation) {
     if (nodes.empty()) {
         translation.out.set("backend_hostname0", "localhost", "a placeholder, because the file lists no server",
                             nullptr);
-        translation.out.remark(RemarkKind::to_do, "backend_hostname0", "set the addresses of the servers");
+        translation.out.refuse("backend_hostname0", "backend_hostname0",
+                               "the file lists no server: set their addresses");
     }
 }
 
@@ -261,9 +262,38 @@ std::string converted_flags(const std::string &flags, bool may_fail_over) {
     return may_fail_over || is_disallowed ? text : text + (text.empty() ? "" : "|") + "DISALLOW_TO_FAILOVER";
 }
 
+// pgpool-II's sample has the user "nobody" without a password for checks that are turned off.
+void drop_placeholder_user(Translation &translation, const std::string &prefix, std::string_view default_period) {
+    ForeignSettings &in = translation.in;
+    if (in.value(prefix + "user") == "nobody" && in.value(prefix + "password").empty() &&
+        translation.passwords.find("nobody") == nullptr && is_zero(in.value(prefix + "period", default_period))) {
+        translation.out.remark(RemarkKind::dropped, prefix + "user",
+                               "\"nobody\" is pgpool-II's placeholder for no user");
+        in.remove_if(
+            [&](const ForeignSetting &setting) { return equals_ignoring_case(setting.name, prefix + "user"); });
+    }
+}
+
+// No client can log in until a health check succeeds. Any user with a known plain password can run the checks.
+void choose_health_check_user(Translation &translation) {
+    const std::string user = translation.passwords.first_with_password();
+    if (user.empty()) {
+        translation.out.refuse("health_check_user", "health_check_user",
+                               "no client could log in, because pgbalancer needs health checks: set health_check_user "
+                               "and health_check_password, or run \"pgbalancer init\" after the import");
+        return;
+    }
+    translation.out.set("health_check_user", user,
+                        "pgbalancer needs a user for health checks; consider creating a dedicated user", nullptr);
+    translation.out.set("health_check_password", std::string(translation.passwords.password_of(user)->view()),
+                        "taken from pool_passwd", nullptr);
+}
+
 // If pgpool-II checked only replication, uses sr_check_user for health checks, because that login is known to work.
 void convert_health_checks(Translation &translation) {
     const ForeignSettings &in = translation.in;
+    drop_placeholder_user(translation, "health_check_", "0");
+    drop_placeholder_user(translation, "sr_check_", is_before_4_3(in) ? "0" : "10");
     const bool checked = !is_zero(in.value("health_check_period", "0"));
     const bool is_prepared = !in.value("health_check_user").empty() && !in.value("health_check_password").empty();
     if (!checked && !is_prepared && !in.value("sr_check_user").empty()) {
@@ -280,10 +310,8 @@ void convert_health_checks(Translation &translation) {
     for (const int node : in.numbers("backend_hostname")) {
         convert_node_health_checks(translation, std::to_string(node));
     }
-    if (in.value("health_check_user").empty()) {
-        translation.out.remark(
-            RemarkKind::to_do, "health_check_user",
-            "set health_check_user and health_check_password: clients cannot log in until a health check succeeds");
+    if (in.value("health_check_user").empty() && in.numbers("health_check_user").empty()) {
+        choose_health_check_user(translation);
     }
 }
 
@@ -409,8 +437,15 @@ void convert_pool_passwd(Translation &translation) {
 void convert_hba(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("enable_pool_hba");
     Draft &out = translation.out;
-    if (setting != nullptr && setting->is_on()) {
-        const std::string path = translation.absolute("pool_hba.conf");
+    const std::string path = translation.absolute("pool_hba.conf");
+    const bool has_rules = setting != nullptr && setting->is_on();
+    const auto rules = has_rules ? read_source_file(path) : std::nullopt;
+    if (translation.passwords.text().empty() &&
+        !(rules && has_rule_with(rules->view(), {"trust", "cert", "ldap", "pam"}))) {
+        out.refuse("pool_passwd", "pool_passwd",
+                   fmt::format("no client could log in, because no user has a usable password: {}", kPoolPasswdHint));
+    }
+    if (has_rules) {
         if (use_client_rules(translation, path, setting)) {
             out.copy(*setting);
         } else {

@@ -80,7 +80,8 @@ bool ForeignSetting::is_on() const { return same_value(value, "on"); }
 
 std::string ForeignSetting::describe() const {
     const std::string lower = lower_case(name);
-    const bool is_secret = lower.find("password") != std::string::npos || lower.ends_with("authkey");
+    const bool is_secret =
+        lower.find("password") != std::string::npos || lower.ends_with("authkey") || contains_password(value);
     const bool is_plain = !value.empty() && value.find_first_of(" ,'#") == std::string::npos;
     const std::string text = is_secret && !value.empty() ? "..."
                              : is_plain                  ? printable(value)
@@ -137,6 +138,8 @@ PasswordList PasswordList::parse(std::string_view text) {
         if (is_pgbouncer) {
             if (auto entry = parse_userlist_line(line)) {
                 list.add(std::move(entry->user), std::move(entry->secret));
+            } else if (!line.empty() && !line.starts_with(';')) {
+                break;
             }
             continue;
         }
@@ -149,17 +152,16 @@ PasswordList PasswordList::parse(std::string_view text) {
 }
 
 void PasswordList::add(std::string user, SecretText secret) {
-    const auto known = std::ranges::find(users_, user, &User::name);
-    if (known == users_.end()) {
+    if (const auto [known, is_new] = positions_.emplace(user, users_.size()); is_new) {
         users_.push_back({.name = std::move(user), .secret = std::move(secret)});
     } else {
-        known->secret = std::move(secret);
+        users_[known->second].secret = std::move(secret);
     }
 }
 
 const SecretText *PasswordList::find(std::string_view user) const {
-    const auto found = std::ranges::find(users_, user, &User::name);
-    return found == users_.end() ? nullptr : &found->secret;
+    const auto found = positions_.find(user);
+    return found == positions_.end() ? nullptr : &users_[found->second].secret;
 }
 
 std::optional<SecretText> PasswordList::password_of(std::string_view user) const {
@@ -292,6 +294,19 @@ bool use_client_rules(Translation &translation, const std::string &path, const F
     return true;
 }
 
+bool has_rule_with(std::string_view rules, std::initializer_list<std::string_view> methods) {
+    while (!rules.empty()) {
+        std::string line(take_until(rules, '\n'));
+        std::ranges::replace_if(line, is_space, ' ');
+        for (std::string_view words = std::string_view(line).substr(0, line.find('#')); !words.empty();) {
+            if (std::ranges::find(methods, take_until(words, ' ')) != methods.end()) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 std::optional<SecretText> read_source_file(const std::string &path) {
     constexpr size_t kMaxBytes = 64 * 1024 * 1024;
     auto file = read_edited_file(path, kMaxBytes);
@@ -312,7 +327,9 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
     const std::filesystem::path source = error ? std::filesystem::path(request.path) : absolute.lexically_normal();
     const ConfigLoad defaults = load_config_text("backend_hostname0 = localhost\n", "/pgbalancer.conf");
     Translation translation{.request = request,
-                            .program = is_pgbouncer_text(text) ? ForeignProgram::pgbouncer : ForeignProgram::pgpool,
+                            .program = is_pgbouncer_text(text) || request.path.ends_with(".ini")
+                                           ? ForeignProgram::pgbouncer
+                                           : ForeignProgram::pgpool,
                             .directory = source.parent_path(),
                             .workers = defaults.config ? defaults.config->num_init_children : 1,
                             .in = {},
@@ -325,12 +342,15 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
     const std::string path =
         request.directory.empty() ? translation.absolute("pgbalancer.conf") : request.directory + "/pgbalancer.conf";
     ImportedConfiguration result;
-    result.text = write_configuration(translation.out, path, source, translation.own_number);
+    // A refusal may leave no lines at all, which would cause more errors.
+    const bool is_unread = translation.out.is_refused() && translation.out.lines().empty();
+    result.text = is_unread ? "" : write_configuration(translation.out, path, source, translation.own_number);
     result.pool_passwd = std::move(translation.pool_passwd);
     result.pool_hba = std::move(translation.pool_hba);
     result.remarks = translation.out.remarks();
     result.has_secrets = std::ranges::any_of(translation.out.lines(), [](const DraftLine &line) {
-        return !line.value.empty() && (line.name.find("password") != std::string::npos || line.name == "wd_authkey");
+        return !line.value.empty() && (line.name.find("password") != std::string::npos || line.name == "wd_authkey" ||
+                                       contains_password(line.value));
     });
     result.refused = translation.out.is_refused();
     return result;

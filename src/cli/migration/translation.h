@@ -1,8 +1,8 @@
 // translation.h: converts a pgpool.conf or a pgbouncer.ini to a pgbalancer configuration.
 //
-// A Translation reads ForeignSettings, and writes lines and remarks to a Draft. config/foreign_parameters.h lists how
-// each parameter is converted; those that need more than renaming have a Conversion in pgpool.cpp or pgbouncer.cpp.
-// Reads the file, its includes and the password files that it names; writes nothing.
+// A Translation writes lines and remarks to a Draft. For pgpool-II, config/foreign_parameters.h lists how each
+// parameter is converted; those that need more than renaming have a Conversion in pgpool.cpp. src/config reads a
+// pgbouncer.ini. Reads the file, its includes and the password files that it names; writes nothing.
 #pragma once
 
 #include "common/passwords.h"
@@ -11,6 +11,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <optional>
 #include <span>
 #include <string>
@@ -61,7 +62,7 @@ struct ForeignSetting {
     std::string describe() const;
 };
 
-// The settings of a pgpool.conf, or of a section of pgbouncer.ini. If a name is set twice, the last line wins.
+// The settings of a pgpool.conf. If a name is set twice, the last line wins.
 class ForeignSettings {
   public:
     void add(ForeignSetting setting);
@@ -90,6 +91,7 @@ inline bool is_aes_secret(std::string_view secret) { return secret.starts_with("
 class PasswordList {
   public:
     // Parses the text of either a pool_passwd or a userlist.txt.
+    // As in pgbouncer, a userlist.txt ends at its first malformed line.
     static PasswordList parse(std::string_view text);
 
     void add(std::string user, SecretText secret);
@@ -111,6 +113,7 @@ class PasswordList {
         SecretText secret;
     };
     std::vector<User> users_;
+    std::map<std::string, size_t, std::less<>> positions_; // in users_, by name
 };
 
 struct DraftLine {
@@ -159,7 +162,7 @@ std::string write_configuration(Draft &draft, const std::string &path, const std
 struct Translation {
     const ImportRequest &request;
     ForeignProgram program;
-    std::string directory; // the directory of the source file
+    std::string directory; // where the source's relative paths start
     int workers;           // the default number of workers (num_init_children) on this machine
     ForeignSettings in;
     Draft out;
@@ -168,7 +171,7 @@ struct Translation {
     std::optional<SecretText> pool_passwd = std::nullopt; // see ImportedConfiguration
     std::optional<std::string> pool_hba = std::nullopt;
 
-    // Makes a path absolute. A relative path starts from the source file's directory.
+    // Makes a path absolute.
     std::string absolute(std::string_view path) const;
     // Returns the connections per worker that give at least `connections` in total, limited to the range 1 to 10000.
     std::string connections_per_worker(int connections) const;
@@ -200,6 +203,9 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
 // Sets pool_hba_file to the rules in `path`. Uses a copy if there is an output directory and the rules refer to no
 // other files. Returns false if the file cannot be read.
 bool use_client_rules(Translation &translation, const std::string &path, const ForeignSetting *setting);
+
+// Whether one of the client rules names one of these methods.
+bool has_rule_with(std::string_view rules, std::initializer_list<std::string_view> methods);
 
 // These parse the text and its includes, and convert every parameter. Mistakes in the text become refusals in the
 // draft. translate_pgpool() returns false if the text has no settings.

@@ -14,6 +14,7 @@
 #include <fmt/format.h>
 #include <pg_config_manual.h>
 #include <pwd.h>
+#include <set>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -82,6 +83,9 @@ void draft_free_port(const ExistingConfig &existing, const char *parameter, uint
 
 // A file without nodes is accepted here, because `pgbalancer init` will add them.
 Result<ExistingConfig> parse_existing_config(const std::string &path, std::string text) {
+    if (path.ends_with(".ini")) {
+        return make_error("{}: convert a pgbouncer.ini with \"pgbalancer import\" first", path);
+    }
     ConfigLoad load = load_config_text(text, path);
     if (!load.config) {
         ConfigLoad with_node = load_config_text(text + "\nbackend_hostname0 = localhost\n", path);
@@ -158,6 +162,32 @@ bool manages_servers(const ExistingConfig &existing, const std::string &manager)
     const std::vector<BackendConfig> &nodes = existing.config.backends;
     return manager.empty() && existing.config.backend_discovery.empty() &&
            (nodes.empty() || std::ranges::any_of(nodes, &BackendConfig::allow_to_failover));
+}
+
+std::string without_plain_server(const ExistingConfig &existing, const ServerAddress &primary) {
+    std::set<std::string> places;
+    std::map<std::pair<std::string, uint16_t>, bool> is_primary; // so that each name is resolved once
+    for (const DatabaseConfig &entry : existing.config.databases) {
+        if (entry.hostnames.size() != 1 || !existing.config.backends.empty()) {
+            continue;
+        }
+        const auto [server, is_new] = is_primary.try_emplace({entry.hostnames.front(), entry.port});
+        server->second = is_new ? is_same_server({entry.hostnames.front(), entry.port}, primary) : server->second;
+        for (const char *stem : {"database_hostname", "database_port"}) {
+            const auto source = existing.sources.find(stem + std::to_string(entry.id));
+            if (server->second && source != existing.sources.end()) {
+                places.insert(source->second);
+            }
+        }
+    }
+    std::string text;
+    std::string_view rest = existing.text;
+    for (int number = 1; !rest.empty(); number++) {
+        const bool is_replaced = places.contains(fmt::format("{}:{}", existing.config.source_path, number));
+        text += fmt::format("{}{}\n", is_replaced ? "# The nodes serve this database instead of: " : "",
+                            take_until(rest, '\n'));
+    }
+    return places.empty() ? existing.text : text;
 }
 
 Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections) {

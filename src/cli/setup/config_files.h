@@ -1,7 +1,8 @@
 // config_files.h: the files that `pgbalancer init` writes: their contents, locations and owners.
 //
 // Each draft_…() function proposes one section of pgbalancer.conf, and append_sections() appends the sections. Existing
-// settings stay unchanged and in place. Only missing settings are added, at the end of the file.
+// settings stay unchanged and in place. Only missing settings are added, at the end of the file. The only exception
+// is without_plain_server().
 #pragma once
 
 #include "cli/setup/server_info.h"
@@ -48,6 +49,10 @@ ConfigSection draft_commands(const ExistingConfig &existing, const std::string &
 
 // Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
 bool manages_servers(const ExistingConfig &existing, const std::string &manager);
+
+// For a file that has no nodes yet, as `import` writes it: turns the lines that name `primary` as a plain server into
+// comments, so that the new nodes serve those databases. Returns the file's text.
+std::string without_plain_server(const ExistingConfig &existing, const ServerAddress &primary);
 
 // Returns the file's text with the settings of `sections` that it lacks, or the errors that this text would have.
 Result<std::string> append_sections(const ExistingConfig &existing, const std::vector<ConfigSection> &sections);

@@ -311,7 +311,8 @@ struct Config {
     std::vector<std::string> stats_users;
     std::chrono::milliseconds stats_period{60000};
     bool log_stats = false;
-    int console_version = 125; // the version of pgbouncer whose columns are shown: 125 or 126
+    bool counts_prepared_statements = true; // false if a pgbouncer.ini has max_prepared_statements = 0
+    int console_version = 125;              // the version of pgbouncer whose columns are shown: 125 or 126
 
     // Backends, loaded in ascending id. A reload keeps each node at its index (its slot), so an index means the same
     // node for as long as that node exists. A node with a changed address counts as a new node.

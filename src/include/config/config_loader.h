@@ -14,6 +14,7 @@
 #include "config/config.h"
 
 #include <cstdio>
+#include <functional>
 #include <map>
 #include <optional>
 #include <string>
@@ -55,6 +56,13 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
 // Like load_config_file(), but reads the file as a pgbouncer.ini, whatever its name. In such a file, relative paths
 // start at the working directory.
 ConfigLoad load_pgbouncer_file(const std::string &path);
+
+// Returns the text of the file with this absolute path.
+using FileReader = std::function<Result<std::string>(const std::string &path)>;
+
+// Loads the text of a pgbouncer.ini as pgbouncer would in `directory`. Environment variables do not apply.
+ConfigLoad load_pgbouncer_text(std::string text, const std::string &path, const std::string &directory,
+                               const FileReader &read_included);
 
 // Like load_config_file(), for the file that `running` came from. Values from load_with_setting() end here, except
 // that a parameter of a pgbouncer.ini keeps its value if neither the file nor a default gives it one.
@@ -98,8 +106,8 @@ Config config_after_reload(const Config &running, const Config &next);
 
 // --- Descriptions of the parameters ---
 
-// A command may hold a password, so only an administrator sees its text.
-enum class Viewer : uint8_t { anybody, administrator };
+// A command may hold a password, so only an administrator sees its text. Only `import` sees passwords.
+enum class Viewer : uint8_t { anybody, administrator, importer };
 
 // Returns the value as written in a file, without quotes; secrets and hidden commands appear as "********". Returns
 // nullopt for an unknown name or a node that is not configured.

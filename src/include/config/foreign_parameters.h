@@ -1,4 +1,4 @@
-// foreign_parameters.h: parameters of pgpool-II, pgbouncer and PostgreSQL that pgbalancer names differently or lacks.
+// foreign_parameters.h: parameters of pgpool-II and PostgreSQL that pgbalancer names differently or lacks.
 // Some of these names also exist here, with another meaning. A name that is only in parameter_table.cpp means the same
 // in those programs. `check` takes its messages from this table, and `pgbalancer import` its conversions. Constant
 // data.
@@ -38,7 +38,7 @@ const ForeignParameter *find_foreign_parameter(std::string_view name, std::optio
 
 std::string_view name_of(ForeignProgram program);
 
-// Whether the text has the sections of pgbouncer.ini.
+// Whether the text has the sections or includes of a pgbouncer.ini.
 bool is_pgbouncer_text(std::string_view text);
 
 } // namespace pgbalancer

@@ -154,21 +154,20 @@ Reply get_pool_processes(ApiServer &api, ApiCall &) {
 
 Reply get_pool_stats(ApiServer &api, ApiCall &) {
     const PoolReport pool = read_pool(api.shared());
-    return json_response(
-        Json::object({{"total_capacity", pool.capacity},
-                      {"active_connections", pool.active},
-                      {"idle_connections", pool.unused()},
-                      {"open_connections", pool.open},
-                      {"utilization_percent", pool.utilization_percent()},
-                      {"cache_hits", pool.hits},
-                      {"cache_misses", pool.misses},
-                      {"cache_hit_rate", pool.hit_rate()},
-                      {"mode", api.config().pool_mode == PoolMode::session ? "session" : "transaction"},
-                      {"num_init_children", api.shared().worker_count()},
-                      {"max_pool", api.shared().sizes().max_pool},
-                      {"waiting_clients", pool.waiting},
-                      {"max_wait_ms", us_to_ms(pool.longest_wait_us)},
-                      {"clients", pool.clients}}));
+    return json_response(Json::object({{"total_capacity", pool.capacity},
+                                       {"active_connections", pool.active},
+                                       {"idle_connections", pool.unused()},
+                                       {"open_connections", pool.open},
+                                       {"utilization_percent", pool.utilization_percent()},
+                                       {"cache_hits", pool.hits},
+                                       {"cache_misses", pool.misses},
+                                       {"cache_hit_rate", pool.hit_rate()},
+                                       {"mode", parameter_value(api.config(), "pool_mode")},
+                                       {"num_init_children", api.shared().worker_count()},
+                                       {"max_pool", api.shared().sizes().max_pool},
+                                       {"waiting_clients", pool.waiting},
+                                       {"max_wait_ms", us_to_ms(pool.longest_wait_us)},
+                                       {"clients", pool.clients}}));
 }
 
 Reply post_pool_reconnect(ApiServer &api, ApiCall &call) {

@@ -239,7 +239,7 @@ Reply get_status(ApiServer &api, ApiCall &) {
                                     {"standby", count([](const NodeReport &node) {
                                          return !node.is_primary && node.snapshot.role == NodeRole::standby;
                                      })}})},
-         {"pool", Json::object({{"mode", api.config().pool_mode == PoolMode::session ? "session" : "transaction"},
+         {"pool", Json::object({{"mode", parameter_value(api.config(), "pool_mode")},
                                 {"processes", shared.worker_count()},
                                 {"active_connections", pool.active},
                                 {"idle_connections", pool.unused()},

@@ -160,6 +160,10 @@ std::string other_value(const Parameter &parameter) {
         std::string operator()(const BackendFlagsType &) const { return "'ALWAYS_PRIMARY'"; }
         std::string operator()(const TagsType &) const { return "'nosync'"; }
         std::string operator()(const ServerUsersType &) const { return "'x:y'"; }
+        std::string operator()(const OptionalIntType &) const { return "0"; }
+        std::string operator()(const OptionalDurationType &) const { return "0"; }
+        std::string operator()(const CheckQueryType &) const { return "'<empty>'"; }
+        std::string operator()(const SettingsType &) const { return "'timezone=UTC'"; }
         std::string default_text;
     };
     if (const auto *list = std::get_if<ListType>(&parameter.type); list && list->kind == ListKind::addresses) {
@@ -167,6 +171,9 @@ std::string other_value(const Parameter &parameter) {
     }
     if (const auto *list = std::get_if<ListType>(&parameter.type); list && list->kind == ListKind::networks) {
         return "'10.0.0.0/8'";
+    }
+    if (parameter.name == "database_auth_query") {
+        return "'SELECT $1'";
     }
     if (parameter.name == "backend_discovery") {
         return "'patroni:http://other'";
@@ -179,11 +186,15 @@ TEST(each_parameter_is_compared_and_merged) {
     const std::string base = "backend_hostname0 = 'db'\npool_hba_file = h\nlog_file = l\nrest_api_ssl_cert = c\n"
                              "rest_api_ssl_key = k\nhostname0 = 'a'\nhostname1 = 'b'\npgbalancer_node_id = "
                              "1\nwd_authkey = k123456789012345\nssl_cert = c\nssl_key = k\nssl_ca_cert = a\n"
-                             "backend_ssl_cert = c\nbackend_ssl_key = k\nbackend_ssl_ca_cert = a\n";
+                             "backend_ssl_cert = c\nbackend_ssl_key = k\nbackend_ssl_ca_cert = a\n"
+                             "database_name0 = d\nuser_name0 = u\ncancel_peer_hostname1 = p\n";
     const ConfigLoad running = load_conf(base);
     assert_true(running.config.has_value());
     for (const Parameter &parameter : parameter_table()) {
-        const std::string name = ParameterRef{&parameter, parameter.numbered() != Numbered::no ? 0 : kNoNumber}.name();
+        if (parameter.name == kDatabaseName || parameter.name == kUserName) { // another name is another entry
+            continue;
+        }
+        const std::string name = ParameterRef{&parameter, parameter.numbered() == Numbered::cancel_peer ? 1 : 0}.name();
         const ConfigLoad next = load_conf(base + name + " = " + other_value(parameter) + "\n");
         if (!next.config) {
             fail_msg("%s", problems_of(next).c_str());
@@ -217,10 +228,10 @@ TEST(values_are_shown) {
 TEST(all_values_are_described) {
     const Config config = config_of("backend_hostname3 = '/run'\nhealth_check_password = 'secret'\n");
     const std::vector<ParameterStatus> statuses = describe_parameters(config);
-    size_t per_node = 0, per_peer = 0; // there is none
+    size_t per_node = 0, others = 0; // this configuration has no other entries
     for (const Parameter &parameter : parameter_table()) {
         per_node += parameter.numbered() == Numbered::node ? 1 : 0;
-        per_peer += parameter.numbered() == Numbered::peer ? 1 : 0;
+        others += parameter.numbered() > Numbered::node ? 1 : 0;
     }
     bool consistent = true, secret_shown = false;
     for (const ParameterStatus &status : statuses) {
@@ -230,7 +241,7 @@ TEST(all_values_are_described) {
     const auto first_node = std::ranges::find(statuses, "backend_hostname0", &ParameterStatus::name);
     const auto other_node = std::ranges::find(statuses, "backend_hostname3", &ParameterStatus::name);
     const auto node_size = other_node - first_node;
-    assert_int_equal(statuses.size(), parameter_table().size() + per_node - per_peer);
+    assert_int_equal(statuses.size(), parameter_table().size() + per_node - others);
     assert_int_equal(node_size, per_node);
     assert_true(consistent);
     assert_false(secret_shown);

@@ -21,14 +21,18 @@ struct OneParameter {
     Config config = {};
     BackendConfig backend = {};
     PeerConfig peer = {};
+    DatabaseConfig database = {};
+    UserConfig user = {};
+    CancelPeerConfig cancel_peer = {};
+
+    ConstConfigPart part() const { return {config, &backend, &peer, &database, &user, &cancel_peer}; }
 
     std::optional<std::string> assign(std::string_view text) {
-        const Status status = assign_parameter(parameter, {text, kBase}, {config, &backend, &peer});
+        const Status status =
+            assign_parameter(parameter, {text, kBase}, {config, &backend, &peer, &database, &user, &cancel_peer});
         return status ? std::nullopt : std::optional(status.error().message);
     }
-    std::string shown(Secrets secrets = Secrets::plain) const {
-        return parameter_text(parameter, {config, &backend, &peer}, secrets);
-    }
+    std::string shown(Secrets secrets = Secrets::plain) const { return parameter_text(parameter, part(), secrets); }
 };
 
 const Parameter &row(std::string_view name) {
@@ -302,7 +306,7 @@ struct CheckRow {
             break;
         }
         expect_refused(parameter, {"a\rb", "\x7f", {"nul\0", 4}});
-        if (parameter.name != "auth_query" && !parameter.name.ends_with("_command") &&
+        if (!parameter.name.ends_with("_query") && !parameter.name.ends_with("_command") &&
             !parameter.name.ends_with("_cmd")) {
             expect_refused(parameter, {"a\nb", "tab\t"});
         }
@@ -314,6 +318,9 @@ struct CheckRow {
         } else if (type.kind == ListKind::networks) {
             expect_shown(parameter, {{"10.0.0.0/8, ::1,fe80::/64", "10.0.0.0/8, ::1, fe80::/64"}});
             expect_refused(parameter, {"localhost", "10.0.0.0/33", "10.0.0.0/", "::1/129", "10.0.0.0/8/8", "a"});
+        } else if (type.kind == ListKind::hosts) {
+            expect_shown(parameter, {{"a,::1 , /run, @b", "a, ::1, /run, @b"}});
+            expect_refused(parameter, {"a b", "a:5432", "run/x"});
         } else if (type.kind == ListKind::names) {
             expect_shown(parameter, {{"a,b c , \"d,e\"", "a, b c, \"d,e\""}});
         } else {
@@ -327,18 +334,32 @@ struct CheckRow {
         for (const EnumWord &word : type.words) {
             OneParameter tested{parameter};
             const bool refused = tested.assign(word.text).has_value();
-            const ConstConfigPart part{tested.config, &tested.backend, &tested.peer};
+            const ConstConfigPart part = tested.part();
             const int value = type.field.get(part);
             const bool comes_back = !tested.assign(tested.shown()) && type.field.get(part) == value;
             assert_false(refused);
             assert_int_equal(value, word.value);
             assert_true(comes_back);
         }
-        expect_refused(parameter, {"", "x", "77"});
+        expect_refused(parameter, {"x", "77"});
+        assert_int_equal(becomes(parameter.name, "") == "refused", !default_text(parameter).empty());
+    }
+    void operator()(const OptionalIntType &) const {
+        expect_range(parameter, "-1", "0", "1000000", "1000001");
+        expect_shown(parameter, {{"", ""}});
+    }
+    void operator()(const OptionalDurationType &) const {
+        expect_shown(parameter, {{"", ""}, {"0", "0"}, {"1.5", "1500ms"}});
+        expect_refused(parameter, {"-1", "soon", "31d"});
+    }
+    void operator()(const CheckQueryType &) const { expect_unchanged(parameter, {"", "<empty>", "SELECT 1"}); }
+    void operator()(const SettingsType &) const {
+        expect_shown(parameter, {{"", ""}, {"TimeZone = UTC,a.b=\"x, y=\"", "timezone=UTC, a.b=\"x, y=\""}});
+        expect_refused(parameter, {"a", "=b", "a=", "a=b,", "user=postgres", "database=other"});
     }
     void operator()(const PoolModesType &) const {
         expect_shown(parameter, {{"a:session, \"b,c\":Transaction", "a:session, \"b,c\":transaction"}, {"", ""}});
-        expect_refused(parameter, {"a", "a:", ":session", "a:statement", "a:session,a:session", "a:session,"});
+        expect_refused(parameter, {"a", "a:", ":session", "a:query", "a:session,a:session", "a:session,"});
     }
     void operator()(const PatternsType &type) const {
         if (type.kind == PatternKind::names) {
@@ -448,7 +469,8 @@ TEST(unknown_names_get_a_suggestion) {
     const std::pair<std::string, const char *> cases[] = {
         {"prot", ", did you mean \"port\"?"},
         {"max_pools", ", did you mean \"max_pool\"?"},
-        {"default_pool_size", ", did you mean \"max_pool\"?"},
+        {"pkt_buf", " of pgbouncer: pgbalancer does not need this setting"},
+        {"database_name", ": the name must end in the number of a database, as in database_name0"},
         {"server_lifetime", ", did you mean \"connection_max_age\"?"},
         {"server_idle_timeout", ", did you mean \"connection_life_time\"?"},
         {"socket_dir", ", did you mean \"unix_socket_directories\"?"},
