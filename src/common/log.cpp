@@ -28,6 +28,7 @@ struct Sink {
     bool verbose = false;
     char path[4096] = "";
     char ident[64] = "pgbalancer";
+    int facility = LOG_DAEMON;
     char role[32] = "main";
 };
 constinit Sink sink;
@@ -103,7 +104,8 @@ bool log_configure(const LogOptions &options) {
     }
     if (options.destination == LogDestination::syslog) {
         snprintf(sink.ident, sizeof sink.ident, "%s", options.syslog_ident.c_str());
-        openlog(sink.ident, LOG_PID | LOG_NDELAY, facility_named(options.syslog_facility));
+        sink.facility = facility_named(options.syslog_facility);
+        openlog(sink.ident, LOG_PID | LOG_NDELAY, sink.facility);
     }
     snprintf(sink.path, sizeof sink.path, "%s", has_file ? options.file.c_str() : "");
     sink.destination = options.destination;
@@ -127,6 +129,11 @@ void log_as_pgbouncer(bool quiet, bool verbose) {
 bool log_reopen() { return sink.path[0] == '\0' || use_file(sink.destination, sink.path); }
 
 void log_set_role(std::string_view role, int number) {
+    // A child closes the descriptors that it has inherited, so syslog() must connect again at its next line.
+    closelog();
+    if (sink.destination == LogDestination::syslog) {
+        openlog(sink.ident, LOG_PID, sink.facility);
+    }
     if (number >= 0) {
         snprintf(sink.role, sizeof sink.role, "%.*s %d", static_cast<int>(role.size()), role.data(), number);
     } else {

@@ -88,6 +88,9 @@ std::string change_text(const ParameterChange &change) {
 // overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
 // and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
 Result<ReloadResult> reload_configuration(const Config &running, const std::string &changes) {
+    if (!changes.empty() && running.work_dir.empty()) {
+        return Error{"changes cannot be stored, because work_dir is not set; edit the file, or use the console's SET"};
+    }
     const std::string path = overrides_path(running.work_dir);
     const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(path, changes);
     if (!overrides) {
@@ -300,6 +303,9 @@ std::string Supervisor::outdated() const {
 
 // Saves config.members in work_dir for the next start. A failure is logged.
 void Supervisor::store_members(const Config &config) {
+    if (config.work_dir.empty()) {
+        return;
+    }
     if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
         log_at(LogLevel::warning,
                "could not save the list of discovered nodes, so a restart must discover them again: {}",

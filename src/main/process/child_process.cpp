@@ -70,13 +70,13 @@ std::string title_of(const ChildSpec &spec) {
     reset_signals();
     // Wake the child if the supervisor dies. A stopped child would otherwise keep the port from a successor.
     prctl(PR_SET_PDEATHSIG, SIGCONT);
+    log_set_role(spec.role, spec.number);
     close_others(spec.keep);
     drop_file_capabilities();
     if (!spec.keeps_network_capabilities) {
         drop_network_capabilities();
     }
     title.set(title_of(spec));
-    log_set_role(spec.role, spec.number);
     const UniqueFd watched(static_cast<int>(syscall(SYS_pidfd_open, supervisor, 0)));
     const int code = spec.body();
     if (!spec.leftover_files.empty() && supervisor_died(watched, supervisor, code == 0)) {
