@@ -45,6 +45,7 @@ int SharedState::join_pool(int worker, std::string_view database, std::string_vi
         pool_row(row).name.write(name);
         pool_row(row).database_key = database_key;
         pool_row(row).user_key = user_key;
+        pool_row(row).greeting_size = 0;
         pools().rows = static_cast<uint32_t>(std::max(rows, row + 1));
     }
     pool_row(row).listed = true;

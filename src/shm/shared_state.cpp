@@ -407,6 +407,22 @@ void SharedState::move_slot_count(int slot, int from, uint32_t from_generation, 
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_release);
 }
 
+void SharedState::publish_greeting(int row, uint64_t key, std::string_view text) const {
+    const Lock lock(segment().mutex);
+    PoolRowShm &pool = pool_row(row);
+    pool.greeting_size = 0; // in case this process dies before the text is complete
+    pool.greeting_key = key;
+    if (text.size() <= pool.greeting.size()) {
+        pool.greeting_size = static_cast<uint32_t>(text.copy(pool.greeting.data(), text.size()));
+    }
+}
+
+std::string SharedState::greeting(int row, uint64_t key) const {
+    const Lock lock(segment().mutex);
+    const PoolRowShm &pool = pool_row(row);
+    return {pool.greeting.data(), pool.greeting_key == key ? pool.greeting_size : 0};
+}
+
 void SharedState::note_write(int64_t monotonic_us) {
     std::atomic<int64_t> &last = segment().last_write_us;
     int64_t before = last.load(std::memory_order_relaxed);

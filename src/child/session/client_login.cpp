@@ -87,14 +87,57 @@ ParameterSetRef cache_key_of(const Session &session) {
     return shares ? start->table().with(*start, "application_name", "any") : start;
 }
 
+std::string text_of_parameters(const ParameterSet &parameters) {
+    std::string text;
+    for (const auto &entry : parameters.entries()) {
+        text.append(entry.name).append(1, '\0').append(entry.value).append(1, '\0');
+    }
+    return text;
+}
+
+uint64_t greeting_key(const ParameterSetRef &key) { return std::hash<std::string>{}(text_of_parameters(*key)); }
+
+void cache_parameters(Session &session) {
+    const ParameterSetRef key = cache_key_of(session);
+    session.pool()->remember_reported(key, session.settings.reported());
+    session.worker.shared().publish_greeting(session.pool()->row(), greeting_key(key),
+                                             text_of_parameters(*session.settings.reported()));
+}
+
+// Returns the parameters of the pool's last login at any worker, but only if a server connection is hard to get. They
+// may be outdated; the client learns the right values with its first statement.
+ParameterSetRef shared_parameters(const Session &session, const ParameterSetRef &key) {
+    const Pool &pool = *session.pool();
+    const SharedState &shared = session.worker.shared();
+    const auto is_reached = [&](PlaceLimit kind, uint32_t most) {
+        return most != 0 && shared.places_under(pool.row(), kind) >= most;
+    };
+    if (!pool.is_paused() && !is_reached(PlaceLimit::pool, pool.limits().pool) &&
+        !is_reached(PlaceLimit::database, pool.limits().database) &&
+        !is_reached(PlaceLimit::user, pool.limits().user)) {
+        return {};
+    }
+    const std::string text = shared.greeting(pool.row(), greeting_key(key));
+    ParameterSet::Entries entries;
+    for (std::string_view rest = text; !rest.empty();) {
+        const std::string_view name = take_until(rest, '\0');
+        entries.push_back({std::string(name), std::string(take_until(rest, '\0'))});
+    }
+    return entries.empty() ? ParameterSetRef() : key->table().intern(std::move(entries));
+}
+
 // Returns the parameters cached from an earlier login, or null.
 ParameterSetRef cached_parameters(const Session &session) {
     const ParameterSetRef &start = session.settings.at_start();
     const ParameterSetRef key = cache_key_of(session);
-    const ParameterSetRef cached = session.pool()->reported_for(key);
-    return key == start
-               ? cached
-               : with_name_of(cached ? cached : session.pool()->reported_for(without_application_name(start)), start);
+    ParameterSetRef cached = session.pool()->reported_for(key);
+    if (!cached) {
+        cached = shared_parameters(session, key);
+    }
+    if (!cached && key != start) {
+        cached = session.pool()->reported_for(without_application_name(start));
+    }
+    return key == start ? cached : with_name_of(cached, start);
 }
 
 // pgbouncer looks at the server user here.
@@ -523,8 +566,7 @@ void ClientLogin::complete(Session &session) {
     if (session.server() != nullptr) {
         session.settings.note_reported(session.server()->reported());
         if (!session.is_replication() && !session.server()->stale()) {
-            // Not from a stale connection, whose defaults may be outdated.
-            session.pool()->remember_reported(cache_key_of(session), session.settings.reported());
+            cache_parameters(session); // not from a stale connection, whose defaults may be outdated
         }
     }
     std::string parameters;

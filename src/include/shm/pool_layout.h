@@ -28,6 +28,10 @@ struct PoolRowShm {
     // The sums of kPoolTotals when the last two periods of stats_period began. Written by the worker that ends a
     // period.
     std::array<CounterShm, 12> older_totals{}, newer_totals{};
+    // The parameters that a server last reported at a login; read with the lock, too. See SharedState::greeting().
+    uint64_t greeting_key = 0;
+    uint32_t greeting_size = 0;
+    std::array<char, 640> greeting{};
 };
 
 // One worker's counters for one pool. Only that worker writes them; the supervisor clears a dead worker's gauges.

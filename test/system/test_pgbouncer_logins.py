@@ -1,0 +1,349 @@
+"""Who may log in under the name pgbouncer, and to the entries of pgbalancer.conf. Debian's pgbouncer must agree where it can."""
+
+import concurrent.futures
+import contextlib
+import getpass
+import subprocess
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from support import frontend as fe
+from support import processes
+from support.authority import Authority, new_key
+from support.directory import ROOT_DN, Directory, SilentServer, person, unit
+from support.name_server import may_mount, with_files
+from support.paths import pgbalancer_binary
+from support.postgres import USERS, PostgresCluster
+from support.raw_client import RawClient, cancel
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+WRONG_PASSWORD = "password authentication failed"
+
+
+def outcome(target, user="app", dbname="postgres", **how) -> str:
+    """The user at the server, or the error of the login."""
+    try:
+        with target.connect(user=user, dbname=dbname, **how) as connection:
+            return "console" if dbname == "pgbouncer" else connection.execute("SELECT current_user").fetchone()[0]
+    except psycopg.OperationalError as error:
+        return str(error).split("FATAL:  ")[-1].splitlines()[0]
+
+
+# Names
+
+
+def test_trust_admits_only_known_users_to_known_databases(make_either):
+    bouncer = make_either("postgres = $server\nforced = $server dbname=postgres user=other", files={"userlist.txt": '"app" ""\n'})
+    assert outcome(bouncer) == "app"
+    assert outcome(bouncer, dbname="forced") == "other"
+    assert outcome(bouncer, dbname="missing") == "no such database: missing"
+    for dbname in ("postgres", "forced", "missing"):
+        assert outcome(bouncer, "health", dbname) == '"trust" authentication failed'
+    bouncer.await_log("login attempt: db=missing user=app tls=no")
+    bouncer.await_log("closing because: no such database: missing")
+
+
+def test_any_ignores_the_name_but_needs_a_server_user(make_either):
+    bouncer = make_either("postgres = $server user=other", auth_type="any")
+    assert outcome(bouncer, "nobody") == "other"
+    with bouncer.connect(user="nobody", dbname="pgbouncer") as console, pytest.raises(psycopg.Error, match="admin access needed"):
+        console.execute("PAUSE")
+
+
+def test_the_password_of_an_entry_serves_only_that_entry(make_either, cluster):
+    cluster.make_auth_databases()
+    entries = "own = $server dbname=auth_scram user=other password=other-secret\nnone = $server dbname=auth_scram user=other"
+    bouncer = make_either(entries, files={"userlist.txt": '"app" "x"\n"other" "outdated"\n'}, auth_type="md5")
+    assert outcome(bouncer, dbname="own", password="x") == "other"
+    assert WRONG_PASSWORD in outcome(bouncer, dbname="none", password="x")
+    assert outcome(bouncer, "other", "own", password="other-secret") == WRONG_PASSWORD
+
+
+def test_a_missing_entry_shows_only_after_the_password(make_balancer):
+    balancer = make_balancer(database_name0="postgres", client_auth_method="scram-sha-256", auth_user="postgres")
+    assert outcome(balancer, dbname="oracle", password=USERS["app"]) == 'database "oracle" does not exist'
+    assert WRONG_PASSWORD in outcome(balancer, dbname="oracle", password="wrong")
+
+
+def test_the_console_admits_only_its_users(make_either):
+    bouncer = make_either(auth_type="md5", stats_users="health")
+    assert outcome(bouncer, "health", "pgbouncer", password=USERS["health"]) == "console"
+    assert outcome(bouncer, "health", "pgbouncer", password="wrong") == WRONG_PASSWORD
+    assert outcome(bouncer, "app", "pgbouncer", password=USERS["app"]) == "not allowed"
+    assert outcome(bouncer, "pgbouncer", "pgbouncer", password="none") in (WRONG_PASSWORD, "not allowed")
+
+
+def test_the_built_in_user_needs_the_poolers_own_account(make_either):
+    bouncer = make_either(auth_type="md5")
+    command = ["psql", "-Xw", "-h", bouncer.directory, "-p", str(bouncer.port), "-c", "SHOW VERSION", "pgbouncer", "pgbouncer"]
+    processes.run_as_server_user(command)
+    if getpass.getuser() == "root":
+        assert outcome(bouncer, "pgbouncer", "pgbouncer", host=str(bouncer.directory), password="none") != "console"
+
+
+def test_limits_of_entries_and_users_count_clients(make_bouncer):
+    entries = "small = $server dbname=postgres max_db_client_connections=1\n* = $server"
+    bouncer = make_bouncer(entries, users="other = max_user_client_connections=1", max_client_conn=3)
+    with bouncer.connect(dbname="small"), bouncer.connect(dbname="postgres", user="other"):
+        assert outcome(bouncer, dbname="small") == "client connections exceeded (max_db_client_connections)"
+        assert outcome(bouncer, "other") == "client connections exceeded (max_user_client_connections)"
+        with bouncer.connect(dbname="postgres"):
+            assert outcome(bouncer) == "no more connections allowed (max_client_conn)"
+            assert bouncer.show("USERS", name="app")[0]["current_client_connections"] == 2
+
+
+# Files
+
+
+def test_auth_file_counts_up_to_its_first_bad_line(make_either):
+    text = '; note\n"app" "old"\n"app":"TEXT""new" rest\n"health" ""\n# no comment\n"other" "x"\n'
+    bouncer = make_either(files={"userlist.txt": text}, auth_type="plain")
+    assert outcome(bouncer, password='TEXT"new') == "app"
+    for user, password in [("app", "old"), ("app", '"new'), ("health", "x"), ("other", "x")]:
+        assert outcome(bouncer, user, password=password) == WRONG_PASSWORD
+
+
+def test_a_reload_takes_a_user_away(make_bouncer):
+    bouncer = make_bouncer()
+    assert outcome(bouncer, "other") == "other"
+    bouncer.write("userlist.txt", '"postgres" ""\n')
+    bouncer.reload()
+    assert outcome(bouncer, "other") == '"trust" authentication failed'
+
+
+# PostgreSQL would admit `app` by each of these lines.
+UNKNOWN_TO_PGBOUNCER = """
+host all all localhost trust
+host all all samehost trust
+host all +app 0.0.0.0/0 trust
+host all /^a 0.0.0.0/0 trust
+host all all 127.0.0.1/8 trust
+host all all 127.1/32 trust
+hostnogssenc all all 0.0.0.0/0 trust
+host all all 0.0.0.0/0 trust clientcert=no-verify
+include more.conf
+"""
+
+
+def test_rules_that_pgbouncer_skips_admit_nobody(make_either):
+    rules = UNKNOWN_TO_PGBOUNCER + "host all nobody ,other 0.0.0.0/0 reject\nhost all @names 127.0.0.0 255.0.0.0 trust\n"
+    files = {"hba.conf": rules, "more.conf": "host all all all trust\n", "names": "other\nhealth\n"}
+    bouncer = make_either(files=files, auth_type="hba", auth_hba_file="$directory/hba.conf")
+    assert outcome(bouncer) == ("login rejected" if bouncer.oracle else "no authentication method is found")  # 1.18 has one text
+    assert outcome(bouncer, "other") == "login rejected"
+    assert outcome(bouncer, "health") == "health"
+
+
+def test_peer_follows_the_ident_file(make_bouncer):
+    files = {"hba.conf": "local all all peer map=m\n", "ident.conf": f"m {getpass.getuser()} app\nm /.* other\n"}
+    bouncer = make_bouncer(files=files, auth_type="hba", auth_hba_file="hba.conf", auth_ident_file="ident.conf")
+    assert outcome(bouncer, host=str(bouncer.directory)) == "app"
+    assert outcome(bouncer, "other", host=str(bouncer.directory)) == "unix socket login rejected"
+
+
+# auth_query
+
+
+@pytest.fixture(scope="module")
+def elsewhere(session_directory):
+    """Another server, where `app` has another password, and `health` may ask for passwords by a function in its search_path."""
+    cluster = PostgresCluster(session_directory)
+    cluster.make_auth_databases()
+    cluster.primary.query("ALTER ROLE app PASSWORD 'there'")
+    cluster.primary.query(
+        "CREATE FUNCTION secret_of(name) RETURNS TABLE (u name, p text) LANGUAGE sql SECURITY DEFINER "
+        "AS 'SELECT rolname, rolpassword FROM pg_authid WHERE rolname = $1'",
+        dbname="auth_scram",
+        host=str(cluster.primary.socket_directory),
+    )
+    yield cluster.primary
+    cluster.stop()
+
+
+@pytest.fixture
+def asking(make_bouncer, elsewhere):
+    def make(more="", **settings):
+        there = f"host=localhost port={elsewhere.port}"
+        entries = f"there = {there} dbname=auth_scram auth_user=health auth_query='SELECT * FROM secret_of($1)'\n"
+        entries += f"here = $server dbname=postgres\n{more}\n* = {there}"
+        files = {"userlist.txt": '"postgres" "postgres-secret"\n"health" "health-secret"\n'}
+        return make_bouncer(entries, files=files, **{"auth_type": "scram-sha-256", "auth_user": "postgres"} | settings)
+
+    return make
+
+
+def test_each_entry_asks_its_own_server(asking):
+    bouncer = asking()
+    assert outcome(bouncer, dbname="there", password="there", options="-c search_path=nowhere") == "app"
+    assert outcome(bouncer, dbname="here", password=USERS["app"]) == "app"
+    assert outcome(bouncer, dbname="there", password=USERS["app"]) == "SASL authentication failed"
+    assert outcome(bouncer, dbname="here", password="there") == "SASL authentication failed"
+
+
+def test_auth_dbname_names_an_entry(asking):
+    named = {"by_other": "postgres", "by_console": "pgbouncer", "by_here": "here"}
+    bouncer = asking("\n".join(f"{name} = $server dbname=postgres auth_dbname={entry}" for name, entry in named.items()))
+    assert outcome(bouncer, dbname="by_other", password="there") == "app"
+    assert outcome(bouncer, dbname="by_console", password="there") == "bouncer config error"
+    bouncer.admin("DISABLE here")
+    assert outcome(bouncer, dbname="by_here", password=USERS["app"]) == 'authentication database "here" is disabled'
+
+
+@pytest.mark.parametrize("method, error", [("md5", WRONG_PASSWORD), ("scram-sha-256", "SASL authentication failed")])
+def test_strangers_get_one_answer_for_users_and_databases(asking, method, error):
+    """pgbouncer says "no such user", or that the database does not exist."""
+    bouncer = asking(auth_type=method)
+    for user, dbname in [("app", "here"), ("nobody", "here"), ("app", "missing"), ("nobody", "missing")]:
+        assert outcome(bouncer, user, dbname, password="wrong") == error
+
+
+def test_trust_admits_the_users_that_auth_query_finds(asking):
+    bouncer = asking(auth_type="trust")
+    assert outcome(bouncer, dbname="here") == "app"
+    assert outcome(bouncer, "nobody", "here") == "no such user"
+
+
+def test_a_server_that_hangs_delays_no_login_to_another(asking):
+    silent = SilentServer()
+    try:
+        bouncer = asking(f"hangs = host=$host port={silent.port}", workers=1)
+        with RawClient(bouncer) as waiting:
+            waiting.send(fe.startup({"user": "app", "database": "hangs"}))
+            silent.accept()
+            assert outcome(bouncer, dbname="here", password=USERS["app"], connect_timeout=5) == "app"
+            bouncer.reload(databases="hangs = $server dbname=postgres")
+            assert waiting.receive().kind == b"R"
+    finally:
+        silent.stop()
+
+
+def test_an_entry_of_pgbalancer_conf_asks_its_plain_server(make_balancer, elsewhere):
+    entry = {"name": "there", "hostname": elsewhere.host, "port": elsewhere.port, "dbname": "auth_scram", "auth_user": "postgres"}
+    settings = {f"database_{name}0": value for name, value in entry.items()}
+    balancer = make_balancer(client_auth_method="scram-sha-256", pool_passwd=None, database_name1="*", **settings)
+    assert outcome(balancer, dbname="there", password="there") == "app"
+    assert WRONG_PASSWORD in outcome(balancer, password="there")
+
+
+# Certificates, LDAP and PAM
+
+
+@pytest.fixture(scope="module")
+def authority(session_directory):
+    return Authority(session_directory.make("authority"))
+
+
+def client_tls(authority) -> dict:
+    certificate, key = authority.sign("pooler")
+    files = {"own.crt": certificate.read_text(), "own.key": key.read_text(), "ca.crt": authority.certificate.read_text()}
+    return {"files": files, "client_tls_cert_file": "own.crt", "client_tls_key_file": "own.key", "client_tls_ca_file": "ca.crt"}
+
+
+def test_cert_takes_the_common_or_an_alternative_name_of_a_known_user(make_either, authority):
+    bouncer = make_either(auth_type="cert", client_tls_sslmode="verify-full", start=False, **client_tls(authority))
+    (bouncer.directory / "own.key").chmod(0o644)  # as Kubernetes mounts it
+    bouncer.start()
+    certificate, key = authority.directory / "client.crt", authority.directory / "client.key"
+    new_key(key)
+    key.chmod(0o600)
+    authority.sign_key(certificate, key, "app", "subjectAltName=DNS:other,DNS:nobody")
+    how = {"sslmode": "require", "sslcert": certificate, "sslkey": key}
+    assert [outcome(bouncer, user, **how) for user in ("app", "other")] == ["app", "other"]
+    assert {outcome(bouncer, user, **how) for user in ("health", "nobody")} == {"certificate authentication failed"}
+    assert outcome(bouncer, sslmode="disable") == "SSL required"
+    bouncer.await_log("user=app tls=TLSv1.3/")
+
+
+def test_a_foreign_certificate_is_refused_where_none_is_needed(make_either, authority, tmp_path):
+    bouncer = make_either(client_tls_sslmode="require", **client_tls(authority))
+    certificate, key = Authority(tmp_path).sign("app")
+    assert outcome(bouncer, sslmode="require") == "app"
+    assert outcome(bouncer, sslmode="require", sslcert=certificate, sslkey=key) != "app"
+
+
+def test_ldap_without_rules(make_bouncer, session_directory):
+    directory = Directory(session_directory, [unit("people"), person("app", "in the directory")])
+    try:
+        options = f'ldapserver=127.0.0.1 ldapport={directory.port} ldapprefix="uid=" ldapsuffix=",ou=people,{ROOT_DN}"'
+        bouncer = make_bouncer(auth_type="ldap", auth_ldap_options=options)
+        assert outcome(bouncer, password="in the directory") == "app"
+        assert outcome(bouncer, password=USERS["app"]) == "LDAP authentication failed"
+    finally:
+        directory.stop()
+
+
+@pytest.mark.skipif(not may_mount(), reason="takes the right to mount")
+def test_pam_without_rules_uses_the_service_pgbouncer(make_balancer, session_directory):
+    folder = session_directory.make("pam")
+    module, source = folder / "module.so", Path(__file__).parent.parent / "support" / "pam_module.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", module, source, "-lpam"], check=True)
+    (folder / "pam.d").mkdir()
+    (folder / "pam.d" / "pgbouncer").write_text(f"auth required {module} password=by-pam asks\naccount required {module}\n")
+    program, _ = with_files(session_directory, pgbalancer_binary(), **{"pam.d": folder / "pam.d"})
+    balancer = make_balancer(client_auth_method="pam", program=program)
+    assert outcome(balancer, password="by-pam") == "app"
+    assert "PAM authentication failed" in outcome(balancer, password=USERS["app"])
+
+
+# The greeting
+
+
+def test_startup_settings_apply_unless_they_are_ignored(make_bouncer):
+    """pgbouncer refuses the settings that it does not track."""
+    bouncer = make_bouncer(ignore_startup_parameters="extra_float_digits", login_notify_message="Welcome")
+    with RawClient(bouncer) as client:
+        greeting = client.start(extra_float_digits="wrong", options="-c work_mem=7MB -c extra_float_digits=wrong")
+        assert greeting[-2].kind == b"N" and b"Welcome" in greeting[-2].payload
+        assert client.value("SHOW work_mem") == "7MB"
+    bouncer.reload(ignore_startup_parameters="options")
+    with bouncer.connect(dbname="postgres", options="-c work_mem=7MB -c timezone=Asia/Tokyo") as connection:
+        assert connection.execute("SHOW work_mem").fetchone() != ("7MB",)
+        assert connection.execute("SHOW timezone").fetchone() == ("Asia/Tokyo",)
+
+
+def test_clients_log_in_at_every_worker_while_their_pool_is_full(make_either):
+    bouncer = make_either(pool_mode="session", default_pool_size=1, workers=4)
+    with contextlib.ExitStack() as stack:
+        first = stack.enter_context(bouncer.connect(dbname="postgres", application_name="first"))
+        first.execute("SELECT 1")
+        idle = [stack.enter_context(bouncer.connect(dbname="postgres", application_name=f"idle {i}")) for i in range(40)]
+        assert idle[-1].info.parameter_status("application_name") == "idle 39"
+        assert idle[-1].info.server_version == first.info.server_version
+        first.close()
+        idle[-1].execute("BEGIN")
+        idle[-1].execute("CREATE TEMP TABLE kept ()")
+        idle[-1].execute("COMMIT")
+        assert idle[-1].execute("SELECT current_setting('application_name'), count(*) FROM kept").fetchone() == ("idle 39", 0)
+
+
+def test_a_client_logs_in_during_a_pause(make_bouncer):
+    bouncer = make_bouncer(pool_mode="transaction")
+    assert outcome(bouncer, application_name="before") == "app"
+    bouncer.admin("PAUSE")
+    with bouncer.connect(dbname="postgres", application_name="during") as connection:
+        bouncer.admin("RESUME")
+        assert connection.execute("SHOW application_name").fetchone() == ("during",)
+
+
+# Peers
+
+
+def test_a_cancel_request_goes_to_the_peer_that_has_the_session(make_bouncer, cluster, dbname):
+    owner = make_bouncer(peer_id=300)
+    middle = make_bouncer(peer_id=2, peers=f"300 = host={owner.directory} port={owner.port}")
+    entrance = make_bouncer(peer_id=1, peers=f"300 = host=localhost port={middle.port}\n4 = host={middle.directory} port=1")
+    with RawClient(owner) as client, concurrent.futures.ThreadPoolExecutor() as threads:
+        key = next(message.payload for message in client.start(dbname) if message.kind == b"K")
+        answer = threads.submit(client.query, "SELECT pg_sleep(30)")
+        sleeping = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event = 'PgSleep'"
+        await_condition(lambda: cluster.primary.scalar(sleeping, [dbname]), what="the statement runs")
+        for lost in (4, 5):  # a peer that is down, and an unknown one
+            cancel(entrance, (lost << 16, key[4:]))
+        cancel(entrance, (int.from_bytes(key[:4], "big"), bytes(byte ^ 128 for byte in key[4:])))
+        assert not answer.done()
+        cancel(entrance, (int.from_bytes(key[:4], "big"), key[4:]))
+        assert any(b"57014" in message.payload for message in answer.result())
