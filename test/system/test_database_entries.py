@@ -130,7 +130,7 @@ def test_statement_mode_refuses_transaction_blocks(make_either, dbname):
 @pytest.mark.parametrize("mode", ["session", "transaction"])
 def test_every_session_starts_with_what_connect_query_has_set(make_bouncer, dbname, mode):
     query = "SET work_mem = 77; SET app.region = north"
-    bouncer = make_bouncer(f"shop = $server dbname={dbname} pool_size=1 timezone=Asia/Tokyo connect_query='{query}'", pool_mode=mode)
+    bouncer = make_bouncer(f"shop = $server dbname={dbname} pool_size=1 timezone=Asia/Tokyo connect_query='{query}'", pool_mode=mode, workers=1)
     seen = set()
     for _ in range(3):
         with connected(bouncer, "shop") as session:
