@@ -172,6 +172,9 @@ class TemporaryTables {
     std::set<std::string, std::less<>> created_;
 };
 
+// Two ticks of the worker, so that the marks of a running statement never lie in the past.
+inline constexpr int64_t kMarkAheadUs = 200000;
+
 // Records what the lease changes, so that later reads avoid a standby that has not replayed it.
 class TableChanges {
   public:

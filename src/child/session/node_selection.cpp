@@ -78,6 +78,12 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
         if (memory.read_from >= 0 && how.fresh &&
             (nodes.standbys() > 1 || nodes[memory.read_from].may_reach_other_than(memory.read_server))) {
             memory.changed_us = session.worker.last_change_us();
+            // Behind one address, a session cannot stay with its standby, so any write would send its reads to the
+            // primary. Only changes of the tables read count there. Other pgbalancers' changes leave no marks.
+            if (how.by_table && nodes.standbys() == 1 && nodes.is_measured(nodes[memory.read_from]) &&
+                !session.worker.write_lease().watched()) {
+                memory.changed_us = std::min(memory.changed_us, need.table_mark_us + kMarkAheadUs);
+            }
         }
         route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.rng().next());
         if (route.node != nodes.primary() && session.worker.pools().is_unreachable(*session.pool(), route.node)) {

@@ -15,9 +15,6 @@ namespace pgbalancer {
 
 namespace {
 
-// Two ticks of the worker, so that the marks of a running statement never lie in the past.
-constexpr int64_t kMarkAheadUs = 200000;
-
 bool has_temporary_objects(const Session &session) {
     return (session.pins() & kPinnedByTempObject) != 0 || session.this_lease.traces.ever_had(kPinTempObject);
 }
