@@ -40,8 +40,8 @@ bool has_name(const Pool &pool, uint64_t key) {
 
 void Pools::open_for(Subpool &subpool) {
     // Open one connection for each waiter that no connection being opened or inspected will serve.
-    // The first connection of a pool with several hosts finds one that answers.
-    const int first = subpool.pool->target().hosts.size() > 1 && !subpool.is_connected() ? 1 : kFirstOpenings;
+    // No health check knows a plain server, so the first connection alone finds out whether and where it answers.
+    const int first = subpool.pool->is_plain() && !subpool.is_connected() ? 1 : kFirstOpenings;
     while (!subpool.served() && subpool.opening < std::max(first, subpool.open - subpool.opening)) {
         if (!open_one(subpool)) {
             return;
@@ -403,7 +403,10 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
         avoid_standby(subpool);
         return;
     }
-    if (temporary || subpool.open > subpool.opening) {
+    const auto serves_waiters = [&subpool](const auto &other) {
+        return other != nullptr && &subpool_of(*other) == &subpool && !other->is_opening() && !other->close_needed();
+    };
+    if (temporary || std::ranges::any_of(slots_, serves_waiters)) {
         // No health check says when a plain server is back. The pause grows while the server stays away.
         const int64_t away_ms = subpool.pool->is_plain() ? worker_.now_ms() - subpool.failing_since_ms : 0;
         subpool.retry_ms = worker_.now_ms() +

@@ -506,7 +506,8 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
     std::string report;
     append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
     // Only a network failure makes the node suspect. A missing password is pgbalancer's own problem.
-    const bool unreachable = sqlstate == "08001" || sqlstate == "08006";
+    // After a TLS failure at a plain server, another of its hosts may work.
+    const bool unreachable = sqlstate == "08001" || sqlstate == "08006" || (sqlstate == "08004" && node_ == kPlainNode);
     if (unreachable && node_ != kPlainNode) {
         worker_.report_suspect(node_);
     }
@@ -518,7 +519,7 @@ void ServerConnection::login_refused(std::string_view report) {
     log_failed_login(worker_.config().as_pgbouncer
                          ? fmt::format("server login failed: {} {}", server_error.severity, server_error.message)
                          : fmt::format("server refused the login: {}", server_error.message),
-                     "login failed");
+                     server_error.message);
     pools_.on_open_failed(*this, report, false);
 }
 

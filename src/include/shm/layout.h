@@ -47,7 +47,6 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     // Totals since the start of the service
     CounterShm connections{0};    // clients accepted
     CounterShm disconnections{0}; // clients that have left, whichever worker had accepted them
-    CounterShm transactions{0};
     CounterShm errors{0};         // ErrorResponses sent to clients, from a server or from pgbalancer
     CounterShm reuses{0};         // leases of a server connection that had been leased before
     CounterShm openings{0};       // server connections that were opened and logged in

@@ -154,7 +154,7 @@ TEST(a_dead_workers_gauges_are_cleared_and_its_totals_stay) {
         WorkerCountersShm &counters = state.worker(1).counters;
         bump(counters.clients, 5);
         drop(counters.clients, 2);
-        bump(counters.transactions, 9);
+        bump(counters.errors, 9);
         bump(counters.sockets, 4);
         bump(counters.disconnections, 1);
         bump(state.node_counters(1, 0).openings, 6);
@@ -189,7 +189,7 @@ TEST(a_dead_workers_gauges_are_cleared_and_its_totals_stay) {
     assert_int_equal(places_after, 0);
     assert_int_equal(state.clients_in_slot(slot), 0);
     assert_false(state.find_cancel_key(99).has_value());
-    assert_int_equal(state.worker(1).counters.transactions.load(), 9);
+    assert_int_equal(state.worker(1).counters.errors.load(), 9);
     assert_int_equal(state.worker(1).counters.disconnections.load(), 5); // with those that it had
     assert_int_equal(state.node_counters(1, 0).closings.load(), 6);
     assert_int_equal(second, first + 1);
