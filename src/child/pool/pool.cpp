@@ -231,7 +231,9 @@ void Pools::give_back(ServerConnection &server) {
         (worker_.tracks_changes() && query_default_isolation(server))) {
         return;
     }
-    if (const Database &known = subpool.pool->database_state(); known.facts_wanted || !known.facts.loaded()) {
+    if (const Database &known = subpool.pool->database_state();
+        (known.facts_wanted || !known.facts.loaded()) &&
+        (server.was_used() || !subpool.pool->is_plain())) { // without routing, a client's first statement comes first
         use_idle_for_facts(server);
         if (!server.is_idle()) {
             return;

@@ -62,6 +62,7 @@ void Pool::configure(const Config &config) {
         settings_.min_pool_size = 0;
     }
     refuses_blocks_ = config.pool_mode_for(name_, user_) == PoolMode::statement;
+    counts_prepared_ = config.counts_prepared_statements;
     has_forced_user_ = entry != nullptr && entry->user == user_;
     rotates_hosts_ = entry == nullptr || entry->load_balance_hosts == HostOrder::round_robin;
 }

@@ -295,11 +295,11 @@ bool ServerConnection::on_ready(std::string_view body) {
 
 // Updates the metrics when a client's batch has ended. The next batch may already have been sent.
 void ServerConnection::count_batch() {
+    PoolCountersShm &counters = pool_.counters();
+    bump(counters.queries);
     if (batch_began_ms_ != 0) {
         const int64_t now = worker_.turn_ms();
         worker_.node_counters(node_).durations.add(static_cast<uint64_t>(now - batch_began_ms_));
-        PoolCountersShm &counters = pool_.counters();
-        bump(counters.queries);
         if (now != batch_began_ms_) {
             bump(counters.query_ms, static_cast<uint64_t>(now - batch_began_ms_));
         }

@@ -205,6 +205,7 @@ bool CommandBatch::answer(bool synced) {
     }
     if (synced) {
         end_answer(session_, out_, session_.transaction_status());
+        bump(session_.pool()->counters().queries);
     }
     session_.reply(out_);
     return true;
