@@ -35,10 +35,14 @@ bool does_failover(const ConfigCheck &check) {
            std::ranges::none_of(check.config.backends, &BackendConfig::always_primary);
 }
 
-// Reports the parameters of an entry that lacks `creator`, the parameter that creates the entry.
+// Reports the parameters of an entry that lacks `creator`, the parameter that creates the entry. An entry other than a
+// node may be turned off by an empty `creator`.
 void check_incomplete_entry(const ConfigCheck &check, std::string_view creator, int id) {
     const std::string missing = numbered_name(creator, id);
     const Numbered kind = find_parameter(missing)->parameter->numbered();
+    if (kind != Numbered::node && check.origins.contains(missing)) {
+        return;
+    }
     for (const Parameter &row : parameter_table()) {
         const std::string name = row.numbered() == kind ? numbered_name(row.name, id) : missing;
         if (name != missing && check.origins.contains(name)) {

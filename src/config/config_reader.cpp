@@ -217,12 +217,7 @@ void read_line(std::string_view line, int number, std::vector<Setting> &settings
 Settings read_conf(std::string_view text, ProblemList &problems) {
     Settings settings;
     for (int number = 1; !text.empty(); number++) {
-        const std::string_view line = take_until(text, '\n');
-        if (std::ranges::all_of(line, [](char c) { return static_cast<unsigned char>(c) < 0x80; })) {
-            read_line(line, number, settings.list, problems);
-        } else {
-            read_line(with_plain_spaces(line, '\''), number, settings.list, problems);
-        }
+        read_line(without_unicode_spaces(take_until(text, '\n'), '\''), number, settings.list, problems);
     }
     return settings;
 }

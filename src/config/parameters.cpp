@@ -7,7 +7,9 @@
 #include "config/pgbouncer_file.h"
 
 #include <algorithm>
+#include <array>
 #include <set>
+#include <unordered_map>
 #include <vector>
 
 namespace pgbalancer {
@@ -46,13 +48,17 @@ NumberedName split_number(std::string_view name) {
     return {name.substr(0, end), name.substr(end)};
 }
 
+// Uses an index, because a file with thousands of databases has many names.
 const Parameter *find_row(std::string_view name, bool numbered) {
-    for (const Parameter &row : parameter_table()) {
-        if ((row.numbered() != Numbered::no) == numbered && equals_ignoring_case(row.name, name)) {
-            return &row;
+    static const auto rows = [] {
+        std::array<std::unordered_map<std::string_view, const Parameter *>, 2> index;
+        for (const Parameter &row : parameter_table()) {
+            index[row.numbered() != Numbered::no].emplace(row.name, &row);
         }
-    }
-    return nullptr;
+        return index;
+    }();
+    const auto found = rows[numbered].find(lower_case(name));
+    return found != rows[numbered].end() ? found->second : nullptr;
 }
 
 // Combines a row with the number that was written, or with 0 as an example.
@@ -255,8 +261,8 @@ Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPa
         return Error{"contains a control character"};
     }
     // In a text value, a Unicode space may be intended. In other values it was pasted by accident, so replace it.
-    const std::string plain =
-        std::holds_alternative<TextType>(parameter.type) ? std::string(raw.text) : with_plain_spaces(raw.text, '"');
+    const std::string plain = std::holds_alternative<TextType>(parameter.type) ? std::string(raw.text)
+                                                                               : without_unicode_spaces(raw.text, '"');
     const auto assign = [&](const auto &type) -> Status {
         auto value = type.parse({plain, raw.base_directory});
         if (!value) {

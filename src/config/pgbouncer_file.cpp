@@ -2,6 +2,7 @@
 #include "config/pgbouncer_file.h"
 
 #include "common/text.h"
+#include "config/value_text.h"
 
 #include <algorithm>
 #include <cctype>
@@ -48,7 +49,7 @@ class IniReader {
         problems_.continue_in(line_ + 1, path, 1);
         for (int number = 1; !text.empty(); number++) {
             line_++;
-            const std::string plain = with_plain_spaces(take_until(text, '\n'), '\'');
+            const std::string plain = without_unicode_spaces(take_until(text, '\n'), '\'');
             const std::string_view line = trimmed(plain);
             if (line.starts_with(kInclude) && line.size() > kInclude.size() && is_space(line[kInclude.size()])) {
                 include(file_.absolute(trimmed(line.substr(kInclude.size()))), depth + 1);
@@ -153,7 +154,9 @@ class IniReader {
             if (!is_ini_name(key) || !rest.starts_with('=')) {
                 const bool is_url = key.find("://") != std::string::npos;
                 problems_.error(line_, "\"{}\": expected key=value, as in host=db1 port=5432{}", printable(name),
-                                is_url ? "; a URL is not accepted" : "");
+                                is_url                                         ? "; a URL is not accepted"
+                                : key.starts_with(';') || key.starts_with('#') ? "; a comment needs a line of its own"
+                                                                               : "");
                 return;
             }
             rest = trimmed(rest.substr(1));

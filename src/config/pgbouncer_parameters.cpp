@@ -19,7 +19,7 @@ using enum PgbouncerKey::Form;
 constexpr std::nullopt_t kNone = std::nullopt;
 constexpr bool kFixed = false;
 
-// In the order of SHOW CONFIG, which omits the last two.
+// In the order of SHOW CONFIG, which omits the last three.
 constexpr PgbouncerKey kKeys[] = {
     {"admin_users", words, "", "admin_users"},
     {"application_name_add_host", flag, "0", "application_name_add_host"},
@@ -125,6 +125,7 @@ constexpr PgbouncerKey kKeys[] = {
     {"user", text, kNone, "pgbalancer_user", kFixed},
     {"verbose", integer, kNone, "log_min_messages"},
     {"service_name", text, kNone, "", kFixed},
+    {"stats_users_prefix", text, kNone}, // of Zalando's build, whose files have it
     {"console_version", text, "1.25", "console_version"},
 };
 
@@ -587,7 +588,7 @@ std::map<std::string, std::string, std::less<>> pgbouncer_values(const Pgbouncer
 std::vector<PgbouncerParameter> pgbouncer_parameters(const Config &config) {
     using namespace pgbouncer_keys;
     std::vector<PgbouncerParameter> list;
-    for (const PgbouncerKey &key : std::span(kKeys).first(std::size(kKeys) - 2)) {
+    for (const PgbouncerKey &key : std::span(kKeys).first(std::size(kKeys) - 3)) {
         std::optional<std::string> value(key.default_value);
         if (key.name == "conffile") {
             value = config.source_path;

@@ -34,6 +34,15 @@ std::optional<int64_t> unit_milliseconds(std::string_view name, DurationUnit bar
 
 } // namespace
 
+std::string without_unicode_spaces(std::string_view text, char quote) {
+    for (const char c : text) {
+        if (static_cast<unsigned char>(c) >= 0x80) {
+            return with_plain_spaces(text, quote);
+        }
+    }
+    return std::string(text);
+}
+
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text, DurationUnit bare_unit) {
     constexpr double kCenturyMs = 100.0 * 366 * 86'400'000;
     double number = 0;

@@ -461,3 +461,5 @@ def test_import(pool, steps, old):
     pool.run(next(steps))
     pool.await_nodes(db1="primary", db2="standby")
     assert pool.ask("INSERT INTO written VALUES (1) RETURNING current_user") == "app"
+    assert "database_hostname0" not in pool.settings()
+    assert "database_hostname0" not in pool.settings()

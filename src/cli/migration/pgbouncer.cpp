@@ -111,8 +111,9 @@ class PgbouncerImport {
         for (const ConfigProblem &problem : load_.problems) {
             out_.remark(RemarkKind::to_do, fmt::format("{}:{}", problem.file, problem.line), problem.message);
         }
+        const Config defaults = *load_config_text("backend_hostname0 = localhost", "/pgbalancer.conf").config;
         for (const ParameterStatus &parameter : describe_parameters(config_, Viewer::importer)) {
-            if (parameter.value != parameter.default_value && is_copied(parameter.name)) {
+            if (parameter.value != parameter_value(defaults, parameter.name) && is_copied(parameter.name)) {
                 copy(parameter);
             }
         }

@@ -14,6 +14,9 @@
 
 namespace pgbalancer {
 
+// Like with_plain_spaces(), but quick for the usual text in ASCII.
+std::string without_unicode_spaces(std::string_view text, char quote);
+
 // The unit of a bare number; a number with a unit of its own is accepted everywhere.
 enum class DurationUnit : uint8_t { milliseconds, seconds };
 

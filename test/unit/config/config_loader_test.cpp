@@ -29,7 +29,7 @@ TEST(all_errors_are_reported_at_once) {
     const ConfigLoad load = load_conf("prot = 1\n"
                                       "port = 99999\n"
                                       "max_pool = 'many'\n"
-                                      "pool_mode = statement\n"
+                                      "pool_mode = query\n"
                                       "max_client_conn\n"
                                       "health_check_password = 'top\tsecret'\n"
                                       "?\n"
@@ -44,7 +44,7 @@ TEST(all_errors_are_reported_at_once) {
                         "1: error: unknown parameter \"prot\", did you mean \"port\"?\n"
                         "2: error: port: \"99999\" is outside the range 1 .. 65535\n"
                         "3: error: max_pool: \"many\" is not an integer\n"
-                        "4: error: pool_mode: \"statement\" is not one of transaction, session\n"
+                        "4: error: pool_mode: \"query\" is not one of transaction, session, statement\n"
                         "5: error: parameter \"max_client_conn\" has no value; write '' for an empty value\n"
                         "6: error: health_check_password: the value contains a control character\n"
                         "7: error: \"?\" is not a parameter name\n"
@@ -319,10 +319,10 @@ TEST(backends_may_be_many_and_in_any_order) {
 }
 
 TEST(a_text_too_large_is_refused) {
-    const std::string large(256 * 1024 + 1, '\n');
+    const std::string large(16 * 1024 * 1024 + 1, '#');
     const ConfigLoad load = load_conf(large),
                      largest = load_conf(std::string(kMinimalConf) + large.substr(kMinimalConf.size() + 1));
-    assert_string_equal(problems_of(load).c_str(), "0: error: the file is larger than 262144 bytes\n");
+    assert_string_equal(problems_of(load).c_str(), "0: error: the file is larger than 16777216 bytes\n");
     assert_true(largest.config.has_value());
 }
 

@@ -141,6 +141,8 @@ TEST(only_these_parameters_need_a_restart) {
         "unix_socket_permissions",
         "unix_socket_group",
         "max_client_conn",
+        "so_reuseport",
+        "disable_pqexec",
         "ssl_passphrase_command",
         "num_init_children",
         "max_pool",
