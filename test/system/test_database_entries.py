@@ -1,11 +1,14 @@
 """Databases with settings of their own: other names, plain servers, pool modes, queries around a lease, and time limits."""
 
 import concurrent.futures
+import contextlib
 
 import psycopg
 import pytest
 
 from support import frontend as fe
+from support.endpoints import give_own_addresses
+from support.name_server import NameServer, may_mount
 from support.ports import free_port
 from support.postgres import PostgresCluster
 from support.raw_client import connected
@@ -96,6 +99,31 @@ def test_open_sessions_follow_an_entry_to_its_new_server(make_either, cluster, e
         bouncer.admin("RESUME shop")
         assert [int(message.values[0]) for message in waiting.receive_ready() if message.kind == b"D"] == [elsewhere.primary.port]
         assert idle.value("SELECT inet_server_port()") == str(elsewhere.primary.port)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not may_mount(), reason="needs a name server of its own")
+def test_connections_to_an_address_that_has_left_the_name_are_replaced(make_balancer, session_directory):
+    """A name is looked up when a connection is opened, at most every ten seconds."""
+    with contextlib.ExitStack() as stack:
+        pair = PostgresCluster(session_directory, standbys=1)
+        stack.callback(pair.stop)
+        give_own_addresses(pair)
+        names = NameServer(**{"db.test": pair.primary.host})
+        stack.callback(names.stop)
+        entry = plain(0, "shop", pair.primary, dbname="postgres", hostname="db.test")
+        balancer = make_balancer(program=names.program(session_directory), num_init_children=1, **entry)
+        old = stack.enter_context(connected(balancer, "shop"))
+        old.rows("BEGIN; SELECT 1")
+        names.names["db.test"] = pair.standbys[0].host
+
+        def reaches_the_new_address():
+            session = stack.enter_context(connected(balancer, "shop"))
+            return session.value("BEGIN; SELECT pg_is_in_recovery()") == "t"
+
+        await_condition(reaches_the_new_address, 20, interval=1)
+        old.rows("COMMIT")
+        assert old.value("SELECT pg_is_in_recovery()") == "t"
 
 
 def test_an_open_transaction_ends_on_the_former_server(make_bouncer, cluster, elsewhere):

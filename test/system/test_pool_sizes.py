@@ -76,6 +76,20 @@ def test_a_client_moves_to_the_worker_that_has_the_connection(make_balancer, dbn
         assert len({session.value("SELECT pg_backend_pid()") for session in sessions}) <= 2
 
 
+@pytest.mark.parametrize("mode", ["transaction", "session"])
+def test_short_lived_clients_of_eight_workers_share_a_small_pool(make_bouncer, dbname, mode):
+    bouncer = make_bouncer(pool_mode=mode, default_pool_size=2, workers=8)
+
+    def visit(number):
+        with connected(bouncer, dbname, application_name=f"client {number % 3}", timeout=30) as session:
+            count, name = session.rows(f"SELECT count(*), current_setting('application_name') FROM pg_stat_activity WHERE datname = '{dbname}'")[0]
+        assert name.decode() == f"client {number % 3}"
+        return int(count)
+
+    with concurrent.futures.ThreadPoolExecutor(40) as threads:
+        assert max(threads.map(visit, range(200))) == 2
+
+
 def test_the_reserve_serves_a_client_that_has_waited(make_balancer, dbname):
     balancer = make_balancer(default_pool_size=1, reserve_pool_size=1, reserve_pool_timeout="300ms", query_wait_timeout="1s")
     with connected(balancer, dbname) as first, connected(balancer, dbname) as second, connected(balancer, dbname) as third:

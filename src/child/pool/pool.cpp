@@ -142,11 +142,11 @@ void Pools::note_dequeued(Subpool &subpool, size_t count) {
 }
 
 std::vector<Session *> Pools::waiters_without_connections() {
+    lacks_connections_ = false;
     std::vector<Session *> found;
     for (const Pool *pool : limited_) {
-        const auto &subpools = pool->subpools_;
-        if (pool->places().lacks != PlaceLimit::none && std::ranges::none_of(subpools, &Subpool::open)) {
-            for (const Subpool &subpool : subpools) {
+        if (pool->places().lacks != PlaceLimit::none && pool->places().taken == 0) {
+            for (const Subpool &subpool : pool->subpools_) {
                 found.insert(found.end(), subpool.waiters.begin(), subpool.waiters.end());
             }
         }

@@ -436,9 +436,9 @@ class Pools {
             settle_claims();
         }
     }
-    // Whether a pool has claimed a place in this turn of the loop.
-    bool has_new_claims() const { return !new_claims_.empty(); }
-    // Returns the sessions of these pools that wait, although this worker has no connection of their pool.
+    // Whether a session has begun to wait for a full pool of which this worker has no connection.
+    bool lacks_connections() const { return lacks_connections_; }
+    // Returns all such sessions, and clears lacks_connections().
     std::vector<Session *> waiters_without_connections();
 
     // Ends the lease of a connection that its session no longer needs, and returns the connection to the pool.
@@ -627,6 +627,7 @@ class Pools {
     void make_room_at_server(uint64_t whose);
     void expire(ServerConnection &server, const char *why = "server connection is outdated");
     void expire_aged(int64_t now_ms);
+    void expire_former_addresses(const std::string &host, uint16_t port);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
     void avoid_standby(Subpool &subpool);
     bool can_ask_server_id(int node) const;
@@ -748,6 +749,7 @@ class Pools {
     const std::atomic<uint64_t> &shared_claims_; // PoolsShm::claims
     uint64_t claims_seen_ = 0;
     int64_t lacked_place_ms_ = 0;
+    bool lacks_connections_ = false;
 
     std::vector<Subpool *> checking_; // the subpools whose login check is in progress
     std::vector<std::pair<uint32_t, uint64_t>>

@@ -316,6 +316,9 @@ void Pools::on_opened(ServerConnection &server) {
         return;
     }
     subpool.check.note(LoginCheck::Result::accepted, server.opened_ms());
+    if (subpool.pool->is_plain()) {
+        expire_former_addresses(server.host(), subpool.pool->target().port);
+    }
     const Topology &nodes = worker_.topology();
     if (!is_primary(subpool) && nodes.is_measured(nodes[subpool.node]) && can_ask_server_id(subpool.node)) {
         begin_inspection(server, fmt::format("SELECT {}", kServerId), Purpose::server_id);
@@ -452,6 +455,17 @@ void Pools::expire(ServerConnection &server, const char *why) {
     if (server.is_free()) {
         retire(server, why);
     }
+}
+
+// Called after a plain server's name was looked up. Replaces the connections to addresses that have left the name.
+void Pools::expire_former_addresses(const std::string &host, uint16_t port) {
+    for_each_connection_to(kPlainNode, [&](ServerConnection &server) {
+        if (!server.is_opening() && server.host() == host && server.pool().target().port == port &&
+            resolver_.has_left(host, port, server.address())) {
+            server.mark_close_needed();
+            expire(server, "host name has another address");
+        }
+    });
 }
 
 // Closes the server connections of one role or database that have been idle for kSpareMs. `whose` is the name key of

@@ -103,6 +103,7 @@ void Pools::claim_place(Subpool &subpool, int64_t since_ms) {
         places.lacks.store(subpool.lacks, kRelaxed);
     }
     lacked_place_ms_ = subpool.claimed_ms = worker_.now_ms();
+    lacks_connections_ = lacks_connections_ || places.taken.load(kRelaxed) == 0;
     if (worker_.now_ms() - pool.announced_ms_ >= kMovePlaceMs) {
         pool.announced_ms_ = worker_.now_ms();
         new_claims_.push_back(pool.row());

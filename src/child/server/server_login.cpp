@@ -220,6 +220,12 @@ void Resolver::note_accepted(const std::string &host, uint16_t port, const Resol
     }
 }
 
+bool Resolver::has_left(const std::string &host, uint16_t port, const ResolvedAddress &address) const {
+    const auto known = known_.find(fmt::format("{}:{}", host, port));
+    return known != known_.end() &&
+           std::ranges::count(known->second.addresses, address.host(), &ResolvedAddress::host) == 0;
+}
+
 std::vector<ResolvedAddress> Resolver::Known::in_order() const {
     std::vector<ResolvedAddress> ordered = addresses;
     std::rotate(ordered.begin(), std::ranges::find(ordered, accepted, &ResolvedAddress::host), ordered.end());

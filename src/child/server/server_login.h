@@ -90,6 +90,8 @@ class Resolver {
     void resolve(const std::string &host, uint16_t port, ResolverTicket &ticket,
                  const std::function<void(const DnsClient::Addresses &)> &done);
     void note_accepted(const std::string &host, uint16_t port, const ResolvedAddress &address);
+    // Whether the last lookup of this name lacked the address.
+    bool has_left(const std::string &host, uint16_t port, const ResolvedAddress &address) const;
 
   private:
     static constexpr std::chrono::seconds kCacheTime{10};

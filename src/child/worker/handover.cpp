@@ -197,7 +197,7 @@ void Handover::offer_waiting() {
 }
 
 void Handover::send_offered() {
-    if (worker_.pools().has_new_claims() && !outboxes_.empty() && !stopped_) {
+    if (worker_.pools().lacks_connections() && !outboxes_.empty() && !stopped_) {
         send_to_connections();
     }
     for (const ServingWorker::Offer &offer : worker_.take_offers()) {
