@@ -32,7 +32,8 @@ struct PlainState {
     PoolerSettings settings;
     CommitTicket ticket;
     TlsDescription encryption; // describes the kernel's TLS connection; empty without TLS
-    bool logging_in;           // the login waits for a server connection, which supplies the parameters to report
+    bool in_session_mode;
+    bool logging_in; // the login waits for a server connection, which supplies the parameters to report
 };
 
 // Serializes a session's state. Stops copying text beyond `max_bytes` bytes; take() then returns an empty string.
@@ -146,9 +147,11 @@ bool SessionTransfer::may_leave(Session &session) {
                       (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) &&
                       !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
                       session.buffer.rest() == 0 && !session.node_choice.is_retried();
+    // In session mode, a client of a pool with a size has no server connection before its first statement.
+    const bool is_unused = session.pins() == kPinnedByMode && session.phase() == Phase::ready;
     return idle && (session.tls_ == nullptr || session.tls_->kernel_description() != nullptr) &&
-           session.pins() == kNotPinned && !session.sequences.any_on_servers() && !session.statements.real_names() &&
-           !session.settings.requires_startup_settings() && !session.settings.chose_role() &&
+           (is_unused || (session.pins() == kNotPinned && !session.settings.requires_startup_settings())) &&
+           !session.sequences.any_on_servers() && !session.statements.real_names() && !session.settings.chose_role() &&
            session.statements.named().size() <= kMaxTransferredStatements && session.statements.settled() &&
            !session.settings.has_custom();
 }
@@ -173,6 +176,7 @@ std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
                          .settings = own ? own->settings : PoolerSettings(),
                          .ticket = own ? own->ticket : CommitTicket(),
                          .encryption = session.tls_ != nullptr ? *session.tls_->kernel_description() : TlsDescription(),
+                         .in_session_mode = session.pins() == kPinnedByMode,
                          .logging_in = session.phase() == Phase::login});
     out.text(session.pool()->name());
     out.text(session.pool()->user());
@@ -276,6 +280,10 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     session.registration.show();
     session.pool()->session_added(false);
     session.worker.pools().check_standbys(*session.pool());
+    if (plain.in_session_mode) {
+        session.pins_ = kPinnedByMode;
+        require_startup_settings(session);
+    }
     if (plain.reads_sequence_values) {
         session.database().sequence_readers.note_reader(session.settings.at_start());
     }
