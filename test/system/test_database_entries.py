@@ -112,7 +112,7 @@ def test_connections_to_an_address_that_has_left_the_name_are_replaced(make_bala
         names = NameServer(**{"db.test": pair.primary.host})
         stack.callback(names.stop)
         entry = plain(0, "shop", pair.primary, dbname="postgres", hostname="db.test")
-        balancer = make_balancer(program=names.program(session_directory), num_init_children=1, **entry)
+        balancer = make_balancer(program=names.program(session_directory), num_init_children=1, max_pool=80, **entry)
         old = stack.enter_context(connected(balancer, "shop"))
         old.rows("BEGIN; SELECT 1")
         names.names["db.test"] = pair.standbys[0].host
@@ -121,7 +121,7 @@ def test_connections_to_an_address_that_has_left_the_name_are_replaced(make_bala
             session = stack.enter_context(connected(balancer, "shop"))
             return session.value("BEGIN; SELECT pg_is_in_recovery()") == "t"
 
-        await_condition(reaches_the_new_address, 20, interval=1)
+        await_condition(reaches_the_new_address, 20, interval=0.25)
         old.rows("COMMIT")
         assert old.value("SELECT pg_is_in_recovery()") == "t"
 
