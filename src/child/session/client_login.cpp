@@ -449,17 +449,20 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
     const StartupMessage &startup = login_->startup();
     struct Limit {
         LimitKind kind;
-        const std::string &name;
+        std::string_view name;
         int limit;
         const char *noun;
         const char *parameter;
     };
     const PoolSettings settings = config.pool_settings(startup.database, startup.user);
-    const Limit limits[] = {
+    Limit limits[] = {
         {LimitKind::user, startup.user, settings.max_user_client_connections, "role", "max_user_client_connections"},
         {LimitKind::database, startup.database, settings.max_db_client_connections, "database",
          "max_db_client_connections"},
     };
+    if (config.as_pgbouncer) {
+        std::ranges::reverse(limits); // if both are reached, pgbouncer names the database's limit
+    }
     for (const Limit &limit : limits) {
         if (limit.limit == 0 && !config.is_console(kConsoleName)) {
             continue; // without a limit, only the console reads the count
