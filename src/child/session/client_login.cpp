@@ -633,8 +633,11 @@ void publish_client(Session &session, int64_t active_us) {
     const std::string *application = session.settings.application_name();
     const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
     const bool for_console = session.worker.config().is_console(session.pool()->name());
-    info.database =
-        session.is_replication() || of_api || for_console ? 0 : SharedState::name_key(session.pool()->database());
+    const PoolTarget &target = session.pool()->target();
+    info.database = session.is_replication() || of_api || for_console
+                        ? 0
+                        : SharedState::name_key(target.qualified(target.database));
+    info.server = SharedState::name_key(target.qualified({}));
     info.server_user.set(session.pool()->user());
     ClientShm &entry = session.worker.shared().client(session.worker.index(), session.index());
     entry.info.write(info);
