@@ -74,6 +74,18 @@ bool has_plain_server(const Config &config) {
     return std::ranges::any_of(config.databases, [](const DatabaseConfig &entry) { return !entry.hostnames.empty(); });
 }
 
+// For mistakes with which pgbouncer starts, and fails only the logins concerned.
+ConfigSeverity error_unless_pgbouncer(const ConfigCheck &check) {
+    return check.config.as_pgbouncer ? ConfigSeverity::warning : ConfigSeverity::error;
+}
+
+void check_user_placeholder(const ConfigCheck &check, const std::string &name, const std::string &query) {
+    if (query.find("$1") == std::string::npos) {
+        check.problems.add(check.line_of(name), name + " must contain $1, which stands for the user name",
+                           error_unless_pgbouncer(check));
+    }
+}
+
 void check_database(const ConfigCheck &check, const DatabaseConfig &entry) {
     const Config &config = check.config;
     const auto name = [&](std::string_view stem) { return numbered_name(stem, entry.id); };
@@ -95,9 +107,8 @@ void check_database(const ConfigCheck &check, const DatabaseConfig &entry) {
     } else if (const auto secret = parse_secret(entry.password); !secret && !entry.password.empty()) {
         check.error(name("database_password"), "{}: {}", name("database_password"), secret.error().message);
     }
-    if (!entry.auth_query.empty() && entry.auth_query.find("$1") == std::string::npos) {
-        check.error(name("database_auth_query"), "{} must contain $1, which stands for the user name",
-                    name("database_auth_query"));
+    if (!entry.auth_query.empty()) {
+        check_user_placeholder(check, name("database_auth_query"), entry.auth_query);
     }
     if (!entry.auth_database.empty() && !config.has_database(entry.auth_database)) {
         check.warning(name("database_auth_database"), "{}: there is no database \"{}\"", name("database_auth_database"),
@@ -270,9 +281,7 @@ void check_auth_query(const ConfigCheck &check) {
         }
         return;
     }
-    if (config.auth_query.find("$1") == std::string::npos) {
-        check.error("auth_query", "auth_query must contain $1, which stands for the user name");
-    }
+    check_user_placeholder(check, "auth_query", config.auth_query);
     const std::string &password = config.auth_password;
     if (password.starts_with("SCRAM-SHA-256$") || (password.starts_with("md5") && password.size() == 35)) {
         check.warning("auth_password", "auth_password looks like a hash: set it to the plain password");

@@ -79,6 +79,8 @@ TEST(general_parameters_have_pgbouncers_defaults_and_meanings) {
             {"listen_addr = a b,::1", "listen_addresses", "a, b, ::1"},
             {"log_connections = 2", "log_connections", "on"},
             {"auth_file = users.txt", "pool_passwd", "/work/users.txt"},
+            {"auth_user = u\nauth_query = SELECT 1", "auth_query", "SELECT 1"},
+            {"stats_users_prefix = robot_", "stats_users", ""},
             {"auth_type = plain", "client_auth_method", "password"},
             {"auth_type = hba\nauth_hba_file = h", "enable_pool_hba", "on"},
             {"server_reset_query = RESET ALL; # kept", "server_reset_query", "RESET ALL; # kept"},
