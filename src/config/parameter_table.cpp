@@ -252,7 +252,7 @@ constexpr Parameter kTable[] = {
     {"server_fast_close", pooling, BoolType{&Config::server_fast_close}, kReload,
      "Ends an idle session in session mode when its server connection is to be replaced, as after RECONNECT."},
     {"server_login_retry", pooling, seconds(&Config::server_login_retry, 0ms, kLongest), kReload,
-     "Longest pause before the next login after a server in database_hostnameN has failed."},
+     "Pause after a failed login before min_pool_size opens another connection. Waiting clients cause attempts sooner."},
 
     // --- Backends ---
     {kBackendHostname, backends, TextType{&BackendConfig::hostname, TextKind::host}, kGuardedReload,

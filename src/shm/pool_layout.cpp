@@ -103,7 +103,8 @@ uint64_t SharedState::transactions_total() const {
 uint32_t SharedState::places_of(int row) const {
     uint32_t sum = 0;
     for (int worker = 0; worker < worker_count(); worker++) {
-        sum += pool_places(worker, row).taken + (pool_places(worker, row).granted ? 1 : 0);
+        const PoolPlacesShm &places = pool_places(worker, row);
+        sum += places.taken + (places.granted && places.has_pool ? 1 : 0); // the claimant may have gone meanwhile
     }
     return sum;
 }

@@ -147,6 +147,14 @@ def test_sessions_of_a_removed_entry_end(make_either):
         kept.execute("SELECT 1")
 
 
+def test_a_session_that_was_idle_through_two_reloads_ends_with_its_entry(make_bouncer, dbname):
+    bouncer = make_bouncer("shop = $server dbname=postgres", pool_mode="transaction")
+    with connected(bouncer, "shop") as session:
+        bouncer.reload(databases=f"shop = $server dbname={dbname}")
+        bouncer.reload(databases="another = $server")
+        assert sqlstates(session.receive_to_end()) == ["08P01"]
+
+
 def test_statement_mode_refuses_transaction_blocks(make_either, dbname):
     bouncer = make_either(pool_mode="statement")
     with bouncer.connect(dbname=dbname) as session:
@@ -171,6 +179,17 @@ def test_every_session_starts_with_what_connect_query_has_set(make_bouncer, dbna
     assert len(seen) == 1
     with connected(bouncer, "shop") as session:
         session.rows("SET work_mem = 99")
+    assert bouncer.query("SHOW work_mem", dbname="shop") == [("77kB",)]
+
+
+def test_connect_query_runs_again_on_a_connection_that_was_cleaned_during_suspend(make_bouncer, dbname):
+    bouncer = make_bouncer(f"shop = $server dbname={dbname} pool_size=1 connect_query='SET work_mem = 77'", workers=1)
+    with bouncer.console() as console:
+        with connected(bouncer, "shop") as session:
+            session.rows("SELECT 1")
+            console.execute("SUSPEND")
+        await_condition(lambda: [row["sv_idle"] for row in bouncer.show("POOLS", database="shop")] == [1])
+        console.execute("RESUME")
     assert bouncer.query("SHOW work_mem", dbname="shop") == [("77kB",)]
 
 

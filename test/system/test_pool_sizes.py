@@ -90,6 +90,21 @@ def test_short_lived_clients_of_eight_workers_share_a_small_pool(make_bouncer, d
         assert max(threads.map(visit, range(200))) == 2
 
 
+@pytest.mark.long
+def test_a_login_is_checked_while_the_only_connection_is_in_use(make_balancer, cluster, dbname):
+    balancer = make_balancer(num_init_children=1, default_pool_size=5)
+    logins = "SELECT sessions FROM pg_stat_database WHERE datname = %s"
+    with connected(balancer, dbname) as holder:
+        holder.rows("BEGIN; SELECT 1")
+        before = cluster.primary.scalar(logins, (dbname,))
+
+        def has_logged_in_at_the_server():
+            connected(balancer, dbname, timeout=2).close()
+            return cluster.primary.scalar(logins, (dbname,)) > before + 1
+
+        await_condition(has_logged_in_at_the_server, 15)
+
+
 def test_the_reserve_serves_a_client_that_has_waited(make_balancer, dbname):
     balancer = make_balancer(default_pool_size=1, reserve_pool_size=1, reserve_pool_timeout="300ms", query_wait_timeout="1s")
     with connected(balancer, dbname) as first, connected(balancer, dbname) as second, connected(balancer, dbname) as third:
@@ -159,6 +174,15 @@ def test_a_waiting_client_is_told_and_then_ended(make_bouncer, dbname):
         with pytest.raises(psycopg.OperationalError, match="query_wait_timeout"):
             waiter.execute("SELECT 1")
         assert len(notices) == 1 and "being queued" in notices[0]
+
+
+def test_a_replication_client_gets_a_place_in_a_busy_pool(make_bouncer, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1, workers=1)
+    with contextlib.ExitStack() as stack:
+        sessions = [stack.enter_context(connected(bouncer, dbname, "postgres")) for _ in range(4)]
+        with load(sessions, "SELECT pg_sleep(0.02)") as durations:
+            await_condition(lambda: all(durations))
+            assert bouncer.query("IDENTIFY_SYSTEM", dbname=dbname, user="postgres", replication="database")[0][3] == dbname
 
 
 # Figures: pytest test/system/test_pool_sizes.py -m long -s

@@ -74,7 +74,7 @@ Session *Pools::session_at(uint32_t index) const { return static_cast<ServingWor
 
 // Starts a query of the pool if one must run before a connection from the idle list is lent. Returns true if it did.
 inline bool Pools::needs_work_before_lease(ServerConnection &server, const Session &waiter) {
-    return save_sequences(server, &waiter) ||
+    return save_sequences(server, &waiter) || (server.inspection().next_ms == 0 && inspect(server)) ||
            (worker_.now_ms() - server.idle_since_ms() >= check_after_ms_ && check_server(server)) ||
            (!server.pool().database_state().facts.loaded() && inspect_after_ddl(server));
 }
@@ -363,7 +363,7 @@ void Pools::on_closed(ServerConnection &server) {
         open_--;
         subpool.open--;
         if (!closing_.holds(server.slot())) {
-            return_place(server.slot());
+            return_place(subpool.pool->row());
         }
         publish_counts();
     }
@@ -381,7 +381,7 @@ void Pools::on_closed(ServerConnection &server) {
 
 void Pools::on_process_exited(int slot) {
     worker_.shared().connection(worker_.index(), slot).clear();
-    return_place(slot);
+    return_place(slot_rows_[static_cast<size_t>(slot)]);
     publish_counts();
     if (waiting_ > 0) {
         open_for_all();

@@ -168,6 +168,7 @@ struct Subpool {
     PlaceLimit lacks = PlaceLimit::none; // the limit that refused the last attempt to take a place
     int64_t place_retry_ms = 0;          // no further attempt is made before this time, unless a place is returned
     int64_t claimed_ms = 0;              // when a place was last claimed
+    int64_t replication_ms = 0;          // when a replication client last found no place
     int64_t room_wanted_ms = 0;          // when request_room() last asked for room under a role's or database's limit
     bool yields = false;                 // until retry_ms, close the next released connection to make room
     std::string last_error;
@@ -503,6 +504,7 @@ class Pools {
         return !subpool_of(server).waiters.empty() || subpool_taking_over(subpool_of(server)) != nullptr;
     }
     int open_connections() const { return open_; }
+    bool has_free_slot() const { return free_slot() >= 0; }
     // Whether the primary was unreachable or full, or a pool was at its size, within the last second.
     bool is_refused() const;
     // Opens one connection to the primary for sessions that may arrive, unless the pool already has one.
@@ -593,7 +595,7 @@ class Pools {
     bool take_place(Subpool &subpool, int64_t since_ms);
     bool has_free_place(const Subpool &subpool) const;
     uint32_t places_of(const Pool &pool) const;
-    void return_place(int slot);
+    void return_place(int row);
     void wake(int worker);
     void claim_place(Subpool &subpool, int64_t since_ms);
     void update_claim(Subpool &subpool);

@@ -131,12 +131,11 @@ void Pools::on_reload() {
     limited_.clear();
     for (const auto &[key, pool] : pools_) {
         pool->configure(config);
-        if (pool->limits().any()) {
-            limited_.push_back(pool.get());
-        }
         const bool exists = config.has_database(pool->name()) || config.is_console(pool->name());
         if (!pool->is_replaced() && (!exists || target_of(worker_, pool->name()) != pool->target())) {
             changed.push_back(key);
+        } else if (!pool->is_replaced() && pool->limits().any()) {
+            limited_.push_back(pool.get());
         }
     }
     for (const PoolKey &key : changed) {
@@ -145,7 +144,7 @@ void Pools::on_reload() {
         std::get<2>(moved.key()) = ++replaced_pools_;
         pools_.insert(std::move(moved));
     }
-    if (!changed.empty()) {
+    if (std::ranges::any_of(pools_, [](const auto &item) { return item.second->is_replaced(); })) {
         leave_replaced_pools();
     }
     for (const DatabaseConfig &entry : config.databases) {

@@ -37,7 +37,8 @@ constexpr const char *kMayLogIn =
 // -- New clients.
 
 Pools::Entry Pools::admit(Session &waiter, bool leases) {
-    if (waiter.pool()->is_plain() || waiter.pool()->is_paused() || waiter.pool()->is_replaced()) {
+    // A paused or replaced pool keeps no connection, so the client's first statement needs a new login anyway.
+    if (waiter.pool()->is_plain() || (waiter.pool()->flags_ & kDatabasePaused) != 0 || waiter.pool()->is_replaced()) {
         return Entry::admitted;
     }
     const Entry entry = decide_entry(*waiter.pool(), waiter.waiting_since_ms(), leases);
@@ -142,18 +143,6 @@ void Pools::begin_check(Subpool &subpool) {
     if (subpool.check.stage != LoginCheck::Stage::none || !may_check(subpool.node)) {
         return;
     }
-    if (subpool.pool->limits().any()) { // one more connection would exceed the pool's size
-        checking_.push_back(&subpool);
-        subpool.check.stage = LoginCheck::Stage::awaits_connection;
-        subpool.check.began_ms = worker_.now_ms();
-        std::string refusal;
-        append_error(refusal, "FATAL", "28000",
-                     fmt::format("role \"{}\" is not permitted to connect to database \"{}\"", subpool.pool->user(),
-                                 subpool.pool->database()));
-        subpool.check.failure = refusal.substr(kHeaderBytes);
-        find_connection_for_check(subpool);
-        return;
-    }
     const auto logs_in_there = [&subpool](const Subpool *other) {
         return other->node == subpool.node && other->check.stage == LoginCheck::Stage::logs_in;
     };
@@ -163,8 +152,19 @@ void Pools::begin_check(Subpool &subpool) {
         return;
     }
     checking_.push_back(&subpool);
-    subpool.check.stage = LoginCheck::Stage::logs_in;
     subpool.check.began_ms = worker_.now_ms();
+    const Pool &pool = *subpool.pool;
+    if (worker_.shared().take_place(worker_.index(), pool.row(), pool.limits(), false) != PlaceLimit::none) {
+        std::string refusal; // as at a full server, the catalog decides
+        append_error(
+            refusal, "FATAL", "28000",
+            fmt::format("role \"{}\" is not permitted to connect to database \"{}\"", pool.user(), pool.database()));
+        subpool.check.failure = refusal.substr(kHeaderBytes);
+        subpool.check.stage = LoginCheck::Stage::awaits_connection;
+        find_connection_for_check(subpool);
+        return;
+    }
+    subpool.check.stage = LoginCheck::Stage::logs_in;
     subpool.check.connection =
         std::make_unique<ServerConnection>(*this, *subpool.pool, ServerConnection::kNoSlot, subpool.node);
     subpool.check.connection->open(snapshot, worker_.no_settings());
@@ -174,6 +174,7 @@ void Pools::close_check_connection(Subpool &subpool) {
     if (subpool.check.connection != nullptr) {
         subpool.check.connection->close();
         closed_.push_back(std::move(subpool.check.connection));
+        return_place(subpool.pool->row());
     }
 }
 

@@ -193,12 +193,11 @@ bool Pools::open_replication(Session &waiter, std::string startup_packet) {
         return false;
     }
     if (pool.is_paused() || !take_place(subpool, waiter.waiting_since_ms())) {
-        if (!pool.is_paused() && !subpool.idle.empty() && closing_.count() == 0) {
-            retire(*subpool.idle.front());
-        }
+        subpool.replication_ms = worker_.now_ms(); // see give_up_place()
         awaiting_check_.emplace_back(waiter.index(), waiter.identity());
         return true;
     }
+    subpool.replication_ms = 0;
     ServerConnection &server = open_slot(subpool);
     choose_host(pool, node);
     server.bind_replication(waiter);

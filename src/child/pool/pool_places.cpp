@@ -67,9 +67,8 @@ bool Pools::has_free_place(const Subpool &subpool) const {
 
 uint32_t Pools::places_of(const Pool &pool) const { return worker_.shared().places_of(pool.row()); }
 
-// Called when the server process of a slot has ended, or the connection has failed.
-void Pools::return_place(int slot) {
-    const int row = slot_rows_[static_cast<size_t>(slot)];
+// Called when a server process of the pool in `row` has ended, or its connection has failed.
+void Pools::return_place(int row) {
     SharedState &shared = worker_.shared();
     shared.pool_places(worker_.index(), row).taken--;
     for (const Claimant &claimant : claimants_) {
@@ -178,8 +177,14 @@ void Pools::share_places() {
 // Closes a free connection if a claimant should have its place. Returns true if the connection is no longer free.
 bool Pools::give_up_place(ServerConnection &server) {
     Pool &pool = server.pool();
-    const Subpool &subpool = subpool_of(server);
+    Subpool &subpool = subpool_of(server);
     const int64_t now_ms = worker_.now_ms();
+    if (now_ms - subpool.replication_ms < 2 * kMovePlaceMs && now_ms >= subpool.retry_ms) {
+        // A replication client is in no queue, so the waiters must leave it the place for a moment.
+        subpool.retry_ms = now_ms + kYieldMs;
+        retire(server);
+        return true;
+    }
     const bool is_unused = subpool.waiters.empty() && now_ms - server.idle_since_ms() >= kMovePlaceMs;
     if (!is_unused && (now_ms < pool.next_yield_ms_ || (!server.was_leased() && !subpool.waiters.empty()))) {
         return false;
@@ -244,13 +249,15 @@ void Pools::watch_places(int64_t now_ms) {
 
 // Closes connections after a reload has lowered the pool's size.
 void Pools::close_excess(Pool &pool) {
-    int64_t excess = -int64_t{pool.limits().pool} - pool.settings().reserve_pool_size;
+    const int64_t most = int64_t{pool.limits().pool} + pool.settings().reserve_pool_size;
+    int64_t all = 0;
     for (int worker = 0; worker < worker_.shared().worker_count(); worker++) {
-        excess += worker_.shared().pool_places(worker, pool.row()).taken;
+        all += worker_.shared().pool_places(worker, pool.row()).taken;
     }
-    if (pool.limits().pool == 0 || excess <= 0 || closing_.count() > 0) {
+    if (pool.limits().pool == 0 || all <= most || closing_.count() > 0) {
         return;
     }
+    int64_t excess = ((all - most) * pool.places().taken + all - 1) / all; // this worker's share
     const auto is_own = [&pool](const ServerConnection &server) { return &server.pool() == &pool; };
     for_each_connection([&](ServerConnection &server) { excess -= is_own(server) && server.stale() ? 1 : 0; });
     for (const bool only_free : {true, false}) {

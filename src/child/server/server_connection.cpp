@@ -271,11 +271,8 @@ TlsConnectorRef ServerConnection::connector() const {
 }
 
 std::string ServerConnection::address_text() const {
-    const std::string host = address_.size == 0             ? node_host_
-                             : address_.family() == AF_UNIX ? "unix"
-                                                            : address_.host().text();
-    return host.find(':') != std::string::npos ? fmt::format("[{}]:{}", host, node_port_)
-                                               : fmt::format("{}:{}", host, node_port_);
+    const bool is_local = address_.family() == AF_UNIX;
+    return host_and_port(address_.size == 0 ? node_host_ : is_local ? "unix" : address_.host().text(), node_port_);
 }
 
 void ServerConnection::change_node(int node, uint32_t moves) {
@@ -398,8 +395,8 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     io_.disarm();
     unread_.disarm();
     // The place of a pool with a size is free only when the server process has ended.
-    const bool is_awaited =
-        is_working || (sends_terminate && pool_.limits().any() && end_ == End::none && !is_login_check());
+    const bool is_awaited = is_working || (sends_terminate && pool_.limits().any() && end_ == End::none &&
+                                           !is_login_check() && pools_.has_free_slot());
     if (is_awaited) {
         publish_lease();
         pools_.closing().add(*this, std::move(fd_),

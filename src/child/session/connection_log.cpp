@@ -14,11 +14,8 @@ std::string closing_text(std::string_view reason, int64_t age_ms) {
 } // namespace
 
 std::string socket_text(const std::optional<PeerSocket> &socket) {
-    if (!socket || socket->address.is_local_socket()) {
-        return "unix:0";
-    }
-    const bool is_ipv6 = socket->address.family == PeerAddress::Family::ipv6;
-    return fmt::format("{}{}{}:{}", is_ipv6 ? "[" : "", socket->address.text(), is_ipv6 ? "]" : "", socket->port);
+    return !socket || socket->address.is_local_socket() ? "unix:0"
+                                                        : host_and_port(socket->address.text(), socket->port);
 }
 
 void log_client(LogLevel level, const Session &session, std::string_view text) {

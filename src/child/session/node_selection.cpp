@@ -80,8 +80,8 @@ void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
             memory.changed_us = session.worker.last_change_us();
             // Behind one address, a session cannot stay with its standby, so any write would send its reads to the
             // primary. Only changes of the tables read count there. Other pgbalancers' changes leave no marks.
-            if (how.by_table && nodes.standbys() == 1 && nodes.is_measured(nodes[memory.read_from]) &&
-                !session.worker.write_lease().watched()) {
+            if (how.by_table && nodes.standbys() == 1 && nodes[memory.read_from].servers.has_several() &&
+                nodes.is_measured(nodes[memory.read_from]) && !session.worker.write_lease().watched()) {
                 memory.changed_us = std::min(memory.changed_us, need.table_mark_us + kMarkAheadUs);
             }
         }

@@ -273,6 +273,9 @@ void Session::change_pool(Pool &successor) {
     pool_->session_removed();
     pool_ = &successor;
     pool_->session_added(false);
+    if (settings.requires_startup_settings()) {
+        pool_->mark_not_uniform();
+    }
     node_choice.end();
     if (phase_ == Phase::ready) {
         publish_client(*this, worker.now_ms() * 1000);
