@@ -66,7 +66,7 @@ A file whose name ends in `.ini` is read as a `pgbouncer.ini`; see [PGBOUNCER.md
 A file whose name ends in `.yaml` or `.yml` holds the same parameters as one mapping.
 Lists can be sequences, and name:mode lists can be mappings.
 The sequences `backends`, `peers`, `databases`, `users` and `cancel_peers` can replace the numbered parameters.
-N is the entry's `id`, or else its position.
+N is the entry's `id`, or else its position. Changes at run time refer to N, so give such entries an `id` before you insert others.
 Only queries and commands can span several lines, as a block (`|` or `>`). The block's final line break is dropped.
 
 ```yaml

@@ -230,8 +230,9 @@ std::string number_for(std::string_view name, double number, bool is_seconds) {
     }
     const auto *optional_count = std::get_if<OptionalIntType>(&type);
     const auto *count = optional_count != nullptr ? &optional_count->inner : std::get_if<IntType>(&type);
-    return decimal_text(count == nullptr || name == "peer_id" ? number
-                                                              : std::clamp<double>(number, count->min, count->max));
+    return decimal_text(count == nullptr || name == "peer_id" || (name == "max_client_conn" && number < 1)
+                            ? number
+                            : std::clamp<double>(number, count->min, count->max));
 }
 
 // Returns the lowest version in a list such as "tlsv1.2,tlsv1.3" or "secure,!tlsv1.2"; empty if it is below 1.2.

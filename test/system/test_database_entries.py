@@ -138,6 +138,21 @@ def test_an_open_transaction_ends_on_the_former_server(make_bouncer, cluster, el
         assert session.execute(port).fetchone() == (elsewhere.primary.port, "seven")
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_pinned_session_does_not_go_on_at_the_former_server(make_bouncer, elsewhere, in_transaction):
+    bouncer = make_bouncer("shop = $server dbname=postgres", pool_mode="transaction")
+    with connected(bouncer, "shop") as session:
+        session.rows("LISTEN news")
+        if in_transaction:
+            session.rows("BEGIN; SELECT 1")
+        bouncer.reload(databases=f"shop = host={elsewhere.primary.host} port={elsewhere.primary.port} dbname=postgres")
+        if in_transaction:
+            session.rows("COMMIT")
+            session.send(fe.query("SELECT 1"))
+        assert [(message.kind, message.sqlstate) for message in session.receive_to_end()] == [(b"E", "57P01")]
+    bouncer.admin("WAIT_CLOSE shop")
+
+
 def test_sessions_of_a_removed_entry_end(make_either):
     bouncer = make_either("shop = $server dbname=postgres\nkept = $server dbname=postgres", pool_mode="transaction")
     with bouncer.connect(dbname="shop") as removed, bouncer.connect(dbname="kept") as kept:
@@ -166,7 +181,8 @@ def test_statement_mode_refuses_transaction_blocks(make_either, dbname):
 @pytest.mark.parametrize("mode", ["session", "transaction"])
 def test_every_session_starts_with_what_connect_query_has_set(make_bouncer, dbname, mode):
     query = "SET work_mem = 77; SET app.region = north"
-    bouncer = make_bouncer(f"shop = $server dbname={dbname} pool_size=1 timezone=Asia/Tokyo connect_query='{query}'", pool_mode=mode, workers=1)
+    entry = f"shop = $server dbname={dbname} pool_size=1 timezone=Asia/Tokyo connect_query='{query}'"
+    bouncer = make_bouncer(entry, pool_mode=mode, workers=1)
     seen = set()
     for _ in range(3):
         with connected(bouncer, "shop") as session:

@@ -73,7 +73,8 @@ def test_nine_of_ten_reads_run_on_standbys_and_none_is_stale(services):
                 seen, on_standby = reader.execute("SELECT n, on_standby() FROM counters WHERE id = %s", [number]).fetchone()
                 outcomes.update(reads=1, on_standby=on_standby, stale=seen != written)
                 for product in range(1, 20):
-                    outcomes.update(reads=1, on_standby=reader.execute("SELECT on_standby() FROM products WHERE id = %s", [product]).fetchone()[0])
+                    [on_standby] = reader.execute("SELECT on_standby() FROM products WHERE id = %s", [product]).fetchone()
+                    outcomes.update(reads=1, on_standby=on_standby)
         return outcomes
 
     def is_reached():

@@ -79,10 +79,11 @@ def test_a_client_moves_to_the_worker_that_has_the_connection(make_balancer, dbn
 @pytest.mark.parametrize("mode", ["transaction", "session"])
 def test_short_lived_clients_of_eight_workers_share_a_small_pool(make_bouncer, dbname, mode):
     bouncer = make_bouncer(pool_mode=mode, default_pool_size=2, workers=8)
+    own = f"datname = '{dbname}' AND usename = 'app'"
 
     def visit(number):
         with connected(bouncer, dbname, application_name=f"client {number % 3}", timeout=30) as session:
-            count, name = session.rows(f"SELECT count(*), current_setting('application_name') FROM pg_stat_activity WHERE datname = '{dbname}'")[0]
+            [[count, name]] = session.rows(f"SELECT count(*), current_setting('application_name') FROM pg_stat_activity WHERE {own}")
         assert name.decode() == f"client {number % 3}"
         return int(count)
 
@@ -163,6 +164,15 @@ def test_a_replication_client_waits_for_a_place(make_bouncer, dbname):
         assert not concurrent.futures.wait([system], 0.3).done
         holder.execute("COMMIT")
         assert system.result(10)[0][3] == dbname
+
+
+def test_idle_pinned_sessions_do_not_keep_pgbouncers_clients_waiting(make_bouncer, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1)
+    with on_both_workers(bouncer, dbname, each=1) as (pinned, waiter):
+        pinned.rows("LISTEN news")
+        assert waiter.value("SELECT count(*) FROM pg_listening_channels()") == "0"
+        assert [message.sqlstate for message in pinned.receive_to_end()] == ["57P01"]
+    assert "is pinned (listen)" in bouncer.log_text()
 
 
 def test_a_waiting_client_is_told_and_then_ended(make_bouncer, dbname):

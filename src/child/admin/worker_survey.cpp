@@ -70,12 +70,6 @@ SurveyResult answer_question(ServingWorker &worker, const SurveyQuestion &questi
 
 } // namespace
 
-bool is_pinned_and_idle(const ServerConnection &server) {
-    const Session *session = server.session();
-    return session != nullptr && session->pins() != kNotPinned &&
-           (session->pins() & (kPinnedByMode | kPinnedByReplication)) == 0 && !server.busy();
-}
-
 // Returns 0 if the worker is not running.
 uint32_t WorkerSurvey::generation_of(int worker) const {
     const WorkerShm &state = worker_.shared().worker(worker);

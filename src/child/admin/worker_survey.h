@@ -42,10 +42,6 @@ struct SurveyResult {
     std::vector<int> silent_workers; // those that did not answer in time; a worker that has exited is not among them
 };
 
-// Whether a session in transaction mode is pinned to this connection, and runs nothing there. Neither PAUSE nor a
-// shutdown waits for such a connection, because its client does not know of the pin and may never leave.
-bool is_pinned_and_idle(const ServerConnection &server);
-
 class WorkerSurvey {
   public:
     explicit WorkerSurvey(ServingWorker &worker) : worker_(worker) {}

@@ -444,12 +444,8 @@ void Pools::watch_connection(ServerConnection &server, int64_t now_ms) {
     } else if (server.expected().owes(Purpose::server_check) && is_late(server.inspection().checked_ms)) {
         log_closing(server, "server_check_query timeout");
         server.give_up();
-    } else if (Session *session = server.session();
-               session != nullptr && server.close_needed() && worker_.config().server_fast_close &&
-               session->logged_in() &&
-               (session->is_replication() || ((session->pins() & kPinnedByMode) != 0 && at_boundary(*session)))) {
-        session->end({"57P01", "terminating connection because its server connection is to be replaced"},
-                     "database configuration changed");
+    } else if (server.close_needed()) {
+        replace_leased(server);
     }
 }
 

@@ -514,6 +514,12 @@ class Pools {
     int slot_count() const { return static_cast<int>(slots_.size()); }
 
   private:
+    // A worker that uses a pool in which a place was claimed recently.
+    struct Claimant {
+        int worker;
+        int row;
+    };
+
     static Subpool &subpool_of(const ServerConnection &server) { return server.pool().subpool(server.node()); }
     template <class Visit> void for_each_subpool(Visit visit) {
         for (const auto &[key, pool] : pools_) {
@@ -605,6 +611,7 @@ class Pools {
     bool give_up_place(ServerConnection &server);
     void watch_places(int64_t now_ms);
     void close_excess(Pool &pool);
+    void take_from_pinned(const Claimant &claimant);
     bool keeps_minimum(const Pool &pool) const;
     void open_minimum(Pool &pool);
 
@@ -629,6 +636,8 @@ class Pools {
     void make_room_at_server(uint64_t whose);
     void expire(ServerConnection &server, const char *why = "server connection is outdated");
     void expire_aged(int64_t now_ms);
+    void replace(ServerConnection &server);
+    void replace_leased(ServerConnection &server);
     void expire_former_addresses(const std::string &host, uint16_t port);
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
     void avoid_standby(Subpool &subpool);
@@ -739,11 +748,6 @@ class Pools {
     uint64_t database_states_generation_ = 0;
     int64_t check_after_ms_ = INT64_MAX; // a connection that was idle this long gets server_check_query
 
-    // A worker that uses a pool in which a place was claimed recently.
-    struct Claimant {
-        int worker;
-        int row;
-    };
     std::vector<Pool *> limited_; // the pools that have PlaceLimits
     std::vector<int> slot_rows_;  // by slot: the row of the pool whose place the connection has
     std::vector<Claimant> claimants_;

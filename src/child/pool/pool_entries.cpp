@@ -14,8 +14,6 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr const char *kEntryChanged = "database configuration changed";
-
 PoolTarget target_of(const Worker &worker, const std::string &name) {
     const Config &config = worker.config();
     const DatabaseConfig *entry = config.is_console(name) ? nullptr : config.find_database(name);
@@ -169,8 +167,7 @@ void Pools::leave_replaced_pools() {
     });
     for_each_connection([this](ServerConnection &server) {
         if (server.pool().is_replaced()) {
-            server.mark_close_needed();
-            expire(server, kEntryChanged);
+            replace(server);
         }
     });
     move_waiters_of_replaced_pools();

@@ -456,12 +456,29 @@ void Pools::expire(ServerConnection &server, const char *why) {
     }
 }
 
+// Replaces a connection after RECONNECT or a change of its entry. Unlike expire(), this may end a session.
+void Pools::replace(ServerConnection &server) {
+    server.mark_close_needed();
+    expire(server, "database configuration changed");
+    replace_leased(server);
+}
+
+void Pools::replace_leased(ServerConnection &server) {
+    Session *session = server.session();
+    if (is_pinned_and_idle(server)) {
+        take_pinned_connection(*session, kIsToBeReplaced);
+    } else if (session != nullptr && session->logged_in() && worker_.config().server_fast_close &&
+               (session->is_replication() || ((session->pins() & kPinnedByMode) != 0 && at_boundary(*session)))) {
+        session->end({"57P01", fmt::format("terminating connection because {}", kIsToBeReplaced)},
+                     "database configuration changed");
+    }
+}
+
 // Called after a plain server's name was looked up. Replaces the connections to addresses that have left the name.
 void Pools::expire_former_addresses(const std::string &host, uint16_t port) {
     for_each_connection_to(kPlainNode, [&](ServerConnection &server) {
         if (!server.is_opening() && server.host() == host && server.pool().target().port == port &&
             resolver_.has_left(host, port, server.address())) {
-            server.mark_close_needed();
             expire(server, "host name has another address");
         }
     });
@@ -514,8 +531,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
             if (renewal.why == Renewal::database) {
                 if (renewal.whose == SharedState::kAllNames ||
                     renewal.whose == SharedState::name_key(server->pool().name())) {
-                    server->mark_close_needed();
-                    expire(*server, "database configuration changed");
+                    replace(*server);
                 }
                 continue;
             }

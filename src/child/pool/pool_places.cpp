@@ -21,6 +21,7 @@ constexpr auto kRelaxed = std::memory_order_relaxed;
 constexpr int64_t kClaimKnownMs = 1000;
 // A granted place is free for all again after this time.
 constexpr int64_t kGrantLastsMs = 3000;
+constexpr int64_t kPinYieldsMs = 2000; // see take_from_pinned()
 
 } // namespace
 
@@ -240,10 +241,35 @@ void Pools::watch_places(int64_t now_ms) {
         close_excess(*pool);
     }
     share_places();
+    for (size_t i = 0; worker_.config().as_pgbouncer && i < claimants_.size(); i++) {
+        take_from_pinned(claimants_[i]);
+    }
     for (const auto &[key, pool] : pools_) {
         if (pool->settings().min_pool_size > 0) {
             open_minimum(*pool);
         }
+    }
+}
+
+// pgbouncer pins no session, so its users have sized their pools without any. Under its name, an idle pinned session
+// therefore loses its connection if a claimant has waited for a long time. The longest idle session goes first.
+void Pools::take_from_pinned(const Claimant &claimant) {
+    const SharedState &shared = worker_.shared();
+    const PoolPlacesShm &claim = shared.pool_places(claimant.worker, claimant.row);
+    if (claim.granted || closing_.count() > 0 || worker_.now_ms() - claim.waiting_since_ms < kPinYieldsMs) {
+        return;
+    }
+    Session *oldest = nullptr;
+    for_each_connection([&](ServerConnection &server) {
+        if (is_pinned_and_idle(server) && !server.pool().is_paused() &&
+            shared.shares_limit(claimant.row, server.pool().row(), claim.lacks) &&
+            worker_.now_ms() - server.session()->activity_ms() >= kPinYieldsMs &&
+            (oldest == nullptr || server.session()->activity_ms() < oldest->activity_ms())) {
+            oldest = server.session();
+        }
+    });
+    if (oldest != nullptr) {
+        take_pinned_connection(*oldest, "other clients wait for its server connection");
     }
 }
 

@@ -174,7 +174,7 @@ void ServerConnection::time_out() {
         log_at(LogLevel::warning, "{}: server connection (process {}) timed out; replacing the node's connections",
                server_name(), server_pid_);
         if (node_ == kPlainNode) {
-            worker_.shared().renew(Renewal::database, SharedState::name_key(pool_.name()));
+            worker_.shared().renew(Renewal::defaults, SharedState::name_key(pool_.database()));
         } else {
             worker_.shared().renew(Renewal::node, SharedState::node_key(node_));
         }

@@ -489,7 +489,7 @@ void Session::end(const ClientError &error, std::string_view pgbouncer_reason) {
     if (is_open()) {
         const std::string_view reason = is_replaced ? pgbouncer_reason : error.message;
         log_closing(*this, reason);
-        if (worker.config().log_pooler_errors) {
+        if (worker.config().log_pooler_errors && error.sqlstate != "57P01") { // an ordered end is no error
             log_client(LogLevel::warning, *this, fmt::format("pooler error: {}", reason));
         }
     }

@@ -239,6 +239,13 @@ PoolSettings limits_of(const Session &session); // for the user that the client 
 bool is_active_since(const Session &session, int64_t ms);
 bool is_kept_waiting(const Session &session);
 bool at_boundary(const Session &session);
+// Whether a session in transaction mode is pinned to this connection, and runs nothing there. Neither PAUSE nor a
+// shutdown waits for such a connection, because its client does not know of the pin and may never leave.
+bool is_pinned_and_idle(const ServerConnection &server);
+// Takes the connection from such a session. The session ends, unless only sequence values have pinned it. `why`
+// completes the sentence "terminating connection because".
+void take_pinned_connection(Session &session, std::string_view why, bool may_unpin = true);
+inline constexpr std::string_view kIsToBeReplaced = "its server connection is to be replaced";
 bool waits_for_unavailable_node(const Session &session);
 
 // Moves a session to another worker (session_transfer.cpp). ../worker/handover.h decides which sessions move.

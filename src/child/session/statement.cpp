@@ -201,12 +201,18 @@ bool Session::must_wait(char type) {
         buffer.await(Wait::ready);
         return true;
     }
+    if (server_ == nullptr || (pins_ == kNotPinned && !worker.pools().is_held(server_->node())) || !starts_work(type)) {
+        return false;
+    }
+    // After RECONNECT or a changed entry, a pinned session must not go on writing to the former server.
+    if (server_->close_needed() && is_pinned_and_idle(*server_)) {
+        take_pinned_connection(*this, kIsToBeReplaced, false);
+        return true;
+    }
     // During a hold, a pinned session keeps its server connection, but starts nothing new on it. The console's PAUSE
     // lets sessions in session mode continue.
-    if (server_ != nullptr &&
-        (worker.pools().is_held(server_->node()) ||
-         (pool_->is_paused() && pins_ != kNotPinned && (pins_ & kPinnedByMode) == 0)) &&
-        !server_->busy() && !server_->mid_reply() && starts_work(type)) {
+    if ((worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply()) ||
+        (pool_->is_paused() && is_pinned_and_idle(*server_))) {
         waiting_since_ms_ = worker.now_ms();
         buffer.await(Wait::hold);
         return true;

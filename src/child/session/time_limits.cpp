@@ -178,6 +178,25 @@ bool at_boundary(const Session &session) {
             !session.is_replication());
 }
 
+bool is_pinned_and_idle(const ServerConnection &server) {
+    const Session *session = server.session();
+    return session != nullptr && session->logged_in() && session->pins() != kNotPinned &&
+           (session->pins() & (kPinnedByMode | kPinnedByReplication)) == 0 && !server.busy() && !server.mid_reply();
+}
+
+void take_pinned_connection(Session &session, std::string_view why, bool may_unpin) {
+    if (may_unpin && session.sequences.can_unpin(session, true)) {
+        session.sequences.unpin(session);
+        return;
+    }
+    const std::string_view reason = pin_reason_text(session.pins());
+    log_at(LogLevel::warning, "client {} of database {} is pinned ({}), and is disconnected because {}",
+           session.client_address(), session.pool()->name(), reason, why);
+    session.end({"57P01", fmt::format("terminating connection because {}", why),
+                 fmt::format("The server connection held session state that cannot be restored ({}).", reason),
+                 "Reconnect."});
+}
+
 // For shutdown: whether the session waits for a pause to end, or for a node that no running operation brings back.
 bool waits_for_unavailable_node(const Session &session) {
     return is_kept_waiting(session) &&
