@@ -54,6 +54,12 @@ def test_any_ignores_the_name_but_needs_a_server_user(make_either):
         console.execute("PAUSE")
 
 
+def test_any_counts_clients_for_the_server_user(make_bouncer):
+    bouncer = make_bouncer("postgres = $server user=other", users="other = max_user_client_connections=1", auth_type="any")
+    with bouncer.connect(dbname="postgres", user="one"):
+        assert outcome(bouncer, "two") == "client connections exceeded (max_user_client_connections)"
+
+
 def test_the_password_of_an_entry_serves_only_that_entry(make_either, cluster):
     cluster.make_auth_databases()
     entries = "own = $server dbname=auth_scram user=other password=other-secret\nnone = $server dbname=auth_scram user=other"
@@ -100,7 +106,7 @@ def test_limits_of_entries_and_users_count_clients(make_bouncer):
 
 
 def test_auth_file_counts_up_to_its_first_bad_line(make_either):
-    text = '; note\n"app" "old"\n"app":"TEXT""new" rest\n"health" ""\n# no comment\n"other" "x"\n'
+    text = '; note\n"app" "old"\n"app" "TEXT""new" rest\n"health" ""\n# no comment\n"other" "x"\n'
     bouncer = make_either(files={"userlist.txt": text}, auth_type="plain")
     assert outcome(bouncer, password='TEXT"new') == "app"
     for user, password in [("app", "old"), ("app", '"new'), ("health", "x"), ("other", "x")]:
@@ -126,12 +132,15 @@ host all all 127.1/32 trust
 hostnogssenc all all 0.0.0.0/0 trust
 host all all 0.0.0.0/0 trust clientcert=no-verify
 include more.conf
+host all @second 0.0.0.0/0 trust
+host all @gaps 0.0.0.0/0 trust
 """
 
 
 def test_rules_that_pgbouncer_skips_admit_nobody(make_either):
     rules = UNKNOWN_TO_PGBOUNCER + "host all nobody ,other 0.0.0.0/0 reject\nhost all @names 127.0.0.0 255.0.0.0 trust\n"
     files = {"hba.conf": rules, "more.conf": "host all all all trust\n", "names": "other\nhealth\n"}
+    files |= {"second": "nobody app\n", "gaps": "app\n\nnobody\n"}
     bouncer = make_either(files=files, auth_type="hba", auth_hba_file="$directory/hba.conf")
     assert outcome(bouncer) == ("login rejected" if bouncer.oracle else "no authentication method is found")  # 1.18 has one text
     assert outcome(bouncer, "other") == "login rejected"
@@ -205,6 +214,12 @@ def test_trust_admits_the_users_that_auth_query_finds(asking):
     bouncer = asking(auth_type="trust")
     assert outcome(bouncer, dbname="here") == "app"
     assert outcome(bouncer, "nobody", "here") == "no such user"
+
+
+def test_a_clear_password_from_auth_query_has_no_prefix(asking):
+    bouncer = asking(auth_query="SELECT $1::text, 'TEXTabc'")
+    assert outcome(bouncer, dbname="here", password="TEXTabc") == "app"
+    assert outcome(bouncer, dbname="here", password="abc") == "SASL authentication failed"
 
 
 def test_a_server_that_hangs_delays_no_login_to_another(asking):
@@ -318,6 +333,22 @@ def test_clients_log_in_at_every_worker_while_their_pool_is_full(make_either):
         idle[-1].execute("CREATE TEMP TABLE kept ()")
         idle[-1].execute("COMMIT")
         assert idle[-1].execute("SELECT current_setting('application_name'), count(*) FROM kept").fetchone() == ("idle 39", 0)
+
+
+def test_a_query_sent_with_the_startup_packet_runs_in_session_mode(make_bouncer):
+    bouncer = make_bouncer(pool_mode="session", workers=1)
+    with RawClient(bouncer) as client:
+        client.send(fe.startup({"user": "app", "database": "postgres"}), fe.query("SELECT 1"))
+        client.receive_ready()
+        client.receive_ready()
+        assert bouncer.show("POOLS", database="postgres")[0]["sv_active"] == 1
+
+
+def test_replication_gets_the_settings_of_its_entry(make_bouncer):
+    bouncer = make_bouncer("postgres = $server timezone=Asia/Tokyo")
+    with RawClient(bouncer) as client:
+        client.start(user="postgres", replication="database")
+        assert client.value("SHOW timezone") == "Asia/Tokyo"
 
 
 def test_a_client_logs_in_during_a_pause(make_bouncer):

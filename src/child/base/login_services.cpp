@@ -313,7 +313,8 @@ void AuthConnection::on_connection_answer(const PGresult &answer) {
     answered.splice(answered.end(), requests_, requests_.begin());
     const Request &request = answered.front();
     const FetchedSecret fetched =
-        secrets_.take(request.scope, request.user, read_auth_query_answer(answer, request.user), worker_.now_ms());
+        secrets_.take(request.scope, request.user,
+                      read_auth_query_answer(answer, request.user, worker_.config().pgbouncer_auth), worker_.now_ms());
     notify(answered, fetched);
     resume();
 }

@@ -121,7 +121,7 @@ void FetchedSecrets::reset_rate_limits() {
     }
 }
 
-FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user) {
+FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user, bool pgbouncer_auth) {
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
         const std::string message = tidy_message(PQresultErrorMessage(&answer));
         return {.why_not = fmt::format("auth_query failed: {}",
@@ -144,7 +144,9 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
         return {.why_not = "auth_query returned no password: the user has none, or the password has expired",
                 .has_row = may_log_in};
     }
-    Result<Secret> secret = parse_secret(PQgetvalue(&answer, 0, 1));
+    const std::string_view text = PQgetvalue(&answer, 0, 1);
+    Result<Secret> secret =
+        pgbouncer_auth && text.starts_with("TEXT") ? Secret(PlainSecret{SecretText(text)}) : parse_secret(text);
     if (!secret) {
         return {.why_not = fmt::format("auth_query returned an unusable password: {}", secret.error().message),
                 .has_row = may_log_in};

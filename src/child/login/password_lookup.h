@@ -92,8 +92,8 @@ class FetchedSecrets {
 };
 
 // Expects at most one row: the user name, the password as in pg_authid or null, and optionally whether the user may log
-// in. Any other result yields no secret, so the login is refused.
-FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user);
+// in. Any other result yields no secret, so the login is refused. With `pgbouncer_auth`, TEXT is no prefix.
+FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user, bool pgbouncer_auth = false);
 
 // A node that accepts connections.
 struct LookupNode {

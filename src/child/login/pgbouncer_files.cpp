@@ -8,35 +8,12 @@
 #include "common/text.h"
 
 #include <algorithm>
+#include <filesystem>
 #include <utility>
 
 namespace pgbalancer {
 
 namespace {
-
-// Takes the next text in double quotes, and all that precedes it. A doubled quote stands for one.
-std::optional<SecretText> take_next_quoted(std::string_view &line) {
-    SecretText text;
-    for (size_t begin = line.find('"'); begin != std::string_view::npos; begin = 0) {
-        const size_t end = line.find('"', begin + 1);
-        if (end == std::string_view::npos) {
-            break;
-        }
-        text.append(line.substr(begin + 1, end - begin - 1));
-        line.remove_prefix(end + 1);
-        if (!line.starts_with('"')) {
-            return text;
-        }
-        text.append("\"");
-    }
-    return std::nullopt;
-}
-
-// A text is a clear-text password unless it is a valid hash.
-Secret secret_in_auth_file(const SecretText &text) {
-    const Result<Secret> parsed = parse_secret(text.view());
-    return parsed && !std::holds_alternative<PlainSecret>(*parsed) ? *parsed : Secret(PlainSecret{text});
-}
 
 std::optional<SecretText> read_or_warn(const std::string &path, FileProblems &problems) {
     unsigned mode = 0;
@@ -46,42 +23,36 @@ std::optional<SecretText> read_or_warn(const std::string &path, FileProblems &pr
     return text;
 }
 
-// Removes the blanks before commas: for pgbouncer, "a ,b" is one list.
-std::string with_joined_lists(std::string_view line) {
-    std::string out;
+// Splits a line. For pgbouncer, "a ,b" is one list, and a comma before the first or after the last name is an error,
+// which gives one empty field.
+std::vector<HbaField> pgbouncer_fields(std::string_view line) {
+    std::string joined;
     bool quoted = false;
-    for (const char c : line) {
+    for (const char c : trimmed(line)) {
         quoted = quoted != (c == '"');
-        while (c == ',' && !quoted && !out.empty() && (out.back() == ' ' || out.back() == '\t')) {
-            out.pop_back();
+        if (c == '#' && !quoted) {
+            break;
         }
-        out += c;
+        while (c == ',' && !quoted && !joined.empty() && is_space(joined.back())) {
+            joined.pop_back();
+        }
+        joined += c;
     }
-    return out;
+    const bool is_broken = quoted || joined.starts_with(',') || trimmed(joined).ends_with(',');
+    return is_broken ? std::vector<HbaField>(1) : split_hba_line(joined).fields;
 }
 
 // Calls `take` for each line that has fields. A line for which it returns an error is skipped.
 template <class Take> void for_each_record(const std::string &path, FileProblems &problems, Take take) {
     const auto file = path.empty() ? std::nullopt : read_or_warn(path, problems);
     std::string_view text = file ? file->view() : std::string_view();
-    AuthFilesOnDisk files;
     for (int number = 1; !text.empty(); number++) {
-        const std::string line = with_joined_lists(take_until(text, '\n'));
-        const std::vector<HbaField> fields = split_hba_line(line).fields;
-        if (fields.empty()) {
-            continue;
-        }
-        Status taken = Error{"unsupported syntax"};
-        // read_auth_records() adds the names of @files. It would also follow an include line, which has two fields.
-        if (fields.size() > 2 && !fields.back().back().text.ends_with('\\')) {
-            for (AuthRecord &record : read_auth_records(line, path, files)) {
-                record.line = number;
-                taken = record.error.empty() ? take(record) : Error{record.error};
-            }
-        }
-        if (!taken) {
+        const std::string_view line = take_until(text, '\n');
+        const AuthRecord record{
+            .file = path, .line = number, .text = std::string(line), .fields = pgbouncer_fields(line)};
+        if (const Status taken = record.fields.empty() ? Status(Ok{}) : take(record); !taken) {
             problems.warnings.push_back(
-                fmt::format("{}:{}: {}; the line is skipped", path, number, taken.error().message));
+                fmt::format("{}: {}; the line is skipped", record.location(), taken.error().message));
         }
     }
 }
@@ -92,11 +63,26 @@ std::string_view word_at(const AuthRecord &record, size_t at) {
     return is_word ? std::string_view(record.fields[at][0].text) : std::string_view();
 }
 
-// pgbouncer reads the keywords for databases among the users, too.
-bool read_pgbouncer_names(const HbaField &field, std::vector<AuthName> &names) {
+// pgbouncer reads the keywords for databases among the users, too. Of an @file it reads the first list in each line,
+// and a line without a list is an error. `file` is the path of the file that `field` is in.
+bool read_pgbouncer_names(const HbaField &field, const std::string &file, std::vector<AuthName> &names, int depth = 0) {
     for (const HbaToken &token : field) {
         if (token.is("samerole") || token.is("samegroup") || (!token.quoted && token.text.starts_with('+'))) {
             return false;
+        }
+        if (!token.quoted && token.text.starts_with('@')) {
+            const std::string path = std::filesystem::path(file).parent_path() / token.text.substr(1);
+            const AuthFiles::Text listed = AuthFilesOnDisk().read(path);
+            bool is_valid = listed.error.empty() && depth < 10;
+            for (std::string_view rest = listed.text; is_valid && !rest.empty();) {
+                const std::vector<HbaField> lists = pgbouncer_fields(take_until(rest, '\n'));
+                is_valid =
+                    !lists.empty() && !lists[0].empty() && read_pgbouncer_names(lists[0], path, names, depth + 1);
+            }
+            if (!is_valid) {
+                return false;
+            }
+            continue;
         }
         names.push_back(token.is("all")           ? AuthName{.kind = AuthName::Kind::all}
                         : token.is("sameuser")    ? AuthName{.kind = AuthName::Kind::sameuser}
@@ -142,9 +128,9 @@ Result<HbaRule> parse_pgbouncer_rule(const AuthRecord &record, const IdentMaps &
         return Error{"unsupported connection type"};
     }
     rule.connection = static_cast<HbaRule::Connection>(type - kTypes);
-    if (!read_pgbouncer_names(record.fields[1], rule.databases) ||
-        !read_pgbouncer_names(record.fields[2], rule.users)) {
-        return Error{"role memberships are not supported"};
+    if (!read_pgbouncer_names(record.fields[1], record.file, rule.databases) ||
+        !read_pgbouncer_names(record.fields[2], record.file, rule.users)) {
+        return Error{"role memberships are not supported, and each line of an @file must begin with a name"};
     }
     size_t at = 3;
     if (const Status read = *type == "local" ? Status(Ok{}) : read_pgbouncer_address(record, at, rule); !read) {
@@ -195,20 +181,20 @@ std::optional<PasswordFile> PasswordFile::load(const Config &config, FileProblem
         if (line.empty() || line.starts_with(';')) {
             continue;
         }
-        const auto name = line.starts_with('"') ? take_next_quoted(line) : std::nullopt;
-        const auto password = name ? take_next_quoted(line) : std::nullopt;
-        if (!password) {
+        auto entry = parse_userlist_line(line);
+        if (!entry) {
+            take_until(line, '"');
+            file.users_.erase(std::string(take_until(line, '"'))); // the line may be meant to replace this password
             problems.warnings.push_back(fmt::format(
                 "{}:{}: broken auth file: expected \"user\" \"password\"; this line and all later lines are ignored",
                 config.pool_passwd, number));
             break;
         }
-        const std::string user(name->view());
-        file.users_.erase(user); // a user's last line counts
-        if (password->empty()) {
-            file.without_secret_.insert(user);
+        file.users_.erase(entry->user); // a user's last line counts
+        if (auto secret = parse_secret(entry->secret.view())) {
+            file.kinds_.count(file.users_.emplace(entry->user, std::move(*secret)).first->second);
         } else {
-            file.kinds_.count(file.users_.emplace(user, secret_in_auth_file(*password)).first->second);
+            file.without_secret_.insert(entry->user);
         }
     }
     return file;

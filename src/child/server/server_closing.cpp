@@ -53,20 +53,42 @@ bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) 
     return true;
 }
 
+CancelRequests::Request &CancelRequests::add(int node, uint32_t pid, uint32_t secret) {
+    Request &request = requests_.emplace_back();
+    request.owner = this;
+    request.pid = pid;
+    request.secret = secret;
+    request.node = node;
+    request.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
+    return request;
+}
+
+bool CancelRequests::send_to_host(const std::string &host, uint16_t port, uint32_t pid, uint32_t secret,
+                                  const CancelSender &sender) {
+    constexpr size_t kMaxRequests = 256; // a client needs no login to send cancel requests
+    if (requests_.size() >= kMaxRequests) {
+        return false;
+    }
+    Request &request = add(kPlainNode, pid, secret);
+    request.sender = sender;
+    request.lookup = Request::Lookup::pending;
+    worker_.pools().resolver().resolve(host, port, request.resolving, [&request](const DnsClient::Addresses &found) {
+        request.lookup = Request::Lookup::done;
+        request.other_addresses = found ? *found : std::vector<ResolvedAddress>();
+        request.try_other_address();
+    });
+    return true;
+}
+
 bool CancelRequests::start(int node, int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
                            ServerConnection *server) {
     ResolvedAddress address{.size = sizeof(sockaddr_storage)};
     if (getpeername(peer, reinterpret_cast<sockaddr *>(&address.storage), &address.size) != 0) {
         return false; // the connection is already broken
     }
-    Request &request = requests_.emplace_back();
-    request.owner = this;
+    Request &request = add(node, pid, secret);
     request.server = server;
-    request.pid = pid;
-    request.secret = secret;
-    request.node = node;
     request.connector = std::move(connector);
-    request.deadline_ms = worker_.now_ms() + std::max<int64_t>(worker_.config().connect_timeout.count(), 1000);
     if (!request.connect_to(address)) {
         log_at(LogLevel::warning, "could not forward a cancel request: {}", strerror(errno));
         requests_.pop_back();

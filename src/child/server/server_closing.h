@@ -46,6 +46,9 @@ class CancelRequests {
     void send(int node, int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector) {
         (void)start(node, peer, pid, secret, std::move(connector), nullptr);
     }
+    // Passes a client's request on to another pooler. Returns false if too many requests are under way.
+    bool send_to_host(const std::string &host, uint16_t port, uint32_t pid, uint32_t secret,
+                      const CancelSender &sender);
     // Detaches pending requests from a server connection that is being closed.
     void forget(const ServerConnection &server);
     // Returns true if no request is waiting to be sent.
@@ -83,6 +86,7 @@ class CancelRequests {
         void encrypt();
         void write();
     };
+    Request &add(int node, uint32_t pid, uint32_t secret);
     bool start(int node, int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector, ServerConnection *server);
     void finish(Request &request);
 

@@ -27,6 +27,10 @@ constexpr std::pair<std::string_view, std::string_view> kConsoleParameters[] = {
                                                                                 {"standard_conforming_strings", "on"},
                                                                                 {"is_superuser", "on"}};
 
+bool ignores_user_name(const Config &config) {
+    return !config.enable_pool_hba && config.client_auth_method == ClientAuthMethod::any;
+}
+
 bool is_listed(const std::vector<std::string> &names, std::string_view name) {
     return std::ranges::find(names, name) != names.end();
 }
@@ -419,8 +423,7 @@ void ClientLogin::enter_console(Session &session) {
     const Config &config = session.worker.config();
     const std::string &user = login_->startup().user;
     is_admin_ = login_->is_own_account() || is_listed(config.admin_users, user);
-    const bool ignores_name = !config.enable_pool_hba && config.client_auth_method == ClientAuthMethod::any;
-    if (!is_admin_ && !is_listed(config.stats_users, user) && !ignores_name) {
+    if (!is_admin_ && !is_listed(config.stats_users, user) && !ignores_user_name(config)) {
         session.end({"28000", fmt::format("user \"{}\" may not use the console", user),
                      "The user is in neither admin_users nor stats_users."},
                     "not allowed");
@@ -454,9 +457,10 @@ bool ClientLogin::count_for_user_and_database(Session &session) {
         const char *noun;
         const char *parameter;
     };
-    const PoolSettings settings = config.pool_settings(startup.database, startup.user);
+    const std::string &user = ignores_user_name(config) ? server_user_of(config, startup) : startup.user;
+    const PoolSettings settings = config.pool_settings(startup.database, user);
     Limit limits[] = {
-        {LimitKind::user, startup.user, settings.max_user_client_connections, "role", "max_user_client_connections"},
+        {LimitKind::user, user, settings.max_user_client_connections, "role", "max_user_client_connections"},
         {LimitKind::database, startup.database, settings.max_db_client_connections, "database",
          "max_db_client_connections"},
     };
@@ -507,7 +511,10 @@ void ClientLogin::start_replication(Session &session) {
     w.begin_untyped().u32(3 << 16).string("user").string(session.pool()->user());
     w.string("database").string(session.pool()->database());
     w.string("replication").string(startup.replication_value);
-    if (!startup.raw_options.empty()) {
+    for (const auto &[name, value] : session.pool()->target().settings) { // the client's own come later, and so win
+        w.string(name).string(value);
+    }
+    if (!startup.raw_options.empty()) { // as in pgbouncer, ignore_startup_parameters does not apply to these
         w.string("options").string(startup.raw_options);
     }
     for (const auto &[name, value] : startup.settings) {
@@ -580,13 +587,14 @@ void ClientLogin::complete(Session &session) {
     if (session.server() != nullptr) {
         session.server()->publish_info(pin_reason_text(session.pins()));
         session.server()->publish_lease();
-        if (session.pins() == kNotPinned) {
-            session.worker.to_clients().flush();
-            session.finish_lease();
-        }
     }
-    if (session.is_open() && !session.is_replication() && is_in_session_mode(session)) {
-        session.set_pins(session.pins() | kPinnedByMode);
+    const bool gives_back = session.server() != nullptr && session.pins() == kNotPinned;
+    if (!session.is_replication() && is_in_session_mode(session)) {
+        session.pins_ |= kPinnedByMode; // before finish_lease(), which handles the input that has already arrived
+    }
+    if (gives_back) {
+        session.worker.to_clients().flush();
+        session.finish_lease();
     }
 }
 
@@ -603,7 +611,7 @@ void ClientLogin::greet(Session &session, std::string_view parameters, Phase pha
                                  : static_cast<uint32_t>(random >> 34) + kLowestOwnPid,
                       .secret = std::max(static_cast<uint32_t>(random), uint32_t{1})}; // a key of 0 means no key
     if (session.worker.config().peer_id != 0) {
-        key = make_peer_key(session.worker.shared(), session.worker.config().peer_id);
+        key = session.worker.make_peer_key();
     }
     publish_client(session, monotonic_now_us());
     session.registration.set_cancel_key(uint64_t{key.pid} << 32 | key.secret);

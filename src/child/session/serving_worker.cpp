@@ -35,6 +35,7 @@ ClientError too_many_logins() {
             "pgbalancer has reached max_login_connections or max_client_conn.", "Try again later."};
 }
 
+constexpr uint32_t kPeerHopBits = 3; // see make_peer_key()
 // The most cancel requests that a worker sends to peer pgbalancers in one tick.
 constexpr int kMaxPeerCancels = 50;
 // How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
@@ -312,14 +313,35 @@ CancelSender ServingWorker::await_cancel(const Session &sender) {
     return id;
 }
 
+// The layout is pgbouncer's, so that the two programs can be each other's peers. The second and third byte hold the
+// peer_id, and the last two bits count down how often the request may still be passed on.
+CancelRequest ServingWorker::make_peer_key() {
+    const auto id = static_cast<uint32_t>(config().peer_id);
+    CancelRequest key{};
+    // Only 14 bits of the process id are random. pg_cancel_backend() finds a client by it, so avoid those in use.
+    for (int tries = 0; tries < 100 && (tries == 0 || shared().find_client(key.pid)); tries++) {
+        const uint64_t random = random_u64();
+        key = {.pid = (static_cast<uint32_t>(random >> 32) & 0x3f0000ffU) | kLowestOwnPid | (id & 0xffU) << 16 |
+                      (id & 0xff00U),
+               .secret = static_cast<uint32_t>(random) | kPeerHopBits};
+    }
+    return key;
+}
+
 void ServingWorker::take_cancel_request(const Session &sender, CancelRequest request) {
-    const auto whole = [](CancelRequest key) { return uint64_t{key.pid} << 32 | key.secret; };
-    if (config().peer_id == 0 || shared().find_cancel_key(whole(request))) { // the key may be older than peer_id
-        route_cancel(sender, whole(request));
-    } else if (peer_id_in(request) == config().peer_id) {
-        route_cancel(sender, whole(original_key(request)));
+    const uint64_t key = uint64_t{request.pid} << 32 | request.secret;
+    const auto id = static_cast<int>((request.pid >> 16 & 0xffU) | (request.pid & 0xff00U));
+    if (config().peer_id == 0 || shared().find_cancel_key(key)) { // the key may be older than peer_id
+        route_cancel(sender, key);
+    } else if (id == config().peer_id) {
+        route_cancel(sender, key | kPeerHopBits);
     } else {
-        cancel_peers_.send(request, await_cancel(sender));
+        const auto peer = std::ranges::find(config().cancel_peers, id, &CancelPeerConfig::id);
+        const CancelSender awaiting = await_cancel(sender);
+        if (peer == config().cancel_peers.end() || (key & kPeerHopBits) == 0 ||
+            !pools_.cancels().send_to_host(peer->hostname, peer->port, request.pid, request.secret - 1, awaiting)) {
+            on_cancel_done(awaiting);
+        }
     }
 }
 
@@ -433,7 +455,6 @@ void ServingWorker::on_cancel_done(const CancelSender &sender) {
 
 void ServingWorker::tick_cancels() {
     peer_cancels_ = 0;
-    cancel_peers_.tick();
     std::vector<CancelSender> overdue;
     for (const AwaitedCancel &awaited : awaited_cancels_) {
         if (now_ms() >= awaited.until_ms) {

@@ -5,7 +5,6 @@
 
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/session/cancel_peers.h"
 #include "child/session/client_login.h"
 #include "child/session/session.h"
 #include "common/log.h"
@@ -91,6 +90,8 @@ class ServingWorker : public Worker {
     virtual void on_console_message(ControlMessage &message) = 0; // ControlType::console, from the inbox
 
     // -- Cancel requests.
+    // Returns a random key that names this instance (peer_id), for instances that share a port.
+    CancelRequest make_peer_key();
     // Handles a client's CancelRequest packet, whose key may be that of a peer's session. See route_cancel().
     void take_cancel_request(const Session &sender, CancelRequest request);
     // Sends a cancel request to the session with this key. The sender then gets on_cancel_done(), perhaps at once.
@@ -147,7 +148,6 @@ class ServingWorker : public Worker {
     TimerEvent late_cancels_event_;
     Pools pools_;
     TlsQueue tls_queue_;
-    CancelPeers cancel_peers_{*this};
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
     std::vector<std::unique_ptr<Session>> closed_sessions_;
