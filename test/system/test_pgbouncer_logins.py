@@ -222,6 +222,40 @@ def test_a_clear_password_from_auth_query_has_no_prefix(asking):
     assert outcome(bouncer, dbname="here", password="abc") == "SASL authentication failed"
 
 
+def test_a_slow_query_delays_no_login_to_another_database(asking, cluster, dbname):
+    query = "SELECT usename, passwd FROM pg_shadow, pg_advisory_xact_lock(7) WHERE usename = $1"
+    bouncer = asking(f"slow = $server dbname={dbname}", auth_query=query, workers=1)
+    with cluster.primary.connect(dbname=dbname) as holder, RawClient(bouncer) as waiting:
+        holder.execute("SELECT pg_advisory_lock(7)")
+        waiting.send(fe.startup({"user": "app", "database": "slow"}))
+        await_condition(lambda: holder.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone(), what="the query waits")
+        assert outcome(bouncer, dbname="here", password=USERS["app"], connect_timeout=3) == "app"
+
+
+def test_the_lookup_follows_connect_query_and_the_console(asking, cluster, dbname):
+    entry = f"own = $server dbname={dbname} connect_query='SET my.password = chosen'"
+    bouncer = asking(entry, auth_query="SELECT $1::text, current_setting('my.password')", workers=1)
+    lookups = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND application_name = 'pgbalancer auth_query'"
+    for command in ("RECONNECT own", "PAUSE own"):
+        assert outcome(bouncer, dbname="own", password="chosen") == "app"
+        bouncer.admin(command)
+        await_condition(lambda: cluster.primary.scalar(lookups, [dbname]) == 0, 5, "the connection has closed")
+    with RawClient(bouncer) as waiting:
+        waiting.send(fe.startup({"user": "app", "database": "own"}))
+        assert waiting.is_silent(0.2)
+        bouncer.admin("RESUME own")
+        assert waiting.receive().kind == b"R"
+
+
+def test_more_databases_than_lookup_connections(asking):
+    bouncer = asking("\n".join(f"name{i} = $server dbname=postgres" for i in range(20)), workers=1)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(RawClient(bouncer)) for _ in range(20)]
+        for i, client in enumerate(clients):
+            client.send(fe.startup({"user": "app", "database": f"name{i}"}))
+        assert {client.receive().kind for client in clients} == {b"R"}
+
+
 def test_a_server_that_hangs_delays_no_login_to_another(asking):
     silent = SilentServer()
     try:

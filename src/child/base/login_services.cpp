@@ -33,6 +33,8 @@ constexpr std::chrono::milliseconds kPauseBetweenRounds = 200ms;
 constexpr std::chrono::milliseconds kIdleTime = 10s;
 // How often a query that is still waiting looks at its node's address.
 constexpr std::chrono::milliseconds kAddressWatchTime = 250ms;
+constexpr std::chrono::milliseconds kConsoleWatchTime = 50ms;
+constexpr int kMaxAuthConnections = 16; // per worker
 constexpr int64_t kAvoidMs = 10'000;
 constexpr int64_t kRefusalMs = 1000;
 constexpr std::chrono::milliseconds kMembersPeriod = 50ms;
@@ -108,13 +110,17 @@ const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::st
         refusal_ = {.why_not = plan.error().message, .failure = std::string(kBouncerConfigError)};
         return &refusal_;
     }
-    if (!plan->entry.empty() && (worker_.shared().database_flags(plan->entry) & kDatabaseDisabled) != 0) {
-        const std::string why = fmt::format("authentication database \"{}\" is disabled", plan->entry);
+    if (plan->is_named && (worker_.shared().database_flags(plan->server.entry) & kDatabaseDisabled) != 0) {
+        const std::string why = fmt::format("authentication database \"{}\" is disabled", plan->server.entry);
         refusal_ = {.why_not = why, .failure = why};
         return &refusal_;
     }
     if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, worker_.now_ms())) {
         return known;
+    }
+    if (!watch_.pending()) {
+        renewals_ = worker_.shared().renewals();
+        watch_.arm<&AuthQuery::watch>(worker_.loop(), kConsoleWatchTime, this);
     }
     auto connection = std::ranges::find(connections_, plan->server, &AuthConnection::server);
     if (connection == connections_.end()) {
@@ -123,10 +129,41 @@ const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::st
     return connection->add({.database = database,
                             .user = user,
                             .scope = std::string(scope(database)),
-                            .query_database = std::move(plan->database),
                             .query = std::move(plan->query),
                             .since_ms = worker_.now_ms(),
                             .sessions = {{session, identity}}});
+}
+
+bool AuthQuery::make_room() {
+    if (std::ranges::count_if(connections_, &AuthConnection::is_open) < kMaxAuthConnections) {
+        return true;
+    }
+    const auto idle = std::ranges::find_if(
+        connections_, [](const AuthConnection &one) { return one.is_open() && !one.has_requests(); });
+    if (idle != connections_.end()) {
+        idle->close();
+    }
+    return idle != connections_.end();
+}
+
+// Closes the connections to databases for which the console has ordered PAUSE, KILL or RECONNECT.
+void AuthQuery::watch() {
+    const uint64_t before = std::exchange(renewals_, worker_.shared().renewals());
+    const auto renewed = worker_.shared().renewed(before, renewals_);
+    for (AuthConnection &connection : connections_) {
+        const auto concerns_it = [&connection](const auto &renewal) {
+            return renewal.why == Renewal::database &&
+                   (renewal.whose == SharedState::kAllNames ||
+                    renewal.whose == SharedState::name_key(connection.server().entry));
+        };
+        if (connection.is_open() && (connection.is_paused() || std::ranges::any_of(renewed, concerns_it))) {
+            connection.close();
+        }
+    }
+    connections_.remove_if([](const AuthConnection &connection) { return connection.is_unused(); });
+    if (!connections_.empty()) {
+        watch_.arm<&AuthQuery::watch>(worker_.loop(), kConsoleWatchTime, this);
+    }
 }
 
 // pgbouncer sends no settings, so its queries may rely on the role's search_path.
@@ -137,8 +174,26 @@ AuthConnection::AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServ
           worker.config().pgbouncer_auth || is_plain() ? "" : kFixedSettings),
       dns_(loop_) {}
 
+bool AuthConnection::is_unused() const {
+    return !is_open() && !has_requests() && worker_.now_ms() >= refused_until_ms_;
+}
+
+bool AuthConnection::is_paused() const {
+    const SharedState &shared = worker_.shared();
+    return ((shared.database_flags({}) | shared.database_flags(server_.entry)) &
+            (kDatabasePaused | kDatabaseSuspended)) != 0;
+}
+
+void AuthConnection::close() {
+    limit_.disarm();
+    resolving_.cancel();
+    is_resolving_ = false;
+    connection_.close();
+    schedule();
+}
+
 const FetchedSecret *AuthConnection::add(Request request) {
-    if (worker_.now_ms() < refused_until_ms_ && refusing_database_ == request.query_database) {
+    if (worker_.now_ms() < refused_until_ms_) {
         return &refusal_;
     }
     const auto [place, is_new] = not_sent_.try_emplace(key_of_request(request));
@@ -163,9 +218,11 @@ void AuthConnection::resume() {
         limit_.arm<&AuthConnection::on_timeout>(loop_, kIdleTime, this);
         return;
     }
-    if (!is_plain() && worker_.need_servers()) {
-        for (Request &request : requests_) {
-            request.since_ms = worker_.now_ms(); // the time limit begins when the servers are awake
+    if (is_paused() || (!is_plain() && worker_.need_servers()) || (!is_open() && !worker_.auth_query().make_room())) {
+        waited_until_ms_ = worker_.now_ms();
+        if (const int64_t limit_ms = worker_.config().authentication_timeout.count(); limit_ms != 0) {
+            answer_matching([&](const Request &request) { return waited_until_ms_ - request.since_ms > 2 * limit_ms; },
+                            {.why_not = "auth_query could not begin in time"}); // their clients have gone
         }
         next_.arm<&AuthConnection::resume>(loop_, kPause, this);
         return;
@@ -196,12 +253,11 @@ std::vector<LookupNode> AuthConnection::candidates() {
 
 NodeTarget AuthConnection::target_of(int node) const {
     const Config &config = worker_.config();
-    const Request &request = requests_.front();
     NodeTarget target{.host = {},
                       .port = server_.port,
                       .user = server_.user,
                       .password = server_.user == config.auth_user ? config.auth_password : "",
-                      .database = request.query_database};
+                      .database = server_.database};
     if (is_plain()) {
         target.host = server_.hostnames[static_cast<size_t>(node)];
         target.tls = plain_server_tls(config);
@@ -232,7 +288,8 @@ NodeTarget AuthConnection::target_of(int node) const {
 
 void AuthConnection::open(int node, bool others) {
     NodeTarget target = target_of(node);
-    const int64_t left_ms = requests_.front().since_ms + lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
+    const int64_t left_ms = std::max(requests_.front().since_ms, waited_until_ms_) +
+                            lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
     const bool kept = connection_.is_idle() && target == target_;
     limit_.arm<&AuthConnection::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
@@ -268,7 +325,25 @@ void AuthConnection::on_addresses(const DnsClient::Addresses &found) {
 }
 
 void AuthConnection::connect(const NodeTarget &target) {
-    connection_.open(target, NodeConnection::kNoDeadline, [this] { send(); });
+    connection_.open(target, NodeConnection::kNoDeadline, [this] { on_connected(); });
+}
+
+void AuthConnection::on_connected() {
+    if (server_.connect_query.empty()) {
+        send();
+        return;
+    }
+    connection_.query(server_.connect_query, NodeConnection::kNoDeadline, [this](const PGresult &result) {
+        if (PQresultStatus(&result) == PGRES_FATAL_ERROR) {
+            log_at(LogLevel::warning, "connect_query failed before auth_query: {}",
+                   tidy_message(PQresultErrorMessage(&result)));
+        }
+        if (connection_.is_idle()) {
+            send();
+        } else {
+            attempt_failed("connect_query has left the connection unusable", "25001");
+        }
+    });
 }
 
 // Starts over when the health process has found that another address of the node's host name answers.
@@ -367,14 +442,14 @@ void AuthConnection::end_round(bool any_node) {
                                 .failure = again ? "server login has been failing, try again later" : ""};
     if (again) {
         const int64_t before_ms = now_ms - lookup_timeout_ms(worker_.config(), any_node);
-        answer_matching([before_ms](const Request &request) { return request.since_ms <= before_ms; }, refusal);
+        answer_matching(
+            [&](const Request &request) { return std::max(request.since_ms, waited_until_ms_) <= before_ms; }, refusal);
         next_.arm<&AuthConnection::resume>(loop_, kPauseBetweenRounds, this);
         return;
     }
     refusal_ = refusal;
-    refusing_database_ = requests_.front().query_database;
     refused_until_ms_ = now_ms + kRefusalMs;
-    answer_matching([this](const Request &request) { return request.query_database == refusing_database_; }, refusal);
+    answer_matching([](const Request &) { return true; }, refusal);
     schedule();
 }
 

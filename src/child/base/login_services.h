@@ -26,7 +26,7 @@ namespace pgbalancer {
 
 class Worker;
 
-// Runs auth_query as one user at one server: the nodes, or the hosts of a plain server.
+// Runs auth_query as one user in one database of one server: the nodes, or the hosts of a plain server.
 //
 // It has at most one connection. Nothing from a client reaches it except the user name, and perhaps the database name.
 // Queries run one at a time, and logins of the same user share a query that is not sent yet. Any node that is up can
@@ -37,7 +37,6 @@ class AuthConnection {
         std::string database; // the database that the client asked for
         std::string user;
         std::string scope; // see FetchedSecrets
-        std::string query_database;
         std::string query;
         int64_t since_ms;
         std::vector<std::pair<uint32_t, uint64_t>> sessions;
@@ -47,9 +46,14 @@ class AuthConnection {
     AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServer server);
 
     const AuthServer &server() const { return server_; }
-    // Queues the request and returns null, or returns the recent refusal of the request's database.
+    // Queues the request and returns null, or returns the recent refusal of the server.
     const FetchedSecret *add(Request request);
     Requests take_requests() { return std::move(requests_); } // before the object is destroyed
+    bool is_open() const { return !connection_.is_closed() || is_resolving_; }
+    bool has_requests() const { return !requests_.empty(); }
+    bool is_unused() const; // the object may be destroyed
+    bool is_paused() const; // by the console
+    void close();           // a running query is repeated on a new connection
 
   private:
     bool is_plain() const { return !server_.hostnames.empty(); }
@@ -60,6 +64,7 @@ class AuthConnection {
     void open(int node, bool others);
     void on_addresses(const DnsClient::Addresses &found);
     void connect(const NodeTarget &target);
+    void on_connected();
     void stop_sharing(Requests::iterator request);
     void send();
     void end_round(bool any_node);
@@ -89,7 +94,7 @@ class AuthConnection {
     std::string why_;               // why the last of those nodes failed
     bool may_be_transient_ = false; // at least one of those failures may be temporary
     FetchedSecret refusal_;         // the answer for logins until refused_until_ms_
-    std::string refusing_database_; // the database to which refusal_ applies
+    int64_t waited_until_ms_ = 0;   // the time limits of requests begin no earlier
     int64_t refused_until_ms_ = 0;
     std::unordered_map<int, int64_t> avoided_until_ms_; // by node: until when it is avoided after a failure
     TimerEvent next_;
@@ -97,8 +102,9 @@ class AuthConnection {
     TimerEvent address_watch_;
 };
 
-// Asks the servers for the passwords of users without an entry in pool_passwd. Each server has an AuthConnection of its
-// own, so a server that hangs delays only the logins that need it. `database` is always the name that the client gave.
+// Asks the servers for the passwords of users without an entry in pool_passwd. Each database of each server has an
+// AuthConnection of its own, so a query that hangs delays only the logins that need it. `database` is always the name
+// that the client gave.
 class AuthQuery {
   public:
     explicit AuthQuery(Worker &worker) : worker_(worker) {}
@@ -110,6 +116,9 @@ class AuthQuery {
                                uint64_t identity);
     // Called after a reload, which may have changed the auth_* parameters or the entries.
     void apply_configuration(const Config &before);
+
+    // Returns true if one more connection may be opened. Closes an idle one if that is necessary.
+    bool make_room();
 
     // Returns the remembered secret of a user that has logged in before, or null.
     const Secret *find(std::string_view database, std::string_view user) const {
@@ -124,8 +133,12 @@ class AuthQuery {
     // Returns the database for which an answer is valid, or an empty string if it is valid for all databases.
     std::string_view scope(std::string_view database) const;
 
+    void watch();
+
     Worker &worker_;
     FetchedSecrets secrets_;
+    uint64_t renewals_ = 0; // SharedState::renewals() at the last watch()
+    TimerEvent watch_;      // armed while there are connections
     std::list<AuthConnection> connections_;
     FetchedSecret refusal_; // what fetch() returns if no server can be asked
 };

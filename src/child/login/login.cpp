@@ -361,6 +361,10 @@ Login::Outcome Login::request_password(const Rules &rules, std::string &out) {
     decision_ = decide_client_auth(method_, startup_.user, secret(rules));
     if (fetched_ && !fetched_->secret) {
         decision_.log_detail = fetched_->why_not;
+    } else if (rules.config.as_pgbouncer && secret(rules) == nullptr) {
+        const bool exists = rules.config.is_console(startup_.database) || rules.config.has_database(startup_.database);
+        decision_.log_detail = fmt::format("auth_file has no password for user \"{}\"{}", startup_.user,
+                                           exists ? "" : ", and auth_query cannot run: no such database");
     }
     if (method_ == ClientAuthMethod::md5 && secret(rules) == nullptr) {
         const SecretKinds &listed = rules.passwords.kinds();

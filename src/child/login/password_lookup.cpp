@@ -41,9 +41,7 @@ Result<AuthQueryPlan> plan_auth_query(const Config &config, const std::string &d
     if (config.is_console(name)) {
         return make_error("cannot use the reserved \"{}\" database as an auth_dbname", name);
     }
-    AuthQueryPlan plan{.server = {.user = own_or(own, &DatabaseConfig::auth_user, config.auth_user)},
-                       .entry = {},
-                       .database = name,
+    AuthQueryPlan plan{.server = {.user = own_or(own, &DatabaseConfig::auth_user, config.auth_user), .database = name},
                        .query = own_or(own, &DatabaseConfig::auth_query, config.auth_query)};
     const DatabaseConfig *entry = config.find_database(name);
     // Without pgbouncer_auth, the general auth_database need not be an entry. It is then a database of the client's
@@ -53,8 +51,10 @@ Result<AuthQueryPlan> plan_auth_query(const Config &config, const std::string &d
     if (!must_be_entry && (entry == nullptr || entry->name != name)) {
         entry = own;
     } else if (entry != nullptr) {
-        plan.entry = named;
-        plan.database = own_or(entry, &DatabaseConfig::dbname, name);
+        plan.is_named = !named.empty();
+        plan.server.entry = name;
+        plan.server.connect_query = entry->connect_query;
+        plan.server.database = own_or(entry, &DatabaseConfig::dbname, name);
     } else if (!config.has_database(name)) {
         return make_error("authentication database \"{}\" is not configured", name);
     }

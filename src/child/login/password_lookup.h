@@ -29,18 +29,20 @@ struct FetchedSecret {
 
 inline constexpr std::string_view kBouncerConfigError = "bouncer config error"; // pgbouncer's text
 
-// A server that runs auth_query, and the user that logs in there.
+// The server and database in which auth_query runs, and the user that logs in there.
 struct AuthServer {
     std::string user;
     std::vector<std::string> hostnames = {}; // of a plain server; empty = the nodes
     uint16_t port = 0;
+    std::string database = {}; // at the server
+    std::string entry = {};    // the name by which clients and the console know that database; empty = none
+    std::string connect_query = {};
     bool operator==(const AuthServer &) const = default;
 };
 
 struct AuthQueryPlan {
     AuthServer server;
-    std::string entry;    // the name that auth_database gives, if it is that of an entry
-    std::string database; // at the server
+    bool is_named = false; // auth_database names the entry
     std::string query;
 };
 
