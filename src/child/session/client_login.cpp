@@ -113,6 +113,9 @@ void cache_parameters(Session &session) {
 ParameterSetRef shared_parameters(const Session &session, const ParameterSetRef &key) {
     const Pool &pool = *session.pool();
     const SharedState &shared = session.worker.shared();
+    if (!pool.is_paused() && shared.places_of(pool.row()) == 0) {
+        shared.publish_greeting(pool.row(), 0, {}); // the next clients wait, too, until the server has accepted a login
+    }
     const auto is_reached = [&](PlaceLimit kind, uint32_t most) {
         return most != 0 && shared.places_under(pool.row(), kind) >= most;
     };
