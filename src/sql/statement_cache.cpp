@@ -2,6 +2,7 @@
 
 #include "sql/catalog_facts.h"
 #include "sql/classifier.h"
+#include "sql/statement_text.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>
@@ -31,6 +32,9 @@ size_t size_in_bytes(const Classification &what) {
 }
 
 } // namespace
+
+CachedStatement::CachedStatement(std::string_view sql, LexRules rules)
+    : what_(classify_text(sql, rules)), shown_text_(without_constants(sql, rules)) {}
 
 CachedStatement::Memo &CachedStatement::memo(const CatalogFacts &facts) {
     const uint64_t stamp = facts.stamp();
@@ -100,7 +104,7 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
     const auto key = sql.size() <= kLongestKept ? fingerprint(sql, key_, rules) : std::nullopt;
     if (!key) {
         ++counters_.uncached;
-        return StatementRef(new CachedStatement(classify_text(sql, rules)));
+        return StatementRef(new CachedStatement(sql, rules));
     }
     if (const auto known = entries_.find(*key); known != entries_.end()) {
         Entry &entry = known->second;
@@ -109,7 +113,7 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
         recent_texts_->keep(sql, rules, digest, entry.statement);
         return entry.statement;
     }
-    StatementRef statement(new CachedStatement(classify_text(sql, rules)));
+    StatementRef statement(new CachedStatement(sql, rules));
     if (size_in_bytes(statement->what()) > kLargestKept) {
         ++counters_.uncached;
         return statement;

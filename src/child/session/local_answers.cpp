@@ -200,6 +200,7 @@ bool CommandBatch::answer(bool synced) {
     if (!run()) {
         return false;
     }
+    session_.note_statement((bound_ ? bound_ : parsed_)->statement());
     if (parsed_) {
         session_.statements.define({name_, parsed_});
     }

@@ -88,6 +88,14 @@ class Session final : public Endpoint {
     }
     int64_t activity_ms() const { return activity_ms_; }
     void note_activity();
+    // The statement that the client has sent last, even if it still waits. Null if there is none, or its text is
+    // unknown.
+    const StatementRef &last_statement() const { return last_statement_; }
+    void note_statement(const StatementRef &statement) {
+        if (last_statement_ != statement) {
+            last_statement_ = statement;
+        }
+    }
     uint32_t number() const { return number_; }            // see SharedState::next_connection_number()
     int64_t connected_us() const { return connected_us_; } // wall clock
     // The names that the client gave. They are empty until its startup packet has arrived.
@@ -217,6 +225,7 @@ class Session final : public Endpoint {
     uint64_t identity_;
     Pool *pool_ = nullptr;
     ServerConnection *server_ = nullptr;
+    StatementRef last_statement_;
     int64_t activity_ms_;
     int64_t waiting_since_ms_ = 0;
     int64_t connected_us_;

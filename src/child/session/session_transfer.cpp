@@ -182,6 +182,7 @@ std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
     out.text(session.pool()->user());
     out.text(session.login.client_user() ? *session.login.client_user() : std::string());
     out.text(session.buffer.kept());
+    out.text(session.last_statement() ? session.last_statement()->shown_text() : std::string_view());
     out.set(*session.settings.at_start());
     out.set(*session.settings.now());
     out.set(*session.settings.reported());
@@ -245,6 +246,9 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
         session.login.set_client_user(client_user);
     }
     const std::string_view unread = in.text();
+    if (const std::string_view shown = in.text(); !shown.empty()) {
+        session.note_statement(session.worker.statements().classify(shown, {})); // the cache shares it among sessions
+    }
     const ParameterSetRef at_start = in.set(session.worker.parameters());
     const ParameterSetRef now = in.set(session.worker.parameters());
     session.settings.arrive(at_start, now, in.set(session.worker.parameters()));

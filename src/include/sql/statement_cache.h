@@ -28,6 +28,8 @@ class RecentTexts;
 class CachedStatement {
   public:
     const Classification &what() const { return what_; }
+    // without_constants() of the first text that had this fingerprint.
+    const std::string &shown_text() const { return shown_text_; }
     // Returns the text's effects together with those that the catalog adds. The result is computed once per version of
     // the facts, and cached for the last two versions or databases.
     uint32_t effects(const CatalogFacts &facts);
@@ -44,7 +46,7 @@ class CachedStatement {
   private:
     friend class StatementCache;
     friend class StatementRef;
-    explicit CachedStatement(Classification what) : what_(std::move(what)) {}
+    CachedStatement(std::string_view sql, LexRules rules);
 
     struct Memo {
         uint64_t stamp = ~uint64_t{0}; // CatalogFacts::stamp(); all bits set if the memo is unused
@@ -59,6 +61,7 @@ class CachedStatement {
     uint32_t references_ = 0;
     uint8_t next_memo_ = 0;
     std::array<Memo, 2> memos_;
+    std::string shown_text_;
 };
 
 // A counted reference to a CachedStatement; null by default. The count is not atomic, because only one thread uses it.
@@ -79,6 +82,7 @@ class StatementRef {
     }
 
     explicit operator bool() const { return statement_ != nullptr; }
+    bool operator==(const StatementRef &) const = default;
     CachedStatement &operator*() const { return *statement_; }
     CachedStatement *operator->() const { return statement_; }
 

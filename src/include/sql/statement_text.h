@@ -36,6 +36,13 @@ struct HintValue {
 // Positions count UTF-8 characters if `utf8` is set, else bytes. Returns "" if no statement is left.
 [[nodiscard]] std::string statement_rest(std::string_view sql, size_t answered, LexRules rules, bool utf8);
 
+inline constexpr size_t kMaxShownStatementBytes = 1024;
+
+// Returns the text for a list or the log: on one line, without comments, and with ? for each constant. A list of
+// constants becomes "?, ...". Takes any text; the result ends in "..." if the rest is too long or lexically doubtful.
+// Names stay as they are, so the result may have control characters and invalid UTF-8.
+[[nodiscard]] std::string without_constants(std::string_view sql, LexRules rules);
+
 // Splits the whole text after each semicolon. Returns an empty vector if the text is lexically doubtful.
 std::vector<std::string_view> split_statements(std::string_view sql, LexRules rules);
 
