@@ -147,7 +147,7 @@ void HbaRules::make_general_rules(const Config &config, FileProblems &problems) 
 }
 
 void HbaRules::reload(const Config &config, FileProblems &problems) {
-    if (!config.enable_pool_hba) {
+    if (!config.enable_pool_hba && uses_hba_rules(config)) {
         make_general_rules(config, problems);
         return;
     }
