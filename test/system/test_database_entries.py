@@ -230,6 +230,20 @@ def test_a_connection_that_fails_server_check_query_is_replaced(make_bouncer, db
         assert session.value("SELECT pg_backend_pid()") != first
 
 
+def test_a_delay_of_zero_checks_a_connection_that_goes_straight_to_a_waiting_client(make_bouncer, cluster, dbname):
+    cluster.primary.query("CREATE SEQUENCE checks", dbname=dbname, user="app")
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1, server_check_delay=0, workers=1,
+                           server_check_query="SELECT nextval('checks')")
+    with connected(bouncer, dbname) as holder, connected(bouncer, dbname) as waiter:
+        holder.query("BEGIN")
+        before = int(holder.value("SELECT nextval('checks')"))
+        with concurrent.futures.ThreadPoolExecutor() as threads:
+            after = threads.submit(waiter.value, "SELECT last_value FROM checks")
+            await_condition(lambda: bouncer.show("POOLS", cl_waiting=1))
+            holder.query("COMMIT")
+            assert int(after.result()) == before + 1
+
+
 def test_a_lifetime_of_zero_means_one_use(make_either, dbname):
     with connected(make_either(pool_mode="transaction", server_lifetime=0), dbname) as session:
         assert len({session.value("SELECT pg_backend_pid()") for _ in range(3)}) == 3

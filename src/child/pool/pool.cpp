@@ -188,6 +188,7 @@ int Pools::free_slot() const {
 
 void Pools::take_back(ServerConnection &server) {
     server.end_lease();
+    server.inspection().check_due = check_after_ms_ == 0;
     if (worker_.config().server_reset_query_always) {
         server.inspection().discard_due = true;
         server.inspection().next_ms = 0;
@@ -247,9 +248,9 @@ void Pools::give_back(ServerConnection &server) {
     }
     if (subpool.waiters.empty()) {
         subpool.idle.push_back(&server);
-        return;
+    } else if (!server.inspection().check_due || !check_server(server)) {
+        give_to(server, subpool);
     }
-    give_to(server, subpool);
 }
 
 void Pools::give_to(ServerConnection &server, Subpool &subpool) {

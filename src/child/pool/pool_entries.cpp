@@ -127,6 +127,12 @@ void Pools::on_reload() {
     check_after_ms_ = config.server_check_query ? config.server_check_delay.count() : INT64_MAX;
     std::vector<PoolKey> changed;
     limited_.clear();
+    // A statement is counted when a connection first gets it, so the counting must begin with new connections.
+    for_each_connection([&](ServerConnection &server) {
+        if (config.counts_prepared_statements && !server.pool().counts_prepared_) {
+            expire(server, "max_prepared_statements changed");
+        }
+    });
     for (const auto &[key, pool] : pools_) {
         pool->configure(config);
         const bool exists = config.has_database(pool->name()) || config.is_console(pool->name());

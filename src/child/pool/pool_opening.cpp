@@ -460,7 +460,12 @@ void Pools::expire(ServerConnection &server, const char *why) {
 void Pools::replace(ServerConnection &server) {
     server.mark_close_needed();
     expire(server, "database configuration changed");
-    replace_leased(server);
+    if (server.stale() && server.runs_dispensable_query()) {
+        log_closing(server, server.stale_reason());
+        server.close();
+    } else {
+        replace_leased(server);
+    }
 }
 
 void Pools::replace_leased(ServerConnection &server) {

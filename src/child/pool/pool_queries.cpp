@@ -229,6 +229,7 @@ bool Pools::check_server(ServerConnection &server) {
         return false;
     }
     server.inspection().checked_ms = worker_.now_ms();
+    server.inspection().check_due = false;
     begin_inspection(server, worker_.config().server_check_query.value_or(""), Purpose::server_check);
     return true;
 }

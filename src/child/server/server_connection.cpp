@@ -553,7 +553,7 @@ void ServerConnection::cancel_finished() {
 
 void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose) {
     std::string message;
-    append_query(message, sql);
+    append_query(message, sql.substr(sql.starts_with('\n') ? 1 : 0)); // or the server's log shows an empty first line
     send_copy(message);
     expect(Reply::query, purpose);
     set_unnamed({}); // a Query destroys the unnamed statement

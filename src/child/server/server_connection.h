@@ -49,6 +49,7 @@ struct Inspection {
     bool connect_query_due = false;
     bool connect_query_ran = false; // the probe that follows connect_query is due
     int64_t checked_ms = 0;         // when server_check_query was sent
+    bool check_due = false;         // with server_check_delay = 0, every lease is followed by a check
     bool login_left_state = false;  // a login trigger has left more than settings: only one session may use it
 };
 
