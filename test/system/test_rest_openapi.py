@@ -185,9 +185,12 @@ def test_400_without_a_body(balancer, description, with_body):
     rest = CheckedClient(balancer.rest_port, description)
     expect(rest, 400, "GET", API + "/health/replica?lag=many")
     expect(rest, 400, "GET", API + "/events", headers={"Last-Event-ID": "x"})
+    for seconds in "0", "3601", "1h", "", "9" * 30:
+        expect(rest, 400, "GET", API + "/status/history?seconds=" + seconds)
     for limit in "0", "-1", "many", "", "9" * 30:
         expect(rest, 400, "GET", API + "/routing/tables?limit=" + limit)
-    assert description.giving(400) - with_body == {("GET", API + path) for path in ("/health/replica", "/events", "/routing/tables")}
+    paths = "/health/replica", "/events", "/routing/tables", "/status/history"
+    assert description.giving(400) - with_body == {("GET", API + path) for path in paths}
 
 
 def test_404(guarded, description):

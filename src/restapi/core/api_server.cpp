@@ -402,6 +402,7 @@ void ApiServer::respond(const ApiCall &call, HttpResponse response) {
 void ApiServer::sample() {
     const int64_t now = monotonic_now_us();
     LoadTotals all;
+    std::vector<LoadSample::Node> nodes;
     for (const NodeReport &report : read_node_reports(shared_)) {
         const NodeTotals &totals = report.totals;
         const LoadTotals node{.queries = totals.queries(),
@@ -409,12 +410,19 @@ void ApiServer::sample() {
                               .timed = totals.timed(),
                               .time_us = totals.duration_ms * 1000};
         node_rates_[static_cast<size_t>(report.index)].add(now, node);
+        nodes.push_back({.id = report.snapshot.id, .queries_per_second = rates_of(report.index).queries_per_second});
         all.queries += node.queries;
         all.errors += node.errors;
         all.timed += node.timed;
         all.time_us += node.time_us;
     }
     total_rates_.add(now, all);
+    const PoolReport pool = read_pool(shared_);
+    history_.add({.time_us = now,
+                  .rates = rates(),
+                  .nodes = std::move(nodes),
+                  .waiting = pool.waiting,
+                  .longest_wait_us = pool.longest_wait_us});
 }
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
 // api_server.h: takes a request to its response: checks the caller's rights, calls the handler, and logs the request.
 //
 // ApiServer owns the HTTP server and the ports of all three APIs. It gives handlers what they need: shared memory, the
-// configuration, the authenticator, and the query rates of the last seconds. Runs in the single thread of the REST API
+// configuration, the authenticator, and the load of the last hour. Runs in the single thread of the REST API
 // process; nothing blocks.
 #pragma once
 
@@ -55,6 +55,7 @@ class ApiServer final : public HttpServer::Owner {
     SqlRequests &sql() { return sql_; }
     LoadRates rates() const { return total_rates_.rates(); }
     LoadRates rates_of(int node) const { return node_rates_[static_cast<size_t>(node)].rates(); }
+    const LoadHistory &history() const { return history_; }
 
     // Sends the response to a call. A handler that returns its response need not call this.
     void respond(const ApiCall &call, HttpResponse response);
@@ -116,6 +117,7 @@ class ApiServer final : public HttpServer::Owner {
     SqlRequests sql_;
     RateSampler total_rates_;
     std::vector<RateSampler> node_rates_;
+    LoadHistory history_;
     TimerEvent sample_timer_;
 };
 

@@ -76,7 +76,22 @@ LoadRates RateSampler::rates() const {
     const double timed = grown(&LoadTotals::timed);
     return {.queries_per_second = seconds > 0 ? queries / seconds : 0,
             .avg_response_time_ms = timed > 0 ? grown(&LoadTotals::time_us) / timed / 1000 : 0,
-            .error_rate = queries > 0 ? std::min(grown(&LoadTotals::errors) / queries, 1.0) : 0};
+            .error_rate = queries > 0 ? std::min(grown(&LoadTotals::errors) / queries, 1.0) : 0,
+            .has_response_time = timed > 0};
+}
+
+void LoadHistory::add(LoadSample sample) {
+    using std::chrono::microseconds;
+    const microseconds now(sample.time_us);
+    if (!samples_.empty() && microseconds(samples_.back().time_us) / kInterval == now / kInterval) {
+        sample.waiting = std::max(sample.waiting, samples_.back().waiting);
+        sample.longest_wait_us = std::max(sample.longest_wait_us, samples_.back().longest_wait_us);
+        samples_.pop_back();
+    }
+    samples_.push_back(std::move(sample));
+    while (now - microseconds(samples_.front().time_us) > kLength) {
+        samples_.pop_front();
+    }
 }
 
 Json tags_json(const Config &config, int node) {

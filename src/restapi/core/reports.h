@@ -1,4 +1,4 @@
-// reports.h: what the APIs show besides the nodes (shm/node_report.h): the pool, query rates, events and operations.
+// reports.h: what the APIs show besides the nodes (shm/node_report.h): the pool, the load, events and operations.
 //
 // These functions only read shared memory. Nothing blocks or fails: a value not yet known keeps its default.
 #pragma once
@@ -9,8 +9,10 @@
 #include "shm/shared_state.h"
 
 #include <array>
+#include <chrono>
 #include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <optional>
 #include <string_view>
 #include <vector>
@@ -43,7 +45,7 @@ double rounded(double value, int digits);
 inline double us_to_ms(int64_t us) { return static_cast<double>(us) / 1000; }
 inline double us_to_seconds(int64_t us) { return static_cast<double>(us) / 1e6; }
 
-// ---- Query rates. Pure: the caller supplies totals and times. ----
+// ---- Query rates and their history. Pure: the caller supplies totals and times. ----
 
 // The counters of one node, or of all nodes together.
 struct LoadTotals {
@@ -56,7 +58,8 @@ struct LoadTotals {
 struct LoadRates {
     double queries_per_second = 0;
     double avg_response_time_ms = 0;
-    double error_rate = 0; // errors per query
+    double error_rate = 0;          // errors per query
+    bool has_response_time = false; // false if no query has ended; avg_response_time_ms is then 0
 };
 
 // Keeps one sample of the totals per second, for the last ten seconds.
@@ -72,6 +75,34 @@ class RateSampler {
     };
     std::array<Sample, 11> samples_{};
     size_t count_ = 0;
+};
+
+// The load at one time.
+struct LoadSample {
+    struct Node {
+        int id = 0; // N of backend_*N
+        double queries_per_second = 0;
+    };
+    int64_t time_us = 0; // monotonic
+    LoadRates rates;
+    std::vector<Node> nodes;
+    uint64_t waiting = 0; // see PoolReport
+    int64_t longest_wait_us = 0;
+};
+
+// Keeps one sample for each interval of the last hour, oldest first.
+class LoadHistory {
+  public:
+    static constexpr std::chrono::seconds kInterval{5};
+    static constexpr std::chrono::seconds kLength{3600};
+
+    // Replaces the newest sample if that is of the same interval. The higher `waiting` and `longest_wait_us` stay, so
+    // that a short queue remains visible.
+    void add(LoadSample sample);
+    const std::deque<LoadSample> &samples() const { return samples_; }
+
+  private:
+    std::deque<LoadSample> samples_;
 };
 
 // ---- JSON, in the form that all responses use ----

@@ -1,5 +1,6 @@
-// health_routes.cpp: GET health, health/* and status, used by people, load balancers and Kubernetes.
+// health_routes.cpp: GET health, health/*, status and status/history, used by people, load balancers and Kubernetes.
 #include "common/clock.h"
+#include "common/text.h"
 #include "config.h"
 #include "config/value_text.h"
 #include "failover/conditions.h"
@@ -257,6 +258,39 @@ Reply get_status(ApiServer &api, ApiCall &) {
                                     {"alive_nodes", watchdog.alive()}})}}));
 }
 
+Json load_sample_json(const LoadSample &sample, int64_t wall_us) {
+    Json nodes = Json::object();
+    for (const LoadSample::Node &node : sample.nodes) {
+        nodes.set(std::to_string(node.id).c_str(), rounded(node.queries_per_second, 2));
+    }
+    const LoadRates &rates = sample.rates;
+    return Json::object(
+        {{"timestamp", utc_text(wall_us, 3)},
+         {"queries_per_second", std::move(nodes)},
+         {"avg_response_time_ms", rates.has_response_time ? Json(rounded(rates.avg_response_time_ms, 3)) : Json()},
+         {"waiting_clients", sample.waiting},
+         {"max_wait_ms", us_to_ms(sample.longest_wait_us)}});
+}
+
+Reply get_status_history(ApiServer &api, ApiCall &call) {
+    constexpr int64_t kMaxSeconds = LoadHistory::kLength.count();
+    const auto parameter = call.request.parameter("seconds");
+    const auto seconds = parameter ? parse_number<int64_t>(*parameter) : kMaxSeconds;
+    if (!seconds || *seconds < 1 || *seconds > kMaxSeconds) {
+        return error_response(400, "invalid_parameter",
+                              fmt::format("seconds must be a whole number from 1 to {}", kMaxSeconds));
+    }
+    const int64_t now_us = monotonic_now_us();
+    const int64_t wall_us = wall_now_us();
+    Json samples = Json::array();
+    for (const LoadSample &sample : api.history().samples()) {
+        if (const int64_t age_us = now_us - sample.time_us; age_us <= *seconds * 1'000'000) {
+            samples.add(load_sample_json(sample, wall_us - age_us));
+        }
+    }
+    return json_response(Json::object({{"samples", std::move(samples)}}));
+}
+
 } // namespace
 
 RouteTable health_routes() {
@@ -271,6 +305,7 @@ RouteTable health_routes() {
         {get, "/api/v1/health/read-only", Access::anyone, get_health_read_only, "Checks that reads are possible", "Word", {}, "503"},
         {get, "/api/v1/health/stats", Access::anyone, get_health_stats, "Shows health check statistics for each node", "HealthStats"},
         {get, "/api/v1/status", Access::viewer, get_status, "Shows a summary of nodes, pool and traffic", "Status"},
+        {get, "/api/v1/status/history", Access::viewer, get_status_history, "Lists the traffic and the waiting clients of the last hour", "StatusHistory", {}, "400", "seconds"},
     };
     // clang-format on
 }

@@ -40,11 +40,15 @@ export class Api {
   }
 
   get(path) {
-    return this.#ask('GET', `api/v1/${path}`)
+    return this.send('GET', path)
   }
 
   post(path, body = {}) {
-    return this.#ask('POST', `api/v1/${path}`, body)
+    return this.send('POST', path, body)
+  }
+
+  send(method, path, body) {
+    return this.#ask(method, `api/v1/${path}`, body)
   }
 
   async #ask(method, path, body) {

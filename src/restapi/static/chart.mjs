@@ -1,13 +1,11 @@
-// chart.mjs: one chart: the present value in large, the last minutes below it, and what was under the pointer.
+// chart.mjs: one chart: the present value in large, its history below it, and what was under the pointer.
 
 import { element, setText, svg } from './dom.mjs'
-import { duration } from './format.mjs'
-import { ceiling, linePath, Series, stackedAreas, total } from './series.mjs'
-
-const MOST_MS = 5 * 60 * 1000
+import { clock, duration } from './format.mjs'
+import { ceiling, linePath, position, stackedAreas, total } from './series.mjs'
 
 export class Chart {
-  #series = new Series(MOST_MS)
+  #series = null
   #start = element('span')
   #figure = element('p', { class: 'figure' }, '–')
   #top = element('span', { class: 'top-value' })
@@ -37,12 +35,9 @@ export class Chart {
     this.#picture.addEventListener('pointerleave', () => this.#leave())
   }
 
-  add(time, values) {
-    this.#series.add(time, values)
-    this.#draw()
-  }
-
-  #draw() {
+  // `series` must have a sample. Each of `marks` is { time, text }, and becomes a vertical line.
+  show(series, marks) {
+    this.#series = series
     const highest = Math.max(0, ...this.#series.samples.map(total))
     const top = ceiling(highest)
     setText(this.#top, this.format(top))
@@ -51,6 +46,10 @@ export class Chart {
       ...(this.areas
         ? stackedAreas(this.#series, top).map(({ key, path }) => svg('path', { class: 'area', d: path, fill: this.areas.colour(key) }))
         : [svg('path', { class: 'line', d: linePath(this.#series, 'value', top) })]),
+      ...marks.map(({ time, text }) => {
+        const x = position(series, time)
+        return svg('line', { class: 'mark', x1: x, x2: x, y1: 0, y2: 100 }, svg('title', {}, text))
+      }),
     )
     if (this.areas) {
       this.#legend.replaceChildren(
@@ -64,17 +63,16 @@ export class Chart {
 
   #say() {
     const sample = this.#pointed === null ? this.#series.last : this.#series.at(this.#pointed)
-    if (!sample) return
-    const ago = Math.round((this.#series.last.time - sample.time) / 1000)
+    const when = sample === this.#series.last ? [] : [element('small', {}, `at ${clock(sample.time)}`)]
     const known = Object.keys(sample.values).length > 0
-    this.#figure.replaceChildren(known ? this.format(total(sample)) : '–', ...(ago > 0 ? [element('small', {}, `${ago} s ago`)] : []))
-    const x = 1000 * (1 - (this.#series.last.time - sample.time) / this.#series.span)
+    this.#figure.replaceChildren(known ? this.format(total(sample)) : '–', ...when)
+    const x = position(this.#series, sample.time)
     this.#cursor.setAttribute('x1', x)
     this.#cursor.setAttribute('x2', x)
   }
 
   #point(event) {
-    if (!this.#series.last) return
+    if (!this.#series) return
     const box = this.#picture.getBoundingClientRect()
     this.#pointed = this.#series.last.time - this.#series.span * (1 - (event.clientX - box.left) / box.width)
     this.#cursor.setAttribute('visibility', 'visible')
@@ -82,6 +80,7 @@ export class Chart {
   }
 
   #leave() {
+    if (!this.#series) return
     this.#pointed = null
     this.#cursor.setAttribute('visibility', 'hidden')
     this.#say()

@@ -1,11 +1,11 @@
 // main.mjs: asks the API every two seconds while somebody looks, and shows what it says.
 
 import { Api } from './api.mjs'
-import { Chart } from './chart.mjs'
-import { byId, nodeColour, setAttribute, setText } from './dom.mjs'
+import { byId, setAttribute, setText } from './dom.mjs'
 import { EventList } from './events.mjs'
 import { ForecastView } from './forecast.mjs'
-import { count, duration, milliseconds } from './format.mjs'
+import { count, duration } from './format.mjs'
+import { HistoryView } from './history.mjs'
 import { Login } from './login.mjs'
 import { NodeDialog } from './node_dialog.mjs'
 import { PoolView } from './pool.mjs'
@@ -29,8 +29,7 @@ const topology = new Topology((id) => dialog.open(nodes.find((node) => node.node
 const pool = new PoolView()
 const outlook = new ForecastView()
 const watchdog = new WatchdogView()
-const traffic = new Chart(byId('traffic'), 'Queries per second', count, { colour: nodeColour, name: (id) => nameOf(Number(id)) })
-const latency = new Chart(byId('latency'), 'Mean response time', milliseconds)
+const charts = new HistoryView(api, nameOf)
 const events = new EventList()
 
 let timer = null
@@ -44,11 +43,6 @@ function showHealth(health) {
 }
 
 function showTraffic(status) {
-  const now = Date.now()
-  const perNode = nodes.map((node) => [node.node_id, node.stats?.queries_per_second ?? 0])
-  traffic.add(now, Object.fromEntries(perNode))
-  const response = status.performance.avg_response_time_ms
-  latency.add(now, Number.isFinite(response) ? { value: response } : {})
   setText(byId('hub-queries'), count(status.performance.queries_per_second))
   setText(byId('hub-waiting'), count(status.pool.waiting_clients))
 }
@@ -58,7 +52,7 @@ async function load() {
   showHealth(await api.get('health'))
   const [status, list, stats, processes, forecast, pgbalancers, history, held] = await Promise.all([
     api.get('status'), api.get('nodes'), api.get('pool/stats'), api.get('pool/processes'), api.get('failover/forecast'), api.get('watchdog'),
-    api.get('failover/history'), api.get('routing/tables?limit=10'),
+    api.get('failover/history'), api.get('routing/tables?limit=10'), charts.fetch(),
   ])
   nodes = await Promise.all(list.nodes.map((node) => api.get(`nodes/${node.node_id}`)))
   topology.show(nodes)
@@ -66,6 +60,7 @@ async function load() {
   outlook.show(forecast, nameOf)
   watchdog.show(pgbalancers)
   events.show(history.events, nameOf)
+  charts.show(history.events)
   showHeldReads(held.tables)
   showTraffic(status)
   setText(byId('clients'), count(stats.clients))

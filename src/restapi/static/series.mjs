@@ -1,6 +1,7 @@
 // series.mjs: values over time, and the shapes a chart is made of. Pure.
 
 const MINUTE = 60 * 1000
+const GAP_MS = 12 * 1000 // samples are 5 seconds apart
 
 // The last `most` milliseconds of samples { time, values: { key: number } }.
 export class Series {
@@ -51,24 +52,39 @@ export function ceiling(value) {
   return [1, 1.5, 2, 3, 4, 5, 6, 8, 10].map((step) => step * power).find((round) => round >= value * 0.999999)
 }
 
-// One closed path per key, each on top of those before it, in a box of width 1000 and height 100, newest at the right.
+// Where a time lies in a box of width 1000, with the newest sample at the right.
+export const position = (series, time) => Math.min(1000, 1000 * (1 - (series.last.time - time) / series.span))
+
+// Splits samples where some are missing, so that no shape claims values for that time.
+function unbrokenRuns(samples) {
+  const runs = []
+  for (const [i, sample] of samples.entries()) {
+    if (i === 0 || sample.time - samples[i - 1].time > GAP_MS) runs.push([])
+    runs.at(-1).push(sample)
+  }
+  return runs
+}
+
+const point = (series, sample, value, top) => `${position(series, sample.time).toFixed(1)},${(100 - (100 * value) / top).toFixed(2)}`
+
+// One path of closed shapes per key, each on top of those before it, in a box of width 1000 and height 100.
 export function stackedAreas(series, top) {
-  const { samples, span, last } = series
-  const floor = samples.map(() => 0)
-  const x = (sample) => (1000 * (1 - (last.time - sample.time) / span)).toFixed(1)
-  const y = (value) => (100 - (100 * value) / top).toFixed(2)
+  const runs = unbrokenRuns(series.samples)
+  const floors = new Map(series.samples.map((sample) => [sample, 0]))
+  const edge = (run) => run.map((sample) => point(series, sample, floors.get(sample), top))
   return series.keys.map((key) => {
-    const below = samples.map((sample, i) => `${x(sample)},${y(floor[i])}`).reverse()
-    const above = samples.map((sample, i) => `${x(sample)},${y((floor[i] += sample.values[key] ?? 0))}`)
-    return { key, path: `M${[...above, ...below].join('L')}Z` }
+    const shapes = runs.map((run) => {
+      const below = edge(run).reverse()
+      for (const sample of run) floors.set(sample, floors.get(sample) + (sample.values[key] ?? 0))
+      return `M${[...edge(run), ...below].join('L')}Z`
+    })
+    return { key, path: shapes.join('') }
   })
 }
 
-// The same box; `key` over time as an open path.
+// The same box; `key` over time as an open path. "h0" makes a single sample visible, as a dot.
 export function linePath(series, key, top) {
-  const { samples, span, last } = series
-  const points = samples
-    .filter((sample) => Number.isFinite(sample.values[key]))
-    .map((sample) => `${(1000 * (1 - (last.time - sample.time) / span)).toFixed(1)},${(100 - (100 * sample.values[key]) / top).toFixed(2)}`)
-  return points.length > 0 ? `M${points.join('L')}` : ''
+  return unbrokenRuns(series.samples.filter((sample) => Number.isFinite(sample.values[key])))
+    .map((run) => `M${run.map((sample) => point(series, sample, sample.values[key], top)).join('L')}h0`)
+    .join('')
 }

@@ -34,7 +34,7 @@ class NodeBox {
     setAttribute(this.root, 'data-off', off ? '' : null)
     const facts = [
       ['queries/s', off ? '–' : count(node.stats?.queries_per_second)],
-      ['response', off ? '–' : milliseconds(node.stats?.avg_response_time_ms)],
+      ['response', off ? '–' : milliseconds(node.stats?.avg_response_time_ms || null)], // 0: nothing was measured
       ['connections', count(node.connections?.total)],
       ['weight', off ? count(node.weight) : `${count(node.weight)} (${percent(node.weight, weights)})`],
       ['replication', node.role === 'standby' ? lag(node.replication_delay, node.replication_delay_seconds) : ''],

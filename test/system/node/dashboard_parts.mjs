@@ -5,6 +5,7 @@ import test from 'node:test'
 import { describe } from '../../../src/restapi/static/events.mjs'
 import { possibleActions } from '../../../src/restapi/static/node_dialog.mjs'
 import { details, summary } from '../../../src/restapi/static/forecast.mjs'
+import { marksOf, merge } from '../../../src/restapi/static/history.mjs'
 import { connectionStates, groupPools } from '../../../src/restapi/static/pool.mjs'
 import * as format from '../../../src/restapi/static/format.mjs'
 import { ceiling, linePath, Series, stackedAreas, total } from '../../../src/restapi/static/series.mjs'
@@ -84,14 +85,41 @@ test('a series forgets what is older than it shows', () => {
 })
 
 test('areas lie on each other, and the newest sample is at the right', () => {
-  const series = new Series(100000)
+  const series = new Series(10000)
   series.add(0, { 0: 10, 1: 10 })
-  series.add(60000, { 0: 20, 1: 20 })
+  series.add(10000, { 0: 20, 1: 20 })
   const [first, second] = stackedAreas(series, 40)
   assert.equal(first.path, 'M0.0,75.00L1000.0,50.00L1000.0,100.00L0.0,100.00Z')
   assert.equal(second.path, 'M0.0,50.00L1000.0,0.00L1000.0,50.00L0.0,75.00Z')
-  assert.equal(linePath(series, '0', 40), 'M0.0,75.00L1000.0,50.00')
+  assert.equal(linePath(series, '0', 40), 'M0.0,75.00L1000.0,50.00h0')
   assert.equal(linePath(series, 'nothing', 40), '')
+})
+
+test('no shape bridges a time without samples', () => {
+  const series = new Series(100000)
+  for (const time of [0, 5000, 95000, 100000]) series.add(time, { 0: 1 })
+  assert.equal(linePath(series, '0', 1), 'M0.0,0.00L50.0,0.00h0M950.0,0.00L1000.0,0.00h0')
+  assert.equal(stackedAreas(series, 1)[0].path.match(/Z/g).length, 2)
+})
+
+test('fetched samples replace the known ones of their time', () => {
+  const samples = (...times) => times.map((time) => ({ time }))
+  assert.deepEqual(merge(samples(0, 4999, 7000), samples(5000, 9000)), samples(0, 5000, 9000))
+  assert.deepEqual(merge(samples(0, 5000), samples(3601000)), samples(5000, 3601000))
+  assert.deepEqual(merge(samples(0), []), samples(0))
+})
+
+test('each change of the primary has one mark', () => {
+  const event = (second, type, from, to, reason = 'succeeded') =>
+    ({ timestamp: new Date(second * 1000).toISOString(), type, old_primary: from, new_primary: to, reason, duration_seconds: 4 })
+  const events = [
+    event(0, 'primary_changed', null, 0), event(5, 'reloaded', null, null),
+    event(10, 'primary_changed', 0, null), event(11, 'primary_changed', 0, 1), event(14, 'switchover', 0, 1),
+    event(50, 'failover', 1, null, 'failed: no standby'), event(60, 'primary_changed', 1, 1), event(90, 'primary_changed', 1, 2),
+  ]
+  assert.deepEqual(marksOf(events, (id) => `db${id}`), [
+    { time: 14000, text: 'Switchover to db1' }, { time: 50000, text: 'Failover failed' }, { time: 90000, text: 'Change of the primary to db2' },
+  ])
 })
 
 test('a scale ends at a round number', () => {

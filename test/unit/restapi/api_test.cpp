@@ -112,6 +112,24 @@ TEST(rates_are_those_of_the_last_seconds) {
     assert_true(rates.error_rate == 0.25);
 }
 
+TEST(the_history_keeps_one_hour_with_the_longest_queue_of_each_interval) {
+    LoadHistory history;
+    for (int64_t second = 0; second < 7200; second++) {
+        LoadSample sample;
+        sample.time_us = second * 1000000;
+        sample.rates.queries_per_second = static_cast<double>(second);
+        sample.waiting = second == 7191 ? 17 : 0;
+        sample.longest_wait_us = second == 7192 ? 900 : 0;
+        history.add(sample);
+    }
+    const auto &samples = history.samples();
+    assert_int_equal(samples.size(), 721);
+    assert_int_equal(samples.front().time_us, 3599000000);
+    assert_true(samples[719].rates.queries_per_second == 7194);
+    assert_true(samples[719].waiting == 17 && samples[719].longest_wait_us == 900);
+    assert_true(samples[720].waiting == 0 && samples[720].longest_wait_us == 0);
+}
+
 TEST(a_path_selects_its_route) {
     const RouteMatch node = find_route(native_api().routes, HttpMethod::head, "/api/v1/nodes/7");
     const std::string argument = node.arguments.empty() ? "" : node.arguments[0];

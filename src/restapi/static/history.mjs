@@ -1,0 +1,83 @@
+// history.mjs: the charts of the last hour, with the changes of the primary marked. pgbalancer keeps the samples.
+
+import { Chart } from './chart.mjs'
+import { byId, nodeColour, setLines } from './dom.mjs'
+import { clock, count, milliseconds } from './format.mjs'
+import { Series } from './series.mjs'
+
+const HOUR_SECONDS = 3600
+const OVERLAP_SECONDS = 15 // the newest sample still changes, so each request fetches some samples again
+const JITTER_MS = 100 // two responses can give one sample slightly different times
+const OPERATIONS = { failover: 'Failover', switchover: 'Switchover' }
+
+// Returns `known` continued by `fetched`. Where the two overlap, `fetched` is right.
+export function merge(known, fetched) {
+  if (fetched.length === 0) return known
+  const oldest = fetched.at(-1).time - HOUR_SECONDS * 1000
+  return [...known.filter(({ time }) => time >= oldest && time < fetched[0].time - JITTER_MS), ...fetched]
+}
+
+// Returns { time, text } for each failover and switchover, and for each new primary that another program promoted.
+export function marksOf(events, nameOf) {
+  const timeOf = (event) => Date.parse(event.timestamp)
+  const operations = events.filter(({ type }) => type in OPERATIONS)
+  // Events have whole seconds.
+  const isPartOf = (event, operation) => event.new_primary === operation.new_primary &&
+    Math.abs(timeOf(operation) - timeOf(event)) <= (operation.duration_seconds + 2) * 1000
+  const isOutsideChange = (event) => event.type === 'primary_changed' && event.old_primary !== null && event.new_primary !== null &&
+    event.old_primary !== event.new_primary && !operations.some((operation) => isPartOf(event, operation))
+  return events.filter((event) => event.type in OPERATIONS || isOutsideChange(event)).map((event) => {
+    const target = event.new_primary === null ? '' : ` to ${nameOf(event.new_primary)}`
+    const outcome = event.reason.startsWith('failed') ? ' failed' : ''
+    return { time: timeOf(event), text: `${OPERATIONS[event.type] ?? 'Change of the primary'}${target}${outcome}` }
+  })
+}
+
+export class HistoryView {
+  #api
+  #samples = []
+  #marks = []
+  #fetchedAt = 0
+  #charts // each with a function that picks its values from a sample
+
+  constructor(api, nameOf) {
+    this.#api = api
+    this.nameOf = nameOf
+    const byNode = { colour: nodeColour, name: (id) => nameOf(Number(id)) }
+    const line = (field) => (sample) => (sample[field] === null ? {} : { value: sample[field] })
+    this.#charts = [
+      [new Chart(byId('traffic'), 'Queries per second', count, byNode), (sample) => sample.queries_per_second],
+      [new Chart(byId('latency'), 'Mean response time', milliseconds), line('avg_response_time_ms')],
+      [new Chart(byId('waiting'), 'Waiting clients', count), line('waiting_clients')],
+      [new Chart(byId('longest-wait'), 'Longest wait', milliseconds), line('max_wait_ms')],
+    ]
+    byId('period').addEventListener('change', () => this.#draw())
+  }
+
+  // Fetches the whole hour at first, and later only the new samples.
+  async fetch() {
+    const now = Date.now()
+    const seconds = Math.min(HOUR_SECONDS, Math.ceil(Math.abs(now - this.#fetchedAt) / 1000) + OVERLAP_SECONDS)
+    const { samples } = await this.#api.get(`status/history?seconds=${seconds}`)
+    this.#samples = merge(this.#samples, samples.map((sample) => ({ ...sample, time: Date.parse(sample.timestamp) })))
+    this.#fetchedAt = now
+  }
+
+  // `events` are those of GET failover/history.
+  show(events) {
+    this.#marks = marksOf(events, this.nameOf)
+    this.#draw()
+  }
+
+  #draw() {
+    if (this.#samples.length === 0) return
+    let marks = []
+    for (const [chart, valuesOf] of this.#charts) {
+      const series = new Series(Number(byId('period').value) * 1000)
+      for (const sample of this.#samples) series.add(sample.time, valuesOf(sample))
+      marks = this.#marks.filter(({ time }) => time >= series.last.time - series.span)
+      chart.show(series, marks)
+    }
+    setLines(byId('marks'), marks.map(({ time, text }) => `${clock(time)} ${text}`))
+  }
+}
