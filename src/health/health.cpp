@@ -62,7 +62,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         if (!shared_.lets_servers_sleep()) {
             start_monitors();
         }
-        if (config_.backends.empty()) {
+        if (config_.backends.empty() && config_.backend_discovery.empty()) {
             report_ready();
         }
         discovery_.configure(config_);
