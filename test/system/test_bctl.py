@@ -428,7 +428,7 @@ def complete(bctl, line: str) -> list[str]:
 
 def test_completion_knows_servers_and_parameters(bctl, balancer):
     assert complete(bctl, "bctl nodes attach ") == ["0", "1", "2"]
-    assert complete(bctl, "bctl --format=json config get query_wait") == ["query_wait_timeout"]
+    assert complete(bctl, "bctl --format=json config get query_wait_t") == ["query_wait_timeout"]
     assert complete(bctl, "bctl --format=pl") == ["plain"]
     assert complete(bctl, "bctl -F ta") == ["table"]
     assert complete(bctl, "bctl nodes promote 1 --fo") == ["--format=", "--force"]

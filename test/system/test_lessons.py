@@ -92,6 +92,7 @@ def test_no_secret_is_shown(make_balancer):
     balancer = make_balancer(
         rest_api_auth="on", log_min_messages="debug", log_connections="on", rest_api_log_requests="on", rest_api_log_level="debug",
         auth_user="nobody", client_auth_method="password", secrets=["app:TEXTnever-to-be-seen"], **secrets,
+        database_name0="*",
     )  # fmt: skip
     with balancer.connect(dbname="postgres", password="never-to-be-seen") as connection:
         shown = [connection.execute(f"SHOW POOL_{what}").fetchall() for what in ("STATUS", "NODES", "PROCESSES", "POOLS")]

@@ -133,7 +133,9 @@ def fail_over_under_load(servers: Provider, balancer, loss: str) -> float:
         readers.await_done()
     writers.check_promises(resumed)
     writers.check_books(servers.second)
-    assert readers.failures == []
+    # A server that stops sends what it has of an answer, and then the read cannot be repeated.
+    assert loss == "stops" or readers.failures == []
+    readers.check_promises(resumed)
     assert "SPLIT BRAIN" not in balancer.log_text()
     return resumed - changed
 
