@@ -493,6 +493,26 @@ void SharedState::write_event(const Event &event) {
     ring.last.store(event.number, std::memory_order_release);
 }
 
+std::optional<std::vector<WaitExplanation>> SharedState::wait_explanations() const {
+    if (monotonic_now_us() / 1000 - waits().checked_ms >= kExplanationLastsMs) {
+        return std::nullopt;
+    }
+    std::vector<WaitExplanation> all;
+    for (uint32_t i = 0; i < waits().count; i++) {
+        if (WaitExplanation one; waits().explanations[i].read(one)) {
+            all.push_back(one);
+        }
+    }
+    return all;
+}
+
+std::optional<WaitExplanation> SharedState::wait_explanation_of(int row) const {
+    const PoolWaitShm &pool = pool_wait(row);
+    WaitExplanation found;
+    const bool is_current = monotonic_now_us() / 1000 - pool.explained_ms < kExplanationLastsMs;
+    return is_current && waits().explanations[pool.explanation].read(found) ? std::optional(found) : std::nullopt;
+}
+
 uint64_t SharedState::append_event(Event event) {
     event.number = last_event() + 1;
     write_event(event);

@@ -55,7 +55,7 @@ def test_no_free_server_connection(make_balancer, cluster, dbname):
             "53300",
             "timed out waiting for a free server connection",
             "The session waited as long as pgbalancer.max_wait allows.",
-            'Look for long transactions and pinned sessions with "bctl -F json pool processes", or raise max_pool.',
+            'An administrator can see what holds the server connections with "bctl sessions".',
         )
 
 

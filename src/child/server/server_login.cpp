@@ -526,6 +526,14 @@ void ServerConnection::login_refused(std::string_view report) {
                          ? fmt::format("server login failed: {} {}", server_error.severity, server_error.message)
                          : fmt::format("server refused the login: {}", server_error.message),
                      server_error.message);
+    if (server_error.sqlstate == "53300") {
+        PoolWaitShm &published = worker_.shared().pool_wait(pool_.row());
+        published.limit = server_error.routine == "InitializeSessionUserId" ? ServerLimit::role
+                          : server_error.routine == "CheckMyDatabase"       ? ServerLimit::database
+                                                                            : ServerLimit::max_connections;
+        published.refusing_node = node_;
+        published.refused_ms = worker_.now_ms();
+    }
     pools_.on_open_failed(*this, report, false);
 }
 

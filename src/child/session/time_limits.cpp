@@ -38,6 +38,28 @@ bool has_hung_up(const Session &session) {
     return poll(&state, 1, 0) > 0;
 }
 
+std::string hint_after_waiting(const Session &session) {
+    if (session.pool()->is_paused()) {
+        return "The database is paused. RESUME in the console ends the pause.";
+    }
+    const auto cause = session.worker.shared().wait_explanation_of(session.pool()->row());
+    return cause ? fmt::format("{} An administrator sees more with \"bctl why\".", cause->hint.view())
+                 : "An administrator can see what holds the server connections with \"bctl sessions\".";
+}
+
+// Publishes since when the session runs a statement or is idle, so that the health process can tell why others wait.
+void publish_use(const Session &session, int64_t now_ms) {
+    const ServerConnection &server = *session.server();
+    const bool is_running = server.batch_began_ms() != 0;
+    session.worker.shared()
+        .connection(session.worker.index(), server.slot())
+        .publish(ConnectionUse{.session = session.number(),
+                               .is_running = is_running,
+                               .in_transaction = server.transaction_status() != 'I',
+                               .since_ms = is_running ? server.batch_began_ms() : session.activity_ms(),
+                               .seen_ms = now_ms});
+}
+
 // Enforces the limits on waiting for a server connection, or for a hold on the session's own connection to end.
 void limit_waiting(Session &session, int64_t now_ms) {
     if (session.server() == nullptr && has_hung_up(session)) {
@@ -66,14 +88,8 @@ void limit_waiting(Session &session, int64_t now_ms) {
     } else if (config.as_pgbouncer && is_over(now_ms, since_ms, limits.query_wait_timeout)) {
         session.end({"08P01", "query_wait_timeout"});
     } else if (too_long(limits.query_wait_timeout)) {
-        session.give_up_waiting(
-            {"53300", "timed out waiting for a free server connection", expired("query_wait_timeout"),
-             session.pool()->is_paused() ? "The database is paused. RESUME in the console ends the pause."
-             : session.pool()->limits().any()
-                 ? "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or raise the "
-                   "pool's size."
-                 : "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
-                   "raise max_pool."});
+        session.give_up_waiting({"53300", "timed out waiting for a free server connection",
+                                 expired("query_wait_timeout"), hint_after_waiting(session)});
     }
     if (session.logged_in() && session.waiting() &&
         is_over(now_ms, session.waiting_since_ms(), config.query_wait_notify) &&
@@ -237,6 +253,9 @@ void check_limits(Session &session, int64_t now_ms) {
         }
         break;
     case Phase::ready:
+        if (session.server() != nullptr) {
+            publish_use(session, now_ms);
+        }
         if (session.this_lease.changes.any()) {
             session.this_lease.changes.mark_running_commit(session);
             announce_new_code(session);

@@ -13,6 +13,7 @@
 #include "shm/node_layout.h"
 #include "shm/pool_layout.h"
 #include "shm/primitives.h"
+#include "shm/wait_layout.h"
 #include "shm/watchdog_layout.h"
 
 #include <algorithm>
@@ -178,6 +179,17 @@ struct ConnectionLease {
     uint64_t uses = 0;         // number of leases so far
 };
 
+// What the leasing session does with a server connection, as of the worker's last tick. Times are monotonic.
+struct ConnectionUse {
+    uint32_t session = 0; // Session::number()
+    bool is_running = false;
+    bool in_transaction = false;
+    int64_t since_ms = 0;  // start of the running statement, or else the client's last activity
+    int64_t seen_ms = 0;   // time of the tick
+    int64_t leased_ms = 0; // time of the first tick of this lease; publish() sets it, and `lease`
+    uint64_t lease = 0;    // ConnectionLease::uses
+};
+
 // Written by the owning worker. Info and lease are published separately, because a lease begins and ends with every
 // transaction: that takes four stores instead of fifty. So a reader may see the two from slightly different times.
 class alignas(kCacheLineBytes) ConnectionSlotShm {
@@ -189,6 +201,12 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
         uses_.store(lease.uses, std::memory_order_relaxed);
         state_.store(static_cast<uint32_t>(lease.state), std::memory_order_release);
     }
+    void publish(ConnectionUse use) {
+        ConnectionUse last;
+        use.lease = uses_.load(std::memory_order_relaxed);
+        use.leased_ms = read(last) && last.session == use.session ? last.leased_ms : use.seen_ms;
+        use_.write(use);
+    }
     void clear() { publish(ConnectionLease{}); }
 
     // Any process may call this. Returns false if the slot is unused or is being written.
@@ -199,6 +217,10 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
         lease.uses = uses_.load(std::memory_order_relaxed);
         return lease.state != ConnectionState::unused && info_.read(info);
     }
+    // Returns false if no tick has seen the present or last lease.
+    [[nodiscard]] bool read(ConnectionUse &use) const {
+        return use_.read(use) && use.lease == uses_.load(std::memory_order_relaxed);
+    }
 
   private:
     std::atomic<uint32_t> state_{0};
@@ -206,6 +228,7 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
     std::atomic<int64_t> lease_time_us_{0};
     std::atomic<uint64_t> uses_{0};
     SeqlockShm<ConnectionInfo> info_;
+    SeqlockShm<ConnectionUse> use_;
 };
 
 // ---- Limits across workers ------------------------------------------------------------------------
@@ -357,8 +380,9 @@ enum class EventType : uint8_t {
     restart,        // a restart operation has ended, successfully or not
     schedule,       // an operation was scheduled, or is no longer scheduled
     leader_changed, // another pgbalancer is the leader, or there is no leader
+    clients_wait,   // clients are queued; the text is the cause
 };
-inline constexpr EventType kLastEventType = EventType::leader_changed;
+inline constexpr EventType kLastEventType = EventType::clients_wait;
 
 struct Event {
     uint64_t number = 0; // 1, 2, 3, … in the order they happened
@@ -510,6 +534,7 @@ struct SharedStateSizes {
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
+    uint64_t waits, pool_waits;
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
     uint64_t pool_rows, pool_counters, pool_places, database_states;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
@@ -547,6 +572,8 @@ struct SegmentLayout {
         layout.pool_counters = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolCountersShm));
         layout.pool_places = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolPlacesShm));
         layout.database_states = place(kMaxFlaggedDatabases * sizeof(DatabaseStateShm));
+        layout.waits = place(sizeof(WaitsShm));
+        layout.pool_waits = place(uint64_t{sizes.pool_rows()} * sizeof(PoolWaitShm));
         layout.total = offset;
         return layout;
     }

@@ -123,6 +123,22 @@ constexpr std::string_view name_of(EventType type) {
     case EventType::restart: return "restart";
     case EventType::schedule: return "schedule";
     case EventType::leader_changed: return "leader_changed";
+    case EventType::clients_wait: return "clients_wait";
+    }
+    return {};
+}
+
+constexpr std::string_view name_of(WaitCause cause) {
+    switch (cause) {
+    case WaitCause::lock_holder: return "lock_holder";
+    case WaitCause::slow_statements: return "slow_statements";
+    case WaitCause::pinned_sessions: return "pinned_sessions";
+    case WaitCause::greedy_user: return "greedy_user";
+    case WaitCause::pool_too_small: return "pool_too_small";
+    case WaitCause::server_full: return "server_full";
+    case WaitCause::no_primary: return "no_primary";
+    case WaitCause::paused: return "paused";
+    case WaitCause::no_answer: return "no_answer";
     }
     return {};
 }

@@ -179,6 +179,13 @@ class SharedState {
     // Numbers clients and server connections in the order of their arrival.
     uint32_t next_connection_number() const { return ++pools().last_connection_number; }
 
+    // -- Why clients wait, see wait_layout.h.
+    WaitsShm &waits() const { return *table<WaitsShm>(layout_.waits); }
+    PoolWaitShm &pool_wait(int row) const { return table<PoolWaitShm>(layout_.pool_waits)[row]; }
+    // Returns the current causes, or nullopt if the health process does not look for them. This allocates.
+    std::optional<std::vector<WaitExplanation>> wait_explanations() const;
+    std::optional<WaitExplanation> wait_explanation_of(int row) const;
+
     // -- DatabaseFlag bits of a database name. The empty name has the bits that apply to all databases.
     uint32_t database_flags(std::string_view database) const;
     // Takes the lock, and raises changes(). Returns false if kMaxFlaggedDatabases other names have flags.
