@@ -82,6 +82,7 @@ struct CommandLine {
     std::optional<std::chrono::seconds> wait, seconds;
     std::optional<uint32_t> node;
     std::optional<std::string> at, if_role, if_older_than;
+    std::optional<std::string> state, user, database, application, sort, limit; // the REST API checks these
     std::string mode = "smart", role = "viewer";
 };
 

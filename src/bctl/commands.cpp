@@ -117,6 +117,19 @@ constexpr Field kProcessFields[] = {
     {"OPENED", "create_time"},
     {"CONNECTED", "connected", Kind::yes_no},
 };
+constexpr Field kSessionFields[] = {
+    {"ID", "id", Kind::number},
+    {"ADDRESS", "address"},
+    {"USER", "user"},
+    {"DATABASE", "database"},
+    {"APPLICATION", "application"},
+    {"STATE", "state"},
+    {"DETAIL", "detail"},
+    {"FOR", "seconds", Kind::seconds},
+    {"NODE", "node", Kind::number},
+    {"SERVER PID", "server_pid", Kind::number},
+    {"LAST STATEMENT", "statement"},
+};
 constexpr Field kPoolFields[] = {
     {"Mode", "mode"},
     {"Workers", "num_init_children", Kind::number},
@@ -439,6 +452,49 @@ ExitCode reconnect(Session &session, const CommandLine &line) {
     return post_change(session, "pool/reconnect", without_nulls({{"node_id", line.node}}));
 }
 
+// --- Sessions ---
+
+ExitCode list_sessions(Session &session, const CommandLine &line) {
+    std::string path = "sessions?sort=" + path_segment(line.sort.value_or("-seconds"));
+    const auto add = [&path](const char *name, const std::optional<std::string> &value) {
+        path += value ? fmt::format("&{}={}", name, path_segment(*value)) : "";
+    };
+    add("state", line.state);
+    add("user", line.user);
+    add("database", line.database);
+    add("application", line.application);
+    add("node", line.node ? std::optional(std::to_string(*line.node)) : std::nullopt);
+    add("limit", line.limit);
+    const auto response = session.api().get(path);
+    const ExitCode shown = session.show_rows(response, "sessions", kSessionFields);
+    if (shown != ExitCode::done || response->member("silent_workers").size() == 0) {
+        return shown;
+    }
+    return session.fail({ExitCode::failed, "the list lacks the sessions of these workers, which do not respond: " +
+                                               terminal_safe(response->member("silent_workers").dump())});
+}
+
+Handler post_session_ids(const char *path) {
+    return [=](Session &session, const CommandLine &line) {
+        Json ids = Json::array();
+        for (const std::string &argument : line.arguments) {
+            const auto id = parse_number<uint32_t>(argument);
+            if (!id) {
+                return session.fail(usage_failure("invalid session ID: \"{}\"", argument));
+            }
+            ids.add(*id);
+        }
+        return post_change(session, path, Json::object({{"ids", ids}}));
+    };
+}
+
+ExitCode list_processes(Session &session, const CommandLine &) {
+    const ExitCode shown = session.show_rows(session.api().get("pool/processes"), "processes", kProcessFields);
+    return shown == ExitCode::done && session.style().audience == Audience::person
+               ? session.print("\nEach worker serves many clients. \"bctl sessions\" shows what each client does.\n")
+               : shown;
+}
+
 // --- The service and its parameters ---
 
 ExitCode transfer_lead(Session &session, const CommandLine &line) {
@@ -581,8 +637,13 @@ std::span<const Command> all_commands() {
          get_rows("schedules", "schedules", kScheduleFields)},
         {"schedules", "delete", "NUMBER", 1, 1, "", "cancel a scheduled switchover or restart",
          send_delete("schedules/{}")},
-        {"pool", "processes", "", 0, 0, "", "list the worker processes",
-         get_rows("pool/processes", "processes", kProcessFields)},
+        {"sessions", "list", "", 0, 0, "state user database application node sort limit",
+         "list the clients, with their state and last statement", list_sessions},
+        {"sessions", "cancel", "ID...", 1, SIZE_MAX, "", "cancel the statements of sessions",
+         post_session_ids("sessions/cancel")},
+        {"sessions", "end", "ID...", 1, SIZE_MAX, "", "disconnect sessions, and roll back their transactions",
+         post_session_ids("sessions/end")},
+        {"pool", "processes", "", 0, 0, "", "list the worker processes", list_processes},
         {"pool", "stats", "", 0, 0, "", "show the usage of server connections", get_record("pool/stats", kPoolFields)},
         {"", "reconnect", "", 0, 0, "node", "replace server connections as they become idle", reconnect},
         {"routing", "tables", "", 0, 0, "", "list the tables that keep the most reads on the primary",

@@ -242,6 +242,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     }
     case ControlType::sync_report: new_standbys_ = true; return child.kind == ChildKind::health && message.body.empty();
     case ControlType::members: return child.kind == ChildKind::health && take_members(message);
+    case ControlType::console: return forward_survey(child, message);
     case ControlType::request: return take_request(child, message);
     case ControlType::agreed:
     case ControlType::proposed:

@@ -100,6 +100,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void suspect(int node);
     bool forward_cancel(const ChildRecord &from, const ControlMessage &message);
     bool forward_cancel_done(const ControlMessage &message);
+    bool forward_survey(const ChildRecord &from, const ControlMessage &message);
     void on_reload_answer(ChildRecord &child, bool done);
     void report_reload();
     void free_node_slots();

@@ -10,6 +10,7 @@
 #include "common/text.h"
 #include "config.h"
 #include "health/health.h"
+#include "ipc/survey.h"
 #include "main/process/child_policy.h"
 #include "main/process/daemon.h"
 #include "main/supervisor.h"
@@ -245,6 +246,25 @@ void Supervisor::on_child_message(ChildRecord &child, ControlMessage message) {
                child.name(), static_cast<int>(message.type), message.body.size());
         kill_child(child);
     }
+}
+
+// Passes a question of the REST API process to a worker, or the answer back. If the message is lost, the REST API
+// reports the worker as silent.
+bool Supervisor::forward_survey(const ChildRecord &from, const ControlMessage &message) {
+    const auto body = message.body_as<SurveyMessage>();
+    if (!body || from.kind != (body->is_answer ? ChildKind::worker : ChildKind::restapi) ||
+        body->question.client_count > SurveyQuestion::kMaxClients) {
+        return false;
+    }
+    for (const auto &child : children_.all()) {
+        const bool is_receiver = body->is_answer ? child->kind == ChildKind::restapi &&
+                                                       static_cast<uint32_t>(child->pid()) == body->asker_generation
+                                                 : child->kind == ChildKind::worker && child->index == body->answerer;
+        if (is_receiver && child->running()) {
+            (void)child->link()->send(message.type, message.body, message.fd.get());
+        }
+    }
+    return true;
 }
 
 void Supervisor::on_child_lost(ChildRecord &child, const Error &why) {

@@ -84,9 +84,7 @@ class RestApi final : private ControlLoop {
 
     void after_turn() override { api_.http().reap(); }
 
-    bool on_message(const ControlMessage &message) override {
-        return message.type == ControlType::answer && api_.requests().on_answer(message);
-    }
+    bool on_message(const ControlMessage &message) override { return api_.requests().on_answer(message); }
 
     void log_invalid_message(ControlType type) const override {
         log_at(LogLevel::error, "unexpected control message of type {} from the supervisor", static_cast<int>(type));

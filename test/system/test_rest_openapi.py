@@ -120,6 +120,10 @@ def test_200(description, moving, managed):
         do("POST", f"/control/{control}")
     do("POST", "/control/maintenance", {"enabled": True})
     do("POST", "/pool/reconnect", {"node_id": 0})
+    with managed.connect(dbname="postgres", application_name="doomed"):
+        (session,) = do("GET", "/sessions", query="?application=doomed")["sessions"]
+        for action in "cancel", "end":
+            do("POST", f"/sessions/{action}", {"ids": [session["id"]]})
 
     restarted = do("POST", "/nodes/{id}/restart", {"if_role": "standby", "if_older_than": "99"}, "?wait=60", id=1)
     assert restarted["node_id"] == 1 and restarted["operation"]["status"] == "succeeded"
@@ -189,7 +193,8 @@ def test_400_without_a_body(balancer, description, with_body):
         expect(rest, 400, "GET", API + "/status/history?seconds=" + seconds)
     for limit in "0", "-1", "many", "", "9" * 30:
         expect(rest, 400, "GET", API + "/routing/tables?limit=" + limit)
-    paths = "/health/replica", "/events", "/routing/tables", "/status/history"
+    expect(rest, 400, "GET", API + "/sessions?state=busy")
+    paths = "/sessions", "/health/replica", "/events", "/routing/tables", "/status/history"
     assert description.giving(400) - with_body == {("GET", API + path) for path in paths}
 
 
@@ -202,7 +207,10 @@ def test_404(guarded, description):
     in_body = {("POST", API + "/failover/promote"), ("POST", API + "/pool/reconnect")}
     for method, template in in_body:
         expect(rest, 404, method, template, {"node_id": 99})
-    assert description.giving(404) == named | in_body
+    sessions = {("POST", API + "/sessions/cancel"), ("POST", API + "/sessions/end")}
+    for method, template in sessions:
+        expect(rest, 404, method, template, {"ids": [999999]})
+    assert description.giving(404) == named | in_body | sessions
 
 
 # --- Who asks ---
@@ -294,6 +302,8 @@ def test_503_and_504_when_the_supervisor_is_stuck(make_balancer, description):
         API + "/config": {"log_connections": True},
         API + "/control/pause": {"wait_seconds": 0},
         API + "/control/maintenance": {"enabled": True},
+        API + "/sessions/cancel": {"ids": [1]},
+        API + "/sessions/end": {"ids": [1]},
     }
 
     def ask_all(status: int) -> None:
@@ -317,6 +327,7 @@ def test_503_and_504_when_the_supervisor_is_stuck(make_balancer, description):
             statuses = [read_answer(answer).status for answer in answers]
         assert set(statuses) == {503, 504}
         ask_all(503)
+        expect(rest, 503, "GET", API + "/sessions")
         assert description.giving(504) <= description.giving(503)
         assert rest.get(API + "/health").status == 200, "who only looks does not notice"
     finally:
@@ -357,4 +368,4 @@ def test_503_otherwise(make_balancer, cluster, description, session_directory):
         assert rest.get(API + "/events").status == 503
     keys = {("POST", API + "/auth/keys"), ("DELETE", API + "/auth/keys/{name}")}
     keys |= {("POST", API + "/auth/users"), ("POST", API + "/auth/users/{name}/password"), ("DELETE", API + "/auth/users/{name}")}
-    assert description.giving(503) - description.giving(504) == health | keys | {("GET", API + "/events")}
+    assert description.giving(503) - description.giving(504) == health | keys | {("GET", API + "/events"), ("GET", API + "/sessions")}

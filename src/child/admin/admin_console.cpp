@@ -30,7 +30,7 @@ ClientError missing_name(bool is_statement, std::string_view name) {
 } // namespace
 
 AdminConsole::AdminConsole(ServingWorker &worker, ControlChannel &supervisor)
-    : worker_(worker), supervisor_(supervisor), survey_(worker), bookkeeper_(worker) {}
+    : worker_(worker), supervisor_(supervisor), survey_(worker, supervisor), bookkeeper_(worker) {}
 
 // -- The protocol.
 
@@ -297,8 +297,7 @@ void AdminConsole::on_supervisor_answer(const AnswerBody &answer) {
 }
 
 void AdminConsole::continue_commands() {
-    is_due_ = false;
-    survey_.answer_questions();
+    is_due_ = survey_.answer_questions();
     bool any_repeats = false;
     for (auto &[identity, client] : clients_) {
         Session *session = worker_.find(client.id);

@@ -9,8 +9,8 @@ namespace pgbalancer {
 namespace {
 
 // Fills in what a client and a server connection have in common.
-ConnectionRecord record_of_socket(const Endpoint &endpoint, const Session *session) {
-    ConnectionRecord record;
+ListedConnection record_of_socket(const Endpoint &endpoint, const Session *session) {
+    ListedConnection record;
     sockaddr_storage local{};
     socklen_t size = sizeof local;
     if (getsockname(endpoint.descriptor(), reinterpret_cast<sockaddr *>(&local), &size) == 0) {
@@ -34,11 +34,44 @@ int64_t wall_time_of(const Worker &worker, int64_t monotonic_ms) {
     return worker.now_us() - (worker.now_ms() - monotonic_ms) * 1000;
 }
 
+std::string_view awaited_by(const Session &session) {
+    const Pools &pools = session.worker.pools();
+    const int node = session.server() != nullptr ? session.server()->node() : session.wanted_node();
+    const bool is_paused = session.pool()->is_paused() || pools.is_held(kPlainNode); // only a pause holds such servers
+    return is_paused ? "end of the pause" : pools.unavailable_since_ms(node) != 0 ? "primary" : "server connection";
+}
+
+void set_activity(ConnectionRecord &record, const Session &session) {
+    using enum ConnectionRecord::Activity;
+    const ServerConnection *server = session.server();
+    int64_t since_ms = session.activity_ms();
+    if (is_kept_waiting(session)) {
+        record.activity = waiting;
+        since_ms = session.waiting_since_ms();
+    } else if (server == nullptr) {
+        record.activity = session.transaction.none() ? idle : idle_in_transaction;
+    } else if (!server->expected().empty() || session.buffer.forwards()) {
+        record.activity = active;
+        since_ms = server->batch_began_ms() != 0 ? server->batch_began_ms() : since_ms;
+    } else {
+        record.activity = server->busy() ? idle_in_transaction : session.pins() != kNotPinned ? pinned : active;
+    }
+    record.activity_ms = std::max<int64_t>(session.worker.now_ms() - since_ms, 0);
+    if (server != nullptr) {
+        record.detail.set(pin_reason_text(session.pins()));
+        record.node_id = server->node() < 0 ? -1 : session.worker.topology()[server->node()].id;
+        record.server_pid = server->server_pid();
+    }
+    if (record.activity == waiting) {
+        record.detail.set(awaited_by(session));
+    }
+}
+
 } // namespace
 
-ConnectionRecord record_of(const Session &session) {
+ListedConnection record_of(const Session &session) {
     using enum ConnectionRecord::State;
-    ConnectionRecord record = record_of_socket(session, &session);
+    ListedConnection record = record_of_socket(session, &session);
     record.state = session.pool() == nullptr     ? login
                    : is_kept_waiting(session)    ? waiting
                    : session.server() != nullptr ? active
@@ -59,13 +92,23 @@ ConnectionRecord record_of(const Session &session) {
     record.database.set(session.database_name());
     record.user.set(session.user_name());
     set_application_name(record, session.settings.reported());
+    if (session.phase() == Phase::login) { // no server has reported the name yet
+        const std::string *statement = session.settings.at_start()->find("application_name");
+        record.application_name.set(statement != nullptr ? setting_in_statement(*statement).value : "");
+    }
+    if (session.pool() != nullptr) {
+        set_activity(record, session);
+    }
+    if (session.last_statement()) {
+        record.statement = session.last_statement()->shown_text();
+    }
     return record;
 }
 
-ConnectionRecord record_of(ServerConnection &server) {
+ListedConnection record_of(ServerConnection &server) {
     using enum ConnectionRecord::State;
     const Session *session = server.session();
-    ConnectionRecord record = record_of_socket(server, session);
+    ListedConnection record = record_of_socket(server, session);
     record.is_server = true;
     record.state = server.is_opening() ? login : server.is_idle() ? idle : server.is_internal() ? tested : active;
     record.close_needed = server.close_needed();

@@ -230,7 +230,8 @@ void kill_client_command(ConsoleCall &call) {
     const auto id = parse_number<int64_t>(call.statement.argument);
     if (check(call, id.has_value(), "invalid client pointer supplied") &&
         check(call, *id >= INT32_MIN && *id <= UINT32_MAX, "client not found")) {
-        call.ask_workers({.kind = Ask::end_session, .client = static_cast<uint32_t>(*id)}, kill_client_again);
+        call.ask_workers({.kind = Ask::end_session, .client_count = 1, .clients = {static_cast<uint32_t>(*id)}},
+                         kill_client_again);
     }
 }
 

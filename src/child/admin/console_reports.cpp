@@ -267,13 +267,8 @@ void show_records(ConsoleCall &call) {
         append_notice(call.notices, "WARNING", "01000",
                       fmt::format("worker {} does not respond, so its connections are not shown", worker));
     }
-    std::vector<ConnectionRecord> &records = call.survey.records;
-    std::ranges::sort(records, {}, &ConnectionRecord::number);
-    // A client that has just moved may be reported by both workers.
-    const auto is_same = [](const ConnectionRecord &a, const ConnectionRecord &b) { return a.number == b.number; };
-    records.erase(std::unique(records.begin(), records.end(), is_same), records.end());
     const bool of_sockets = call.question->kind == SurveyQuestion::Kind::list_sockets;
-    for (const ConnectionRecord &record : records) {
+    for (const ConnectionRecord &record : call.survey.records) {
         call.rows.push_back(connection_row(record, of_sockets, call.worker.config().port));
     }
 }

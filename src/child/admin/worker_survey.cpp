@@ -2,14 +2,16 @@
 
 #include "child/session/serving_worker.h"
 
-#include <cstring>
+#include <algorithm>
 #include <utility>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int64_t kSurveyTimeoutMs = 2000;
+// One turn's share of a long answer takes about a millisecond.
+constexpr size_t kRecordsPerTurn = 400;
+constexpr size_t kActionsPerTurn = 25;
 
 using SurveyKind = SurveyQuestion::Kind;
 
@@ -26,9 +28,15 @@ void answer_about_client(const SurveyQuestion &question, Session &session, Surve
     const Pool *pool = session.pool();
     if (question.kind == SurveyKind::list_sockets || (question.kind == SurveyKind::list_clients && pool != nullptr)) {
         answer.records.push_back(record_of(session));
-    } else if (question.kind == SurveyKind::end_session && session.number() == question.client) {
+    } else if (std::binary_search(question.clients.begin(), question.clients.begin() + question.client_count,
+                                  session.number())) {
         answer.count++;
-        session.terminate("admin forced disconnect");
+        answer.records.push_back(record_of(session));
+        if (question.kind == SurveyKind::end_session) {
+            session.terminate("admin forced disconnect");
+        } else {
+            (void)session.cancel({});
+        }
     } else if (question.kind == SurveyKind::end_sessions && pool != nullptr && is_asked_about(question, *pool) &&
                is_still_paused(session.worker, *pool)) {
         session.terminate("database removed");
@@ -46,18 +54,25 @@ void answer_about_server(const SurveyQuestion &question, ServerConnection &serve
     }
 }
 
-SurveyResult answer_question(ServingWorker &worker, const SurveyQuestion &question) {
-    SurveyResult answer;
+// Answers about the sessions from index `next` on, and advances it. Returns false if the part is full before the end.
+bool answer_about_clients(ServingWorker &worker, const SurveyQuestion &question, uint32_t &next, SurveyResult &answer) {
+    const SurveyKind kind = question.kind;
+    if (kind != SurveyKind::list_clients && kind != SurveyKind::list_sockets && kind < SurveyKind::end_sessions) {
+        return true;
+    }
+    const size_t most = kind >= SurveyKind::end_sessions ? kActionsPerTurn : kRecordsPerTurn;
+    for (; next < worker.session_slots() && answer.records.size() < most; next++) {
+        if (Session *session = worker.session(next); session != nullptr && session->is_open()) {
+            answer_about_client(question, *session, answer);
+        }
+    }
+    return next >= worker.session_slots();
+}
+
+void answer_about_worker(ServingWorker &worker, const SurveyQuestion &question, SurveyResult &answer) {
     const SurveyKind kind = question.kind;
     if (kind == SurveyKind::count_workers || (kind == SurveyKind::count_admitting && !worker.refuses_logins())) {
         answer.count = 1;
-    }
-    if (kind == SurveyKind::list_clients || kind == SurveyKind::list_sockets || kind >= SurveyKind::end_sessions) {
-        worker.for_each_session([&](Session &session) {
-            if (session.is_open()) {
-                answer_about_client(question, session, answer);
-            }
-        });
     }
     for (int slot = 0; slot < worker.pools().slot_count(); slot++) {
         ServerConnection *server = worker.pools().at(slot);
@@ -65,100 +80,86 @@ SurveyResult answer_question(ServingWorker &worker, const SurveyQuestion &questi
             answer_about_server(question, *server, answer);
         }
     }
-    return answer;
 }
 
 } // namespace
 
-// Returns 0 if the worker is not running.
-uint32_t WorkerSurvey::generation_of(int worker) const {
-    const WorkerShm &state = worker_.shared().worker(worker);
-    return state.state == static_cast<uint32_t>(WorkerState::empty) ? 0 : state.generation.load();
-}
+WorkerSurvey::WorkerSurvey(ServingWorker &worker, ControlChannel &supervisor)
+    : worker_(worker), supervisor_(supervisor), surveys_(worker.shared()) {}
 
-bool WorkerSurvey::send(int worker, const Message &message, int fd) {
-    return worker_.send_to_worker(worker, ControlType::console, std::as_bytes(std::span(&message, 1)), fd);
+bool WorkerSurvey::send(int to, const SurveyMessage &message, int fd) {
+    const auto body = std::as_bytes(std::span(&message, 1));
+    return to == SurveyMessage::kRestApi ? supervisor_.send(ControlType::console, body, fd)
+                                         : worker_.send_to_worker(to, ControlType::console, body, fd);
 }
 
 void WorkerSurvey::ask(uint64_t tag, const SurveyQuestion &question) {
-    OpenSurvey &survey = open_[tag];
-    survey.deadline_ms = worker_.now_ms() + kSurveyTimeoutMs;
-    for (int other = 0; other < worker_.shared().worker_count(); other++) {
-        const Message message{.tag = tag,
-                              .asker = worker_.index(),
-                              .answerer = other,
-                              .asker_generation = generation_of(worker_.index()),
-                              .answerer_generation = generation_of(other),
-                              .question = question};
-        if (other == worker_.index()) {
-            questions_.push_back(message);
-        } else if (message.answerer_generation == 0) {
-            continue;
-        } else if (!send(other, message)) {
-            survey.result.silent_workers.push_back(other);
-            continue;
+    const SurveyMessage own{.tag = tag,
+                            .asker = worker_.index(),
+                            .asker_generation = running_generation(worker_.shared(), worker_.index()),
+                            .question = question};
+    surveys_.ask(own, worker_.now_ms(), [this](const SurveyMessage &message) {
+        if (message.answerer != worker_.index()) {
+            return send(message.answerer, message);
         }
-        survey.awaited[other] = message.answerer_generation;
-    }
+        questions_.push_back({message});
+        return true;
+    });
 }
 
 std::optional<SurveyResult> WorkerSurvey::take_result(uint64_t tag) {
-    OpenSurvey &survey = open_[tag];
-    std::erase_if(survey.awaited, [this](const auto &entry) { return generation_of(entry.first) != entry.second; });
-    if (!survey.awaited.empty() && worker_.now_ms() < survey.deadline_ms) {
-        return std::nullopt;
-    }
-    for (const auto &[worker, generation] : survey.awaited) {
-        survey.result.silent_workers.push_back(worker);
-    }
-    return std::move(open_.extract(tag).mapped().result);
+    return surveys_.take_result(tag, worker_.now_ms());
 }
 
-void WorkerSurvey::forget_abandoned() {
-    std::erase_if(open_, [this](const auto &entry) { return worker_.now_ms() > entry.second.deadline_ms + 60000; });
-}
+void WorkerSurvey::forget_abandoned() { surveys_.forget_abandoned(worker_.now_ms()); }
 
 void WorkerSurvey::on_message(const ControlMessage &message) {
-    const auto body = message.body_as<Message>();
-    if (!body ||
-        (body->is_answer ? body->asker_generation : body->answerer_generation) != generation_of(worker_.index())) {
+    const auto body = message.body_as<SurveyMessage>();
+    if (!body || (body->is_answer ? body->asker_generation : body->answerer_generation) !=
+                     running_generation(worker_.shared(), worker_.index())) {
         return;
     }
-    if (!body->is_answer) {
-        questions_.push_back(*body);
-    } else if (!message.fd) {
-        add_answer(*body, {});
-    } else if (const auto bytes = read_sealed_text(message.fd)) {
-        std::vector<ConnectionRecord> records(bytes->size() / sizeof(ConnectionRecord));
-        memcpy(static_cast<void *>(records.data()), bytes->data(), records.size() * sizeof(ConnectionRecord));
-        add_answer(*body, records);
+    if (body->is_answer) {
+        surveys_.add_answer(*body, message.fd);
+    } else {
+        questions_.push_back({*body});
     }
 }
 
-void WorkerSurvey::add_answer(const Message &answer, const std::vector<ConnectionRecord> &records) {
-    const auto found = open_.find(answer.tag);
-    if (found != open_.end() && found->second.awaited.erase(answer.answerer) > 0) {
-        SurveyResult &result = found->second.result;
-        result.count += answer.count;
-        result.records.insert(result.records.end(), records.begin(), records.end());
+// If an answer cannot be sent, the asker reports this worker as silent.
+bool WorkerSurvey::send_answer(const SurveyMessage &answer, std::vector<ListedConnection> records) {
+    if (answer.asker == worker_.index()) {
+        surveys_.add_answer(answer, std::move(records));
+        return true;
     }
+    const auto fd = records.empty() ? Result<UniqueFd>(UniqueFd()) : seal_records(records);
+    return fd && send(answer.asker, answer, fd->get());
 }
 
-// If an answer cannot be sent, the asking worker reports this worker as silent.
-void WorkerSurvey::answer_questions() {
-    for (Message &message : std::exchange(questions_, {})) {
-        const SurveyResult answer = answer_question(worker_, message.question);
+bool WorkerSurvey::answer_questions() {
+    for (bool has_listed = false; !questions_.empty() && !has_listed;) {
+        SurveyMessage &message = questions_.front().message;
+        const SurveyKind kind = message.question.kind;
+        // A late cancel request would hit another statement.
+        if (worker_.now_ms() > message.deadline_ms && kind != SurveyKind::end_sessions &&
+            kind != SurveyKind::end_session) {
+            questions_.pop_front();
+            continue;
+        }
+        SurveyResult part;
+        message.is_complete = answer_about_clients(worker_, message.question, questions_.front().next_session, part);
+        if (message.is_complete) {
+            answer_about_worker(worker_, message.question, part);
+        }
         message.is_answer = true;
-        message.count = answer.count;
-        if (message.asker == worker_.index()) {
-            add_answer(message, answer.records);
-        } else if (answer.records.empty()) {
-            (void)send(message.asker, message);
-        } else if (const auto fd = seal_text({reinterpret_cast<const char *>(answer.records.data()),
-                                              answer.records.size() * sizeof(ConnectionRecord)})) {
-            (void)send(message.asker, message, fd->get());
+        message.count = part.count;
+        message.records += part.records.size();
+        has_listed = !part.records.empty();
+        if (!send_answer(message, std::move(part.records)) || message.is_complete) {
+            questions_.pop_front();
         }
     }
+    return !questions_.empty();
 }
 
 } // namespace pgbalancer

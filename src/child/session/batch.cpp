@@ -117,6 +117,7 @@ size_t bind_unknown(Session &session, const BindMessage &bind) {
     if (replay_for(session).hide(bind.name)) {
         return start_streaming(session, bind.header, bind.data, false);
     }
+    session.note_statement({});
     note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
     bump(count_route(session).others);
     return send_bind(session, bind);
@@ -278,6 +279,7 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
     StatementNeeds next;
     if (fields.ok() && (session.server() == nullptr || !session.server()->skipping())) {
         statement = intern_statement(session, text, fields.rest());
+        session.note_statement(statement->statement());
         if (statement->statement()->what().pooler_setting && is_option_command(*statement->statement(), text)) {
             if (const Step step = session.options.on_parse(session, name, statement); step != Step::next) {
                 return step == Step::done;
@@ -367,6 +369,7 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
     const PreparedStatement *statement = named != nullptr && named->statement ? &*named->statement : nullptr;
     StatementNeeds next;
     if (statement != nullptr && (session.server() == nullptr || !session.server()->skipping())) {
+        session.note_statement(statement->statement());
         next = needs_of(session, *statement, data, header.total());
         if (next.reset == ResetCheck::wait) {
             return 0;

@@ -62,6 +62,7 @@ class ServingWorker : public Worker {
             }
         }
     }
+    size_t session_slots() const { return sessions_.size(); } // every session's index is below this
     size_t session_count() const { return session_count_; }
     uint64_t next_session_identity() { return ++last_identity_; }
     // Whether the worker is shutting down. Each session then ends when its transaction ends.

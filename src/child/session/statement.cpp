@@ -164,6 +164,7 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
         [[fallthrough]];
     case 'P':
         if (header.total() > kMaxBufferedBytes) {
+            note_statement({});
             return on_large_message(*this, header, data);
         }
         break;
@@ -232,6 +233,7 @@ bool Session::on_query(std::string_view message) {
         return true;
     }
     StatementRef statement = classify(text);
+    note_statement(statement);
     Step step = answer_here(statement, text);
     if (step == Step::next) {
         step = run_on_server(statement, text, message);

@@ -219,6 +219,7 @@ bool WorkerProcess::on_message(const ControlMessage &message) {
         return message.with_body<CancelBody>([this](const CancelBody &body) { on_cancel_message(body); });
     case ControlType::cancel_done:
         return message.with_body<CancelSender>([this](const CancelSender &body) { on_cancel_done(body); });
+    case ControlType::console: console_.on_worker_message(message); return true;
     case ControlType::answer:
         return message.with_body<AnswerBody>([this](const AnswerBody &body) { console_.on_supervisor_answer(body); });
     default: return false;

@@ -58,7 +58,7 @@ enum class ControlType : uint16_t {
     open_connection = 49, // AccountBody: open a server connection, so that a session of this account can follow
     tls_client = 50,      // TlsClientBody and the socket of a client that is about to start TLS, and cannot move later
     client = 51,          // no body; the socket of a client that has just connected
-    console = 52,         // a question of one worker's console to another worker, or the answer
+    console = 52, // SurveyMessage (survey.h); also between the REST API process and a worker, by way of the supervisor
     // between the supervisor and the watchdog process; texts come in a sealed memfd
     agreed = 56,         // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed_state.h)
     in_force = 57,       // AppliedRevisionBody, supervisor → watchdog: sent when either of its revisions has changed

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <unistd.h>
 
 namespace pgbalancer {
 
@@ -33,6 +34,9 @@ HttpResponse refusal_response(const ApiCall &call, const AnswerBody &answer) {
 
 } // namespace
 
+SupervisorRequests::SupervisorRequests(EventLoop &loop, ControlChannel &control, ApiServer &api)
+    : loop_(loop), control_(control), api_(api), surveys_(api.shared()) {}
+
 Reply SupervisorRequests::send(ApiCall &call, RequestBody request, OnAnswer on_success, int text) {
     auto handler = [on_success = std::move(on_success)](ApiCall &waiting, const AnswerBody &answer) -> Reply {
         return is_success(answer) ? on_success(waiting, answer) : refusal_response(waiting, answer);
@@ -53,8 +57,13 @@ Reply SupervisorRequests::send_unchecked(ApiCall &call, RequestBody request, OnA
 }
 
 bool SupervisorRequests::on_answer(const ControlMessage &message) {
+    if (const auto part = message.type == ControlType::console ? message.body_as<SurveyMessage>() : std::nullopt) {
+        surveys_.add_answer(*part, message.fd);
+        finish_surveys();
+        return true;
+    }
     const auto answer = message.body_as<AnswerBody>();
-    if (!answer) {
+    if (message.type != ControlType::answer || !answer) {
         return false;
     }
     auto pending = requests_.extract(answer->tag);
@@ -75,6 +84,37 @@ Reply SupervisorRequests::wait_for_operation(ApiCall &call, uint64_t operation, 
     return std::nullopt;
 }
 
+Reply SupervisorRequests::ask_workers(ApiCall &call, const SurveyQuestion &question, OnSurvey handler) {
+    const SurveyMessage message{.tag = ++last_tag_,
+                                .asker = SurveyMessage::kRestApi,
+                                .asker_generation = static_cast<uint32_t>(getpid()),
+                                .question = question};
+    bool any_sent = false;
+    surveys_.ask(message, monotonic_now_us() / 1000, [this, &any_sent](const SurveyMessage &one) {
+        const bool is_sent = control_.send_body(ControlType::console, one);
+        any_sent = any_sent || is_sent;
+        return is_sent;
+    });
+    if (!any_sent && surveys_.take_result(message.tag, 0)) {
+        return call.error(503, "unavailable", "no worker can be asked now; try again later");
+    }
+    surveyed_.emplace(message.tag, PendingSurvey{std::move(call), std::move(handler)});
+    schedule_poll();
+    return std::nullopt;
+}
+
+void SupervisorRequests::finish_surveys() {
+    for (auto next = surveyed_.begin(); next != surveyed_.end();) {
+        const auto entry = next++;
+        if (const auto result = surveys_.take_result(entry->first, monotonic_now_us() / 1000)) {
+            PendingSurvey pending = std::move(surveyed_.extract(entry).mapped());
+            if (Reply reply = pending.handler(pending.call, *result)) {
+                api_.respond(pending.call, std::move(*reply));
+            }
+        }
+    }
+}
+
 void SupervisorRequests::schedule_poll() {
     if (!timer_.pending()) {
         timer_.arm<&SupervisorRequests::poll>(loop_, kRequestPollInterval, this);
@@ -85,7 +125,8 @@ void SupervisorRequests::poll() {
     const auto now = monotonic_now();
     std::erase_if(requests_, [&](const auto &entry) { return finish_if_late(entry.second, now); });
     std::erase_if(operations_, [&](const PendingOperation &pending) { return finish_if_ended(pending, now); });
-    if (!requests_.empty() || !operations_.empty()) {
+    finish_surveys();
+    if (!requests_.empty() || !operations_.empty() || !surveyed_.empty()) {
         schedule_poll();
     }
 }

@@ -1,9 +1,10 @@
 // supervisor_requests.h: API calls that wait for the supervisor, which makes all changes. A call waits for the answer
-// to its request, for a long operation to end, or for new events. Nothing blocks.
+// to its request, for a long operation to end, for the workers' answers to a survey, or for new events. Nothing blocks.
 #pragma once
 
 #include "common/event_loop.h"
 #include "ipc/control_channel.h"
+#include "ipc/survey.h"
 #include "restapi/core/route.h"
 #include "shm/shared_state.h"
 
@@ -20,10 +21,10 @@ class SupervisorRequests {
     // Turns the supervisor's answer into a response. Returns nullopt if the call continues to wait.
     using OnAnswer = std::function<Reply(ApiCall &call, const AnswerBody &answer)>;
     using OnEnd = std::function<HttpResponse(const Operation &operation)>;
+    using OnSurvey = std::function<Reply(ApiCall &call, const SurveyResult &result)>;
 
     // All arguments must outlive this object.
-    SupervisorRequests(EventLoop &loop, ControlChannel &control, ApiServer &api)
-        : loop_(loop), control_(control), api_(api) {}
+    SupervisorRequests(EventLoop &loop, ControlChannel &control, ApiServer &api);
 
     // Sends `request` and takes ownership of `call`. Returns an error response only if the request cannot be sent.
     // `text` is a sealed memfd, or -1. `on_success` gets only successes: a refusal becomes an error in the format of
@@ -31,11 +32,14 @@ class SupervisorRequests {
     Reply send(ApiCall &call, RequestBody request, OnAnswer on_success, int text = -1);
     // Like send(), but `handler` also receives refusals.
     Reply send_unchecked(ApiCall &call, RequestBody request, OnAnswer handler, int text = -1);
-    // Handles an answer of the supervisor. Returns false if the message is malformed.
+    // Handles an answer of the supervisor or of a worker. Returns false for any other or a malformed message.
     [[nodiscard]] bool on_answer(const ControlMessage &message);
 
     // Takes ownership of `call`, and answers it when the operation ends or `timeout` has passed. Returns nullopt.
     Reply wait_for_operation(ApiCall &call, uint64_t operation, std::chrono::seconds timeout, OnEnd on_end);
+    // Takes ownership of `call`, and calls `handler` when all workers have answered, or after two seconds. Returns
+    // an error response only if no worker can be asked.
+    Reply ask_workers(ApiCall &call, const SurveyQuestion &question, OnSurvey handler);
 
   private:
     struct PendingRequest {
@@ -49,7 +53,12 @@ class SupervisorRequests {
         OnEnd on_end;
         std::chrono::nanoseconds deadline;
     };
+    struct PendingSurvey {
+        ApiCall call;
+        OnSurvey handler;
+    };
 
+    void finish_surveys();
     void poll();
     void schedule_poll();
     bool finish_if_late(const PendingRequest &pending, std::chrono::nanoseconds now);
@@ -61,6 +70,8 @@ class SupervisorRequests {
     uint64_t last_tag_ = 0;
     std::unordered_map<uint64_t, PendingRequest> requests_; // by RequestBody::tag
     std::vector<PendingOperation> operations_;
+    Surveys surveys_;
+    std::map<uint64_t, PendingSurvey> surveyed_; // by SurveyMessage::tag
     TimerEvent timer_;
 };
 

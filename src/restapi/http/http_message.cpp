@@ -253,6 +253,20 @@ bool BodyFields::required_flag(const char *name) {
     return flag(name);
 }
 
+std::vector<uint32_t> BodyFields::required_ids(const char *name, size_t max_count) {
+    std::vector<uint32_t> ids;
+    const Json array = take(name);
+    for (const Json &element : array.elements()) {
+        if (const int64_t id = element.integer().value_or(-1); id >= 0 && id <= UINT32_MAX) {
+            ids.push_back(static_cast<uint32_t>(id));
+        }
+    }
+    if (ids.empty() || ids.size() != array.size() || ids.size() > max_count) {
+        reject(name, fmt::format("must be a list of 1 to {} IDs", max_count));
+    }
+    return ids;
+}
+
 void BodyFields::require(const char *name) {
     if (take(name).is_null()) {
         reject(name, "is missing");

@@ -131,6 +131,7 @@ class BodyFields {
     double required_number(const char *name, double min, double max);
     std::string required_text(const char *name);
     bool required_flag(const char *name);
+    std::vector<uint32_t> required_ids(const char *name, size_t max_count); // an array that is not empty
 
     // Returns the first problem recorded so far. Unlike problem(), this accepts unknown members.
     std::optional<HttpResponse> syntax_problem() { return problem_; }

@@ -13,6 +13,7 @@ RouteTable health_routes();
 RouteTable node_routes();
 RouteTable control_routes();
 RouteTable config_routes(); // in control_routes.cpp
+RouteTable session_routes();
 RouteTable failover_routes();
 RouteTable event_routes(); // in failover_routes.cpp
 RouteTable auth_routes();
