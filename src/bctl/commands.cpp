@@ -619,6 +619,7 @@ std::span<const Command> all_commands() {
     static const Command commands[] = {
         {"", "status", "", 0, 0, "", "show a summary of nodes, pool and traffic", get_record("status", kStatusFields)},
         {"", "health", "", 0, 0, "", "show the health (exit code 0: ok, 8: degraded, 9: down)", show_health},
+        {"", "why", "", 0, 0, "", "say why clients wait, and which command ends the wait", show_why},
         {"nodes", "list", "", 0, 0, "", "list all nodes", list_nodes},
         {"nodes", "info", "ID", 1, 1, "", "show the details of a node", get_record("nodes/{}", kNodeFields)},
         {"nodes", "weight", "ID WEIGHT", 2, 2, "", "set a node's share of the reads (0: no reads)", set_weight},

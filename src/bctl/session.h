@@ -60,4 +60,6 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Comma
 ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
                       const std::string &node);
 
+ExitCode show_why(Session &session, const CommandLine &line); // in why_command.cpp
+
 } // namespace pgbalancer::bctl

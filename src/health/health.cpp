@@ -11,6 +11,7 @@
 #include "health/node_checker.h"
 #include "health/position_sampler.h"
 #include "health/readiness_checks.h"
+#include "health/wait_watch.h"
 #include "ipc/control_loop.h"
 #include "pgclient/connection.h"
 #include "pgclient/optional_functions.h"
@@ -271,6 +272,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     Discovery discovery_{loop_, shared_, [this](const MembersBody &members) {
                              return control_.send_body(ControlType::members, members);
                          }};
+    WaitWatch waits_{loop_, shared_, addresses_, config_};
     std::map<int, FunctionSet> logged_refusals_; // by node number
     TimerEvent refusals_timer_;
     int reloads_ = 0; // number of reload requests not yet answered

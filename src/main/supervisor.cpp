@@ -73,6 +73,7 @@ int Supervisor::run() {
     check_nodes();
     save_state();
     on_tick();
+    waits_timer_.arm<&Supervisor::report_waits>(loop_, 1s, this, true);
     while (!finished_ && loop_.turn()) {
         if (watchdog_) {
             watchdog_->after_turn();
@@ -340,6 +341,26 @@ void Supervisor::wake_workers() {
 }
 
 // ---- Status ----
+
+// Logs why clients wait, at most once a minute. A cause gets one event when it begins, also at most once a minute.
+void Supervisor::report_waits() {
+    std::vector<WaitExplanation> causes = shared_.wait_explanations().value_or(std::vector<WaitExplanation>());
+    std::erase_if(causes, [](const WaitExplanation &why) { return why.is_planned; });
+    if (!causes.empty() && wait_warnings_.allow()) {
+        const WaitExplanation &worst = causes.front();
+        log_at(LogLevel::warning, "clients wait: {} {}", worst.sentence.view(), worst.advice.view());
+    }
+    for (auto &[cause, events] : wait_events_) {
+        events.is_reported = events.is_reported && std::ranges::count(causes, cause, &WaitExplanation::cause) > 0;
+    }
+    for (const WaitExplanation &why : causes) {
+        if (WaitEvents &events = wait_events_[why.cause]; !events.is_reported && events.throttle.allow()) {
+            events.is_reported = true;
+            shared_.append_event(
+                new_event(EventType::clients_wait, shortened(why.sentence.view(), decltype(Event::text)::kMaxBytes)));
+        }
+    }
+}
 
 void Supervisor::update_status() {
     const bool paused = (shared_.hold() & kHoldPause) != 0;

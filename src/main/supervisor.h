@@ -6,6 +6,7 @@
 #pragma once
 
 #include "common/event_loop.h"
+#include "common/log.h"
 #include "config/config.h"
 #include "main/address/virtual_address.h"
 #include "main/cluster_operations.h"
@@ -25,6 +26,7 @@
 
 #include <array>
 #include <deque>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -145,6 +147,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void send_shutdown(ChildRecord &child, ShutDownMode mode);
 
     void update_status();
+    void report_waits();
 
     EventLoop loop_;
     Config config_;
@@ -170,6 +173,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     TimerEvent tick_;
     TimerEvent shutdown_timer_;
     TimerEvent save_timer_;
+    TimerEvent waits_timer_;
     TimerEvent node_timer_; // fires when a decision about nodes is due
 
     bool service_ready_ = false;
@@ -196,6 +200,12 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     uint64_t hold_seen_ = 0;
     int64_t woken_us_ = 0;          // when the servers' sleep last ended (monotonic)
     uint64_t checks_at_waking_ = 0; // the primary's NodeObservation::checks at that time
+    LogThrottle wait_warnings_{60000};
+    struct WaitEvents {
+        LogThrottle throttle{60000};
+        bool is_reported = false; // the cause has had an event since it last began
+    };
+    std::map<WaitCause, WaitEvents> wait_events_;
     int exit_code_ = 0;
     std::string failure_;
     bool finished_ = false;

@@ -16,6 +16,7 @@ RouteTable config_routes(); // in control_routes.cpp
 RouteTable session_routes();
 RouteTable failover_routes();
 RouteTable event_routes(); // in failover_routes.cpp
+RouteTable why_routes();
 RouteTable auth_routes();
 RouteTable metrics_routes();
 

@@ -1,0 +1,45 @@
+// why_command.cpp: bctl why, which says why clients wait and what ends the wait.
+#include "bctl/session.h"
+#include "common/text_table.h"
+
+namespace pgbalancer::bctl {
+
+namespace {
+
+constexpr Field kCauseFields[] = {
+    {"Cause", "cause"},       {"Database", "database"}, {"User", "user"},      {"Since", "seconds", Kind::seconds},
+    {"Sentence", "sentence"}, {"Advice", "advice"},     {"Command", "command"}};
+
+// People get a paragraph for each cause, with the command on a line of its own so that they can copy it.
+CommandResult<std::string> causes_text(const Json &causes) {
+    std::string text;
+    for (const Json &cause : causes.elements()) {
+        const Json sentence = cause.member("sentence");
+        const Json advice = cause.member("advice");
+        const Json command = cause.member("command");
+        if (!sentence.string() || !advice.string() || (!command.string() && !command.is_null())) {
+            return unexpected_response("a cause lacks its text");
+        }
+        text += fmt::format("{}{}\n\n{}\n", text.empty() ? "" : "\n", terminal_safe(*sentence.string()),
+                            terminal_safe(*advice.string()));
+        if (command.string()) {
+            text += fmt::format("    {}\n", terminal_safe(*command.string()));
+        }
+    }
+    return text.empty() ? "No client has to wait long for a server connection.\n"
+                          "\"bctl sessions\" shows the running statements and open transactions.\n"
+                        : text;
+}
+
+} // namespace
+
+ExitCode show_why(Session &session, const CommandLine &) {
+    const auto response = session.api().get("why");
+    if (!response || !response->member("causes").is_array() || session.prints_json() ||
+        session.style().audience == Audience::program) {
+        return session.show_rows(response, "causes", kCauseFields);
+    }
+    return session.print(causes_text(response->member("causes")));
+}
+
+} // namespace pgbalancer::bctl

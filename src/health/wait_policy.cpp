@@ -1,0 +1,558 @@
+#include "health/wait_policy.h"
+
+#include "common/text.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <fmt/format.h>
+#include <iterator>
+#include <optional>
+#include <set>
+
+namespace pgbalancer {
+
+namespace {
+
+using HeldList = std::vector<const HeldConnection *>;
+
+// ---- Words ----
+
+std::string span_text(int64_t ms) {
+    const int64_t seconds = std::max<int64_t>(ms / 1000, 1);
+    return seconds < 120    ? fmt::format("{} s", seconds)
+           : seconds < 7200 ? fmt::format("{} min", seconds / 60)
+                            : fmt::format("{} h", seconds / 3600);
+}
+
+std::string counted(uint64_t count, std::string_view one, std::string_view many) {
+    return fmt::format("{} {}", count, count == 1 ? one : many);
+}
+
+// Returns " (a, b)" with those details that are known.
+std::string in_brackets(std::vector<std::string> details) {
+    std::erase(details, "");
+    return details.empty() ? "" : fmt::format(" ({})", fmt::join(details, ", "));
+}
+
+std::string state_text(const HeldConnection &held) {
+    const char *state = held.is_running ? "running a statement" : held.in_transaction ? "idle in transaction" : "idle";
+    return fmt::format("{} for {}", state, span_text(held.state_ms));
+}
+
+std::string enclosed(std::string_view text, char quote, std::string_view inner_quote) {
+    std::string result(1, quote);
+    for (const char c : text) {
+        result += c == quote ? inner_quote : std::string_view(&c, 1);
+    }
+    return result + quote;
+}
+
+// Quotes a word for the shell. It uses no backslash, because bctl would print two.
+std::string shell_quoted(std::string_view word) {
+    const bool is_plain = word.find_first_of("$`\"!") == std::string_view::npos;
+    return is_plain ? fmt::format("\"{}\"", word) : enclosed(word, '\'', R"('"'"')");
+}
+
+std::string psql_command(const ServerActivity &server, std::string_view sql) {
+    return fmt::format("psql -h {} -p {} -d postgres -c {}", shell_quoted(server.host), server.port, shell_quoted(sql));
+}
+
+template <size_t N> void set_visible(FixedText<N> &field, std::string_view text) {
+    field.set(shortened(visible(text), field.kMaxBytes));
+}
+
+// ---- Locks ----
+
+// A server process that blocks others and waits for no lock itself.
+struct LockHolder {
+    int node = 0;
+    int32_t pid = 0;
+    const HeldConnection *own = nullptr; // null if the process is not pgbalancer's
+    const ServerProcess *process = nullptr;
+    HeldList blocked = {};
+
+    bool is_other_client() const { return own == nullptr && process != nullptr && !process->user.empty(); }
+    bool has_lasted() const {
+        return own != nullptr
+                   ? own->held_ms >= kStuckMs
+                   : process == nullptr || process->transaction_ms < 0 || process->transaction_ms >= kStuckMs;
+    }
+};
+
+using LockWaiters = std::map<int32_t, std::vector<int32_t>>; // by blocker
+
+std::set<int32_t> waiting_behind(int32_t holder, const LockWaiters &waiters) {
+    std::set<int32_t> found;
+    for (std::vector<int32_t> next{holder}; !next.empty();) {
+        const auto direct = waiters.find(next.back());
+        next.pop_back();
+        if (direct != waiters.end()) {
+            std::ranges::copy_if(direct->second, std::back_inserter(next),
+                                 [&found](int32_t pid) { return found.insert(pid).second; });
+        }
+    }
+    return found;
+}
+
+// Returns the holders that block connections of the queue, the worst first. A deadlock has no holder.
+std::vector<LockHolder> find_lock_holders(const QueueFacts &facts) {
+    std::vector<LockHolder> holders;
+    for (const auto &[node, server] : facts.servers) {
+        LockWaiters waiters;
+        for (const auto &[pid, process] : server->processes) {
+            for (const int32_t blocker : process.blockers) {
+                waiters[blocker].push_back(pid);
+            }
+        }
+        for (const auto &[pid, direct] : waiters) {
+            const auto listed = server->processes.find(pid);
+            LockHolder holder{
+                .node = node, .pid = pid, .process = listed != server->processes.end() ? &listed->second : nullptr};
+            if (holder.process != nullptr ? !holder.process->blockers.empty() : pid != 0) {
+                continue;
+            }
+            const std::set<int32_t> behind = waiting_behind(pid, waiters);
+            std::ranges::copy_if(facts.connections, std::back_inserter(holder.blocked), [&](const auto *held) {
+                return held->node == holder.node && behind.contains(held->pid);
+            });
+            const auto own = std::ranges::find_if(facts.all_connections, [&holder](const HeldConnection &held) {
+                return held.node == holder.node && held.pid == holder.pid && held.pid != 0;
+            });
+            holder.own = own != facts.all_connections.end() ? &*own : nullptr;
+            if (!holder.blocked.empty()) {
+                holders.push_back(std::move(holder));
+            }
+        }
+    }
+    std::ranges::stable_sort(holders, std::greater(), [](const LockHolder &holder) { return holder.blocked.size(); });
+    return holders;
+}
+
+// ---- The explanation ----
+
+class Explainer {
+  public:
+    explicit Explainer(const QueueFacts &facts) : facts_(facts), pool_(facts.pools.front()) {
+        for (const WaitingPool &pool : facts.pools) {
+            result_.queued += pool.queued;
+        }
+        for (const HeldConnection *held : facts.connections) {
+            if (held->held_ms >= kStuckMs) {
+                (held->pin_reason.empty() ? slow_ : pinned_).push_back(held);
+            }
+        }
+        std::ranges::stable_sort(slow_, std::greater(), &HeldConnection::held_ms);
+        std::ranges::stable_sort(pinned_, std::greater(), [](const HeldConnection *held) {
+            return std::tuple(!held->is_running, !held->in_transaction, held->state_ms);
+        });
+    }
+
+    WaitExplanation explain() {
+        switch (facts_.limit) {
+        case QueueLimit::unknown:
+        case QueueLimit::silent_worker: explain_silence(); break;
+        case QueueLimit::pause:
+        case QueueLimit::database_pause: explain_pause(); break;
+        case QueueLimit::primary: explain_missing_primary(); break;
+        default: explain_full_limit();
+        }
+        say(fmt::format("{} queued.", counted(result_.queued, "client is", "clients are")));
+        result_.waited_ms = facts_.waited_ms;
+        result_.database.set(pool_.database);
+        result_.user.set(pool_.user);
+        set_visible(result_.sentence, sentence_);
+        set_visible(result_.hint, hint_);
+        return result_;
+    }
+
+  private:
+    // Adds a sentence. `for_clients` is its form without names, if that differs.
+    void say(const std::string &text, const std::optional<std::string> &for_clients = {}) {
+        sentence_ += (sentence_.empty() ? "" : " ") + text;
+        const std::string &hint = for_clients ? *for_clients : text;
+        hint_ += (hint_.empty() || hint.empty() ? "" : " ") + hint;
+    }
+
+    // A command that would have to be changed for display is left out, because it would do something else.
+    void advise(std::string_view advice, const std::string &command = {}, WaitRemedy remedy = WaitRemedy::none) {
+        set_visible(result_.advice, advice);
+        const bool is_printable = visible(command) == command && command.find('\\') == std::string::npos;
+        result_.command.set(is_printable && command.size() <= result_.command.kMaxBytes ? command : "");
+        result_.remedy = remedy;
+    }
+
+    // Cancelling is enough for a statement that is a transaction of its own. Other sessions would keep the connection.
+    void advise_stopping(const HeldList &culprits, std::string_view afterwards) {
+        const std::span chosen(culprits.data(), std::min(culprits.size(), result_.sessions.size()));
+        const bool cancels = std::ranges::all_of(chosen, [](const HeldConnection *held) {
+            return held->is_running && !held->in_transaction && held->pin_reason.empty();
+        });
+        std::ranges::transform(chosen, result_.sessions.begin(), &HeldConnection::session);
+        result_.session_count = static_cast<uint32_t>(chosen.size());
+        advise(cancels ? fmt::format("Cancel {}. {}", counted(chosen.size(), "statement", "statements"), afterwards)
+                       : fmt::format("End {}; open transactions are rolled back. {}",
+                                     counted(chosen.size(), "session", "sessions"), afterwards),
+               fmt::format("bctl sessions {} {}", cancels ? "cancel" : "end",
+                           fmt::join(std::span(result_.sessions.data(), chosen.size()), " ")),
+               cancels ? WaitRemedy::cancel_sessions : WaitRemedy::end_sessions);
+    }
+
+    bool is_most(size_t connections) const { return connections > 0 && 2 * connections >= facts_.connections.size(); }
+    std::string since() const { return "since " + span_text(facts_.waited_ms); }
+    const ServerActivity &server() const { return *facts_.servers.at(facts_.node); }
+    static std::string name_of_session(const HeldConnection &held) {
+        return fmt::format("session {}{}", held.session, in_brackets({held.application, held.address}));
+    }
+
+    void explain_silence() {
+        result_.cause = WaitCause::no_answer;
+        if (facts_.limit == QueueLimit::silent_worker) {
+            say("A worker process of pgbalancer does not respond.");
+            advise("Check the machine's load. pgbalancer replaces the worker after child_response_timeout.");
+        } else {
+            say(fmt::format("No limit is reached, but new server connections of {}/{} do not open {}.", pool_.database,
+                            pool_.user, since()),
+                fmt::format("New server connections do not open {}.", since()));
+            advise("Check that the server runs and accepts logins. pgbalancer's log has the errors.");
+        }
+    }
+
+    void explain_pause() {
+        result_.cause = WaitCause::paused;
+        result_.is_planned = true;
+        if (facts_.limit == QueueLimit::pause) {
+            say("An operator has paused pgbalancer.");
+            advise("End the pause.", "bctl resume", WaitRemedy::resume);
+        } else {
+            say(fmt::format("An operator has paused database {}.", pool_.database), "The database is paused.");
+            advise("Run RESUME in the console.");
+        }
+    }
+
+    void explain_missing_primary() {
+        const MissingPrimary &primary = facts_.primary;
+        result_.cause = WaitCause::no_primary;
+        const std::string why =
+            !primary.activity.empty() ? primary.activity
+            : primary.is_isolated     ? "this pgbalancer has no contact with a leader of the watchdog cluster"
+            : primary.node < 0        ? "no node has answered as a primary"
+                                      : fmt::format("node {} is {}", primary.node, name_of(primary.status));
+        say(fmt::format("No primary is available {}: {}.", since(), why));
+        if (!primary.activity.empty()) {
+            result_.is_planned = true;
+            advise("Wait; the clients continue afterwards.");
+        } else if (primary.is_isolated) {
+            advise("Restore the network or start the other pgbalancers; \"bctl watchdog\" lists them.");
+        } else if (is_taken_out(primary.status)) {
+            result_.value = primary.node;
+            advise("Attach the node.", fmt::format("bctl nodes attach {}", primary.node), WaitRemedy::attach);
+        } else if (primary.successor >= 0) {
+            result_.value = primary.successor;
+            advise(fmt::format("Start the server, or promote node {}; \"bctl forecast\" shows what would be lost.",
+                               primary.successor),
+                   fmt::format("bctl nodes promote {}", primary.successor), WaitRemedy::promote);
+        } else {
+            advise(fmt::format("Start the primary's server. No standby can be promoted: {}.", primary.obstacle));
+        }
+    }
+
+    void explain_full_limit() {
+        say_what_is_full();
+        if (explain_locks()) {
+            return;
+        }
+        if (facts_.limit == QueueLimit::server) {
+            explain_full_server();
+        } else if (!is_most(slow_.size() + pinned_.size())) {
+            explain_small_pool();
+        } else if (pinned_.size() >= slow_.size()) {
+            explain_pins();
+        } else {
+            explain_slow_sessions();
+        }
+    }
+
+    void say_what_is_full() {
+        const size_t count = facts_.connections.size();
+        if (facts_.limit == QueueLimit::server) {
+            const char *limit = facts_.server_limit == ServerLimit::role       ? "the role's connection limit"
+                                : facts_.server_limit == ServerLimit::database ? "the database's connection limit"
+                                                                               : "max_connections";
+            const std::string rest = fmt::format("{}: {} is reached, and pgbalancer has {}.", since(), limit,
+                                                 counted(count, "connection", "connections"));
+            say(fmt::format("The server refuses connections of {}/{} {}", pool_.database, pool_.user, rest),
+                "The server refuses connections " + rest);
+            return;
+        }
+        const std::string owner = facts_.is_one_pool ? fmt::format(" of {}/{}", pool_.database, pool_.user)
+                                  : facts_.limit == QueueLimit::database_connections ? " of database " + pool_.database
+                                  : facts_.limit == QueueLimit::user_connections     ? " of user " + pool_.user
+                                                                                     : "";
+        const auto text = [&](std::string_view whose) {
+            return count == 1 ? fmt::format("The only server connection{} is in use {}.", whose, since())
+                              : fmt::format("All {} server connections{} are in use {}.", count, whose, since());
+        };
+        say(text(owner), text(""));
+    }
+
+    // Returns false if locks are not the main cause.
+    bool explain_locks() {
+        std::vector<LockHolder> holders = find_lock_holders(facts_);
+        const auto count_blocked = [&holders] {
+            std::set<const HeldConnection *> all;
+            for (const LockHolder &holder : holders) {
+                all.insert(holder.blocked.begin(), holder.blocked.end());
+            }
+            return all.size();
+        };
+        const size_t contending = count_blocked();
+        std::erase_if(holders, [](const LockHolder &holder) { return !holder.has_lasted(); });
+        const size_t blocked = count_blocked();
+        // A lock outranks other reasons for stuck connections, unless those together hold twice as many.
+        const size_t stuck = slow_.size() + pinned_.size();
+        if (blocked > 0 && is_most(stuck) && 3 * blocked >= stuck) {
+            explain_lock_holders(holders, blocked);
+        } else if (contending > 1 && is_most(contending) && holders.empty()) {
+            say(fmt::format("{} wait for locks that pass from one short transaction to the next.", contending));
+            advise("Shorten the transactions that change the same rows. More connections would not help.");
+        } else if (!guess_lock_holder()) {
+            return false;
+        }
+        result_.cause = WaitCause::lock_holder;
+        return true;
+    }
+
+    void explain_lock_holders(const std::vector<LockHolder> &holders, size_t blocked) {
+        const LockHolder &worst = holders.front();
+        const std::string start = counted(blocked, "waits", "wait") + " for a lock of";
+        const std::string end = holders.size() == 1 ? "." : fmt::format(", or of {} more.", holders.size() - 1);
+        if (worst.own != nullptr) {
+            say(fmt::format("{} {}, {}{}", start, name_of_session(*worst.own), state_text(*worst.own), end),
+                fmt::format("{} a session that is {}{}", start, state_text(*worst.own), end));
+            HeldList own;
+            std::ranges::transform(holders, std::back_inserter(own), &LockHolder::own);
+            std::erase(own, nullptr);
+            advise_stopping(own, worst.own->is_running ? "The locks are released."
+                                                       : "idle_transaction_timeout limits idle transactions.");
+        } else if (worst.is_other_client()) {
+            const ServerProcess &process = *worst.process;
+            say(fmt::format(
+                    "{} server process {}{}{}{}", start, worst.pid,
+                    in_brackets({"user " + process.user, process.application, process.address}),
+                    process.state.empty() ? "" : fmt::format(", {} for {}", process.state, span_text(process.state_ms)),
+                    end),
+                fmt::format("{} a session outside pgbalancer{}", start, end));
+            std::vector<int32_t> pids;
+            for (const LockHolder &holder : holders) {
+                if (holder.is_other_client() && holder.node == worst.node) {
+                    pids.push_back(holder.pid);
+                }
+            }
+            advise_terminating(*facts_.servers.at(worst.node), pids, "",
+                               "The holder is no client of this pgbalancer. End it at the server, as a superuser.");
+        } else {
+            const bool is_prepared = worst.pid == 0;
+            say(fmt::format("{} {}{}", start,
+                            is_prepared ? "a prepared transaction" : "the server itself, such as for replay or vacuum",
+                            end));
+            HeldList waiting = worst.blocked;
+            std::erase_if(waiting, [](const HeldConnection *held) { return held->session == 0; });
+            const char *lasting = is_prepared
+                                      ? "The lock lasts until COMMIT PREPARED or ROLLBACK PREPARED; see "
+                                        "pg_prepared_xacts."
+                                      : "On a standby, the lock lasts until its transaction on the primary ends.";
+            waiting.empty() ? advise(lasting) : advise_stopping(waiting, lasting);
+        }
+    }
+
+    void advise_terminating(const ServerActivity &at, std::vector<int32_t> pids, std::string_view condition,
+                            std::string_view advice) {
+        pids.resize(std::min(pids.size(), result_.sessions.size()));
+        advise(advice, psql_command(at, fmt::format("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid "
+                                                    "IN ({}){}",
+                                                    fmt::join(pids, ", "), condition)));
+    }
+
+    // If the server cannot be asked, an idle transaction that is older than all stuck statements is the likely cause.
+    bool guess_lock_holder() {
+        HeldList running;
+        std::ranges::copy_if(slow_, std::back_inserter(running), &HeldConnection::is_running);
+        if (!is_most(running.size()) || facts_.servers.at(running.front()->node)->unknown.empty()) {
+            return false;
+        }
+        const HeldConnection &first = **std::ranges::max_element(running, {}, &HeldConnection::state_ms);
+        const HeldConnection *suspect = nullptr;
+        for (const HeldConnection &held : facts_.all_connections) {
+            // held_ms is as exact as a worker's tick, so a transaction may seem a little younger than it is.
+            if (held.in_transaction && !held.is_running && held.state_ms >= kStuckMs && held.node == first.node &&
+                held.database == first.database && held.held_ms + kStuckMs / 2 >= first.state_ms &&
+                (suspect == nullptr || held.held_ms > suspect->held_ms)) {
+                suspect = &held;
+            }
+        }
+        if (suspect == nullptr) {
+            return false;
+        }
+        const std::string start = fmt::format("{} may be waiting for a lock of", running.size());
+        say(fmt::format("{} {}, {}.", start, name_of_session(*suspect), state_text(*suspect)),
+            fmt::format("{} a session that is {}.", start, state_text(*suspect)));
+        say_if_locks_unknown(first.node);
+        advise_stopping({suspect}, "idle_transaction_timeout limits idle transactions.");
+        return true;
+    }
+
+    void say_if_locks_unknown(int node) {
+        if (const std::string &why = facts_.servers.at(node)->unknown; !why.empty()) {
+            say(fmt::format("The server's locks are not known: {}.", why), "");
+        }
+    }
+
+    void explain_full_server() {
+        result_.cause = WaitCause::server_full;
+        const bool of_role = facts_.server_limit == ServerLimit::role;
+        const bool of_database = facts_.server_limit == ServerLimit::database;
+        std::set<int32_t> own;
+        for (const HeldConnection &held : facts_.all_connections) {
+            own.insert(held.node == facts_.node ? held.pid : 0);
+        }
+        std::map<std::string, std::vector<int32_t>> others; // by user and application
+        for (const auto &[pid, process] : server().processes) {
+            if (!process.user.empty() && !process.database.empty() && !own.contains(pid) &&
+                !process.application.starts_with("pgbalancer ") && (!of_role || process.user == pool_.user) &&
+                (!of_database || process.database == facts_.server_database)) {
+                others[process.user + in_brackets({process.application})].push_back(pid);
+            }
+        }
+        const auto most = std::ranges::max_element(others, {}, [](const auto &other) { return other.second.size(); });
+        const bool blames_others = most != others.end() && most->second.size() > facts_.connections.size();
+        if (blames_others) {
+            say(fmt::format("User {} has {} outside pgbalancer.", most->first, most->second.size()), "");
+        }
+        const auto may_be_idle = [this](int32_t pid) {
+            const std::string &state = server().processes.at(pid).state;
+            return state.empty() || state == "idle";
+        };
+        if (blames_others && std::ranges::any_of(most->second, may_be_idle)) {
+            advise_terminating(server(), most->second, " AND state = 'idle'",
+                               "End that user's idle connections at the server, as a superuser.");
+        } else if (is_most(slow_.size() + pinned_.size())) {
+            const HeldList &stuck = pinned_.size() > slow_.size() ? pinned_ : slow_;
+            say_longest(stuck, "held by one session each");
+            advise_stopping(&stuck == &pinned_ ? enough_of(pinned_) : slow_, "Or raise the server's limit.");
+        } else if (of_role || of_database) {
+            advise("Remove or raise the limit, as a superuser.",
+                   psql_command(server(),
+                                fmt::format("ALTER {} {} CONNECTION LIMIT -1", of_role ? "ROLE" : "DATABASE",
+                                            enclosed(of_role ? pool_.user : facts_.server_database, '"', "\"\""))));
+        } else {
+            advise("End other connections to the server (see pg_stat_activity), or raise max_connections and restart "
+                   "the server.");
+        }
+    }
+
+    void say_longest(const HeldList &stuck, std::string_view what) {
+        const std::string start = fmt::format("{} {}", counted(stuck.size(), "is", "are"), what);
+        const HeldConnection &first = *stuck.front();
+        say(fmt::format("{}, such as {}, {}.", start, name_of_session(first), state_text(first)),
+            fmt::format("{}; one is {}.", start, state_text(first)));
+    }
+
+    // Returns as many of the sessions as free a connection for each queued client. max_pool is a limit of each worker.
+    HeldList enough_of(const HeldList &stuck) const {
+        std::map<int, uint64_t> taken;
+        HeldList chosen;
+        std::ranges::copy_if(stuck, std::back_inserter(chosen), [&](const HeldConnection *held) {
+            return taken[facts_.limit == QueueLimit::max_pool ? held->worker : 0]++ < result_.queued;
+        });
+        return chosen;
+    }
+
+    void explain_pins() {
+        result_.cause = WaitCause::pinned_sessions;
+        std::map<std::string, size_t> reasons;
+        for (const HeldConnection *held : pinned_) {
+            reasons[held->pin_reason]++;
+        }
+        const auto &[reason, count] =
+            *std::ranges::max_element(reasons, {}, [](const auto &one) { return one.second; });
+        say_longest(pinned_, fmt::format("pinned ({}{})", count == pinned_.size() ? "" : "mostly ", reason));
+        // In session mode every client needs a connection, so no session is to blame.
+        if (reason != "session mode" || facts_.limit == QueueLimit::max_pool || !advise_raising()) {
+            advise_stopping(enough_of(pinned_),
+                            fmt::format("Then raise {} above the number of pinned sessions.", facts_.parameter));
+        }
+    }
+
+    void explain_slow_sessions() {
+        std::map<std::string, HeldList> by_user;
+        for (const HeldConnection *held : slow_) {
+            by_user[held->user].push_back(held);
+        }
+        const auto most = std::ranges::max_element(by_user, {}, [](const auto &one) { return one.second.size(); });
+        const std::string &user = most->first;
+        const auto other = std::ranges::find_if(facts_.pools, [&user](const auto &pool) { return pool.user != user; });
+        if (other != facts_.pools.end() && 2 * most->second.size() > facts_.connections.size()) {
+            result_.cause = WaitCause::greedy_user;
+            const std::string holds =
+                fmt::format("holds {} for up to {}", most->second.size(), span_text(most->second.front()->held_ms));
+            say(fmt::format("User {} {}, while user {} waits.", user, holds, other->user),
+                fmt::format("One user {}.", holds));
+            advise_stopping(most->second, "user_max_connectionsN or max_user_connections limits a user's share.");
+        } else {
+            result_.cause = WaitCause::slow_statements;
+            const auto is_statement = [](const HeldConnection *held) {
+                return held->is_running && held->state_ms >= kStuckMs / 2;
+            };
+            const bool are_statements = 2 * std::ranges::count_if(slow_, is_statement) >= std::ssize(slow_);
+            say_longest(slow_, are_statements ? "held by slow statements" : "held by long transactions");
+            advise_stopping(slow_, are_statements ? "query_timeout limits statements."
+                                                  : "transaction_timeout limits transactions.");
+        }
+        if (slow_.front()->is_running) {
+            say_if_locks_unknown(slow_.front()->node);
+        }
+    }
+
+    void explain_small_pool() {
+        result_.cause = WaitCause::pool_too_small;
+        say(fmt::format("Transactions are short, but {} = {} is too small for so many.", facts_.parameter,
+                        facts_.value));
+        if (!advise_raising()) {
+            advise("Reduce the load, or raise max_pool and the server's max_connections.");
+        }
+    }
+
+    // Proposes a connection for each client, as far as the server has room. Returns false if the limit cannot grow.
+    bool advise_raising() {
+        const auto used = static_cast<int64_t>(facts_.connections.size());
+        // One connection for each worker stays free, for login checks.
+        const int64_t room = server().unknown.empty() ? server().free_connections - facts_.workers : used;
+        const int64_t more = std::min(static_cast<int64_t>(result_.queued), room);
+        const bool is_max_pool = facts_.limit == QueueLimit::max_pool;
+        const int64_t value = is_max_pool ? facts_.value + (more + facts_.workers - 1) / facts_.workers
+                                          : std::min(facts_.value + more, int64_t{facts_.workers} * facts_.max_pool);
+        if (value <= facts_.value) {
+            return false;
+        }
+        result_.parameter.set(facts_.parameter);
+        result_.value = static_cast<int32_t>(value);
+        advise(fmt::format("Raise {} to {}{}. That helps only if the server is not overloaded.", facts_.parameter,
+                           value, is_max_pool ? ", then restart pgbalancer" : ""),
+               fmt::format("bctl config set {} {}", facts_.parameter, value), WaitRemedy::set_parameter);
+        return true;
+    }
+
+    const QueueFacts &facts_;
+    const WaitingPool &pool_;
+    HeldList slow_;   // stuck and not pinned, the longest first
+    HeldList pinned_; // stuck and pinned; those first that lose least by ending
+    std::string sentence_;
+    std::string hint_;
+    WaitExplanation result_;
+};
+
+} // namespace
+
+WaitExplanation explain_wait(const QueueFacts &facts) { return Explainer(facts).explain(); }
+
+} // namespace pgbalancer

@@ -1,0 +1,107 @@
+// wait_policy.h: tells why clients wait for a server connection, and what ends the wait. Pure.
+//
+// A *queue* is the waiting clients of all pools that are stopped by the same limit. A connection is *stuck* if one
+// session has held it for kStuckMs. If most connections under the limit are stuck, their sessions are the cause.
+// Otherwise the limit is. All times are durations up to now.
+#pragma once
+
+#include "shm/layout.h"
+
+#include <cstdint>
+#include <map>
+#include <span>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+inline constexpr int64_t kStuckMs = 1000;
+
+// One of pgbalancer's server connections.
+struct HeldConnection {
+    int worker = 0;
+    int node = 0;
+    int row = 0; // of its pool
+    int32_t pid = 0;
+    std::string database = {}; // at the server, like `user`
+    std::string user = {};
+    uint32_t session = 0; // 0 = none, or the lease has only just begun; the rest is then not set
+    std::string application = {};
+    std::string address = {};
+    std::string pin_reason = {}; // empty = not pinned
+    bool is_running = false;
+    bool in_transaction = false;
+    int64_t held_ms = 0;
+    int64_t state_ms = 0; // for how long the statement has run, or the session has been idle
+};
+
+// A row of pg_stat_activity.
+struct ServerProcess {
+    std::string user = {}; // empty for the server's own processes
+    std::string database = {};
+    std::string application = {};
+    std::string address = {}; // empty if hidden from the health check's user, like `state`
+    std::string state = {};
+    int64_t state_ms = 0;
+    int64_t transaction_ms = -1;        // -1 = no transaction, or hidden
+    std::vector<int32_t> blockers = {}; // see pg_blocking_pids(); 0 is a prepared transaction
+};
+
+struct ServerActivity {
+    std::string host = {};
+    uint16_t port = 0;
+    std::string unknown = {}; // why the rest is not known; empty if the server has answered
+    int free_connections = 0;
+    std::map<int32_t, ServerProcess> processes = {};
+};
+
+struct WaitingPool {
+    std::string database; // the name that clients use
+    std::string user;
+    uint64_t queued = 0;
+};
+
+enum class QueueLimit : uint8_t {
+    unknown, // no limit is reached
+    silent_worker,
+    pause,
+    database_pause,
+    primary,
+    max_pool,
+    pool_size,
+    database_connections,
+    user_connections,
+    server,
+};
+
+struct MissingPrimary {
+    std::string activity = {}; // what will bring a primary back, such as "a failover is running"
+    bool is_isolated = false;
+    int node = -1; // number of the last primary; -1 = none
+    NodeStatus status = NodeStatus::down;
+    int successor = -1; // number of the standby that can be promoted, or else -1 and `obstacle`
+    std::string obstacle = {};
+};
+
+struct QueueFacts {
+    QueueLimit limit = QueueLimit::unknown;
+    int64_t waited_ms = 0;
+    std::vector<WaitingPool> pools = {};                  // at least one; the longest queue first
+    std::vector<const HeldConnection *> connections = {}; // those that count against the limit
+    bool is_one_pool = false;                             // they all belong to the first pool
+    std::span<const HeldConnection> all_connections = {};
+    std::map<int, const ServerActivity *> servers = {}; // by node; has `node` and the nodes of `connections`
+    int node = 0;                                       // the primary, or kPlainNode
+
+    std::string parameter = {}; // the parameter that sets the limit, and its value
+    int value = 0;
+    int workers = 1;
+    int max_pool = 0;
+    ServerLimit server_limit = ServerLimit::max_connections;
+    std::string server_database = {}; // the first pool's database at the server
+    MissingPrimary primary = {};
+};
+
+WaitExplanation explain_wait(const QueueFacts &facts);
+
+} // namespace pgbalancer

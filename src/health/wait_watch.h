@@ -1,0 +1,96 @@
+// wait_watch.h: notices that clients wait, collects the facts for wait_policy.h, and publishes the explanations.
+//
+// Runs in the health process. The facts come from shared memory, and from the servers only while clients wait.
+#pragma once
+
+#include "common/event_loop.h"
+#include "config/config.h"
+#include "health/address_book.h"
+#include "health/wait_policy.h"
+#include "pgclient/node_connection.h"
+#include "shm/shared_state.h"
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+// Asks one server for its processes and for who blocks whom. The connection stays open as long as this object exists.
+class ActivityQuery {
+  public:
+    ActivityQuery(EventLoop &loop, std::function<void()> on_done);
+
+    // Does nothing while the last question is open, and for a while after a slow answer or a failure.
+    void ask(const NodeTarget &target);
+    bool is_busy() const { return connection_.is_busy(); }
+    ServerActivity activity;
+
+  private:
+    void send();
+    void on_result(const PGresult &result);
+    void fail(std::string why);
+
+    std::function<void()> on_done_;
+    std::chrono::nanoseconds asked_at_{0};
+    std::chrono::nanoseconds due_{0};
+    NodeConnection connection_;
+};
+
+class WaitWatch {
+  public:
+    // All arguments must outlive this object.
+    WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config);
+
+  private:
+    // A pool in which a client has waited too long.
+    struct Trouble {
+        int64_t since_ms = 0;                   // when that wait began
+        int64_t noticed_ms = 0;                 // when the wait was first seen to be too long
+        QueueLimit limit = QueueLimit::unknown; // the last limit that was seen to be reached, and when
+        int64_t limit_ms = 0;
+    };
+    struct Queue {
+        QueueLimit limit = QueueLimit::unknown;
+        uint64_t queued = 0;
+        std::vector<int> rows; // the longest queue first
+    };
+    struct WorkerSlots {
+        uint32_t open = 0;
+        bool is_silent = false;
+    };
+
+    void check();
+    void read_connections();
+    void find_troubles();
+    QueueLimit limit_of(int row) const;
+    void form_queues();
+    bool counts_against(const Queue &queue, const HeldConnection &held) const;
+    void ask_servers();
+    void publish();
+    WaitExplanation explain(const Queue &queue) const;
+    void name_parameter(QueueFacts &facts) const;
+    MissingPrimary missing_primary() const;
+    PoolName name_of_pool(int row) const;
+    bool is_plain(const std::string &database) const;
+    uint64_t waiting_in(int row) const { return shared_.pool_total(row, &PoolCountersShm::waiting); }
+
+    EventLoop &loop_;
+    SharedState &shared_;
+    const AddressBook &addresses_;
+    const Config &config_;
+    int64_t now_ms_ = 0;
+    std::map<int, Trouble> troubles_; // by row
+    std::vector<Queue> queues_;
+    std::vector<HeldConnection> connections_;
+    std::vector<WorkerSlots> workers_;
+    std::map<int, ActivityQuery> servers_; // by node index
+    std::vector<int> explained_rows_;
+    TimerEvent period_;
+    TimerEvent answered_;
+};
+
+} // namespace pgbalancer

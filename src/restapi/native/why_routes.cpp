@@ -1,0 +1,83 @@
+// why_routes.cpp: GET why: why clients wait, as the health process has found (shm/wait_layout.h).
+#include "restapi/core/api_server.h"
+#include "restapi/core/reports.h"
+#include "restapi/native/native_api.h"
+#include "shm/names.h"
+
+namespace pgbalancer {
+
+namespace {
+
+// Returns the request that does the same as the explanation's command, or null.
+Json action_json(const WaitExplanation &why, const Json &sessions) {
+    const auto action = [](const std::string &label, const char *method, const std::string &path, const Json &body) {
+        return Json::object({{"label", label}, {"method", method}, {"path", path}, {"body", body}});
+    };
+    const bool is_one = why.session_count == 1;
+    const Json ids = Json::object({{"ids", sessions}});
+    const std::string parameter(why.parameter.view());
+    switch (why.remedy) {
+    case WaitRemedy::end_sessions:
+        return action(is_one ? fmt::format("End session {}", why.sessions[0])
+                             : fmt::format("End {} sessions", why.session_count),
+                      "POST", "sessions/end", ids);
+    case WaitRemedy::cancel_sessions:
+        return action(is_one ? "Cancel the statement" : fmt::format("Cancel {} statements", why.session_count), "POST",
+                      "sessions/cancel", ids);
+    case WaitRemedy::set_parameter:
+        return action(fmt::format("Set {} to {}", parameter, why.value), "PATCH", "config",
+                      Json::object({{parameter.c_str(), why.value}}));
+    case WaitRemedy::promote:
+        return action(fmt::format("Promote node {}", why.value), "POST", fmt::format("nodes/{}/promote", why.value),
+                      Json::object());
+    case WaitRemedy::attach:
+        return action(fmt::format("Attach node {}", why.value), "POST", fmt::format("nodes/{}/attach", why.value),
+                      Json::object());
+    case WaitRemedy::resume: return action("Resume", "POST", "control/resume", Json::object());
+    case WaitRemedy::restart:
+    case WaitRemedy::none: break;
+    }
+    return {};
+}
+
+Json cause_json(const WaitExplanation &why) {
+    Json sessions = Json::array();
+    for (uint32_t i = 0; i < why.session_count; i++) {
+        sessions.add(why.sessions[i]);
+    }
+    return Json::object({{"cause", name_of(why.cause)},
+                         {"sentence", why.sentence.view()},
+                         {"database", text_or_null(why.database.view())},
+                         {"user", text_or_null(why.user.view())},
+                         {"seconds", static_cast<double>(why.waited_ms) / 1000},
+                         {"queued", why.queued},
+                         {"sessions", sessions},
+                         {"advice", why.advice.view()},
+                         {"command", text_or_null(why.command.view())},
+                         {"action", action_json(why, sessions)}});
+}
+
+Reply get_why(ApiServer &api, ApiCall &) {
+    Json causes = Json::array();
+    if (const auto found = api.shared().wait_explanations()) {
+        for (const WaitExplanation &why : *found) {
+            causes.add(cause_json(why));
+        }
+    } else if (const uint64_t queued = sum_of(api.shared(), &WorkerCountersShm::waiting); queued > 0) {
+        WaitExplanation unknown;
+        unknown.queued = queued;
+        unknown.sentence.set("Clients are queued, but the health process, which finds the cause, does not respond.");
+        unknown.advice.set("\"bctl sessions\" shows what holds the server connections.");
+        causes.add(cause_json(unknown));
+    }
+    return json_response(Json::object({{"causes", std::move(causes)}}));
+}
+
+} // namespace
+
+RouteTable why_routes() {
+    return {{HttpMethod::get, "/api/v1/why", Access::viewer, get_why, "Says why clients wait, and what ends the wait",
+             "Why"}};
+}
+
+} // namespace pgbalancer
