@@ -135,8 +135,9 @@ struct LoginCheck {
     }
 
     Result result = Result::none;
-    int64_t as_of_ms = 0; // when the login that gave `result` began
-    std::string refusal;  // with Result::refused: body of the ErrorResponse
+    int64_t as_of_ms = 0;     // when the login that gave `result` began
+    std::string refusal;      // with Result::refused: body of the ErrorResponse
+    ParameterSetRef reported; // what the server reported at the last login without startup settings; may be null
 
     // -- The check in progress, or the last one.
     Stage stage = Stage::none;
@@ -376,6 +377,9 @@ class Pools {
     // Decides on a client whose login began at waiting_since_ms(). `leases` means that it needs a connection anyway.
     Entry admit(Session &waiter, bool leases);
     const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
+    // For a client whose login waits for a free connection. If the client is an administrator, a login check takes the
+    // place of that connection, and this returns the parameters that the check got. Otherwise, and until then, null.
+    ParameterSetRef admit_administrator(Session &waiter);
     // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
     // Reads avoid a standby that has no recent result until its check ends.
     void check_standbys(Pool &pool);

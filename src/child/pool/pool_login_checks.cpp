@@ -50,6 +50,30 @@ Pools::Entry Pools::admit(Session &waiter, bool leases) {
     return entry;
 }
 
+ParameterSetRef Pools::admit_administrator(Session &waiter) {
+    Pool &pool = *waiter.pool();
+    if (pool.is_plain() || pool.is_paused() || pool.is_replaced() || !may_check(primary_)) {
+        return {};
+    }
+    Subpool &subpool = pool.subpool(primary_);
+    const LoginCheck &check = subpool.check;
+    const std::string *superuser = check.reported ? check.reported->find("is_superuser") : nullptr;
+    const bool is_administrator = (superuser != nullptr && *superuser == "on") ||
+                                  std::ranges::count(worker_.config().admin_users, waiter.user_name()) > 0;
+    if (subpool.opening > 0 || (check.reported && !is_administrator)) {
+        return {};
+    }
+    if (check.reported && check.result == LoginCheck::Result::accepted &&
+        check.is_newer_than(waiter.waiting_since_ms() - kLoginValidMs)) {
+        check_standbys(pool);
+        return check.reported;
+    }
+    if (!check.is_newer_than(waiter.waiting_since_ms())) {
+        begin_check(subpool);
+    }
+    return {};
+}
+
 // Reads avoid a standby during its check only if a primary is available, because otherwise they have no other node.
 void Pools::check_standbys(Pool &pool) {
     for (int node = 0; !pool.is_plain() && node < worker_.topology().size(); node++) {

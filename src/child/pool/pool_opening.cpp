@@ -303,6 +303,9 @@ bool Pools::make_room(const Subpool &needy, bool force) {
 void Pools::on_opened(ServerConnection &server) {
     Subpool &subpool = subpool_of(server);
     subpool.failing_since_ms = 0;
+    if (server.startup_settings()->empty()) {
+        subpool.check.reported = server.reported();
+    }
     if (server.is_login_check()) {
         end_check(subpool, LoginCheck::Result::accepted);
         return;

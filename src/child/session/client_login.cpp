@@ -17,6 +17,8 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t kNoClientLimit = UINT32_MAX;
+// After this time without a server connection, an administrator logs in without one. A healthy pool is quicker.
+constexpr int64_t kAdministratorWaitMs = 300;
 
 // What the console reports at a login, in place of a server.
 constexpr std::pair<std::string_view, std::string_view> kConsoleParameters[] = {{"server_version", "1.25.2/bouncer"},
@@ -573,6 +575,32 @@ void ClientLogin::fetch_server_parameters(Session &session) {
     if (session.server() != nullptr && session.buffer.can_proceed()) {
         complete(session);
     }
+}
+
+// SHOW POOL_… needs no server connection, so an administrator can find out why the pools are full. A server validates
+// the startup settings only with the first statement, and the client then learns any parameter that differs.
+void ClientLogin::admit_administrator(Session &session) {
+    if (!session.buffer.waits_only_for(Wait::lease) || session.is_replication() ||
+        session.worker.config().as_pgbouncer ||
+        session.worker.now_ms() - session.waiting_since_ms() < kAdministratorWaitMs) {
+        return;
+    }
+    const ParameterSetRef defaults = session.worker.pools().admit_administrator(session);
+    if (!defaults) {
+        return;
+    }
+    ParameterSet::Entries parameters = defaults->copy();
+    for (ParameterSet::Entry &parameter : parameters) {
+        if (const std::string *statement = session.settings.at_start()->find(lower_case(parameter.name))) {
+            parameter.value = setting_in_statement(*statement).value;
+        }
+    }
+    session.stop_waiting();
+    session.node_choice.end();
+    session.settings.note_reported(defaults->table().intern(std::move(parameters)));
+    complete(session);
+    session.worker.to_clients().flush();
+    session.handle_input();
 }
 
 void ClientLogin::complete(Session &session) {

@@ -61,6 +61,8 @@ class ClientLogin {
     void on_password_checked(Session &session, const PasswordCheckResult &answer);
     void send_refusal(Session &session);
     void fetch_server_parameters(Session &session);
+    // Completes the login of an administrator that waits for a full pool. Call this periodically during Phase::login.
+    void admit_administrator(Session &session);
     void complete(Session &session);
 
   private:

@@ -137,6 +137,9 @@ void WorkerProcess::on_tick() {
             active++;
             shared().client(index(), session.index()).note_activity(session.activity_ms() * 1000);
         }
+        if (session.phase() == Phase::login) {
+            session.login.admit_administrator(session);
+        }
         check_limits(session, now_ms());
     });
     last_tick_ms_ = now_ms();
