@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from support import frontend
-from support.postgres import postgres_program
+from support.paths import postgres_program
 from support.raw_client import RawClient
 
 pytestmark = pytest.mark.pooler_only

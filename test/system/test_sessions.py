@@ -76,6 +76,16 @@ def test_each_state_is_listed_filtered_and_sorted(incident, cluster, dbname):
         assert rest.post(PATH + "/end", {"ids": ids}).status == 400, ids
 
 
+def test_pool_processes_tells_the_holder_from_its_victim(incident):
+    balancer, _ = incident
+
+    def states() -> set[tuple]:
+        (worker,) = RestClient(balancer.rest_port).get("/api/v1/pool/processes").json["processes"]
+        return {(pool["session_id"], pool["session_state"]) for pool in worker["pools"]}
+
+    await_condition(lambda: states() == {(s["id"], s["state"]) for s in sessions(balancer, "?node=0")})
+
+
 def test_bctl_cancels_and_ends(incident, tmp_path):
     balancer, clients = incident
     bctl = Bctl(tmp_path, "-p", str(balancer.rest_port))

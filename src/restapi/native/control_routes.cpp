@@ -86,7 +86,15 @@ Reply post_stop(ApiServer &api, ApiCall &call) {
 struct Connection {
     ConnectionInfo info;
     ConnectionLease lease;
+    std::optional<ConnectionUse> use; // set once a lease has lasted until its worker's next tick
 };
+
+// The state as in GET sessions. A connection's own state is "active" for the whole of a transaction.
+std::string_view session_state_of(const Connection &connection) {
+    const ConnectionUse &use = *connection.use;
+    const bool is_pinned = connection.lease.state == ConnectionState::pinned;
+    return use.is_running ? "active" : use.in_transaction ? "idle_in_transaction" : is_pinned ? "pinned" : "active";
+}
 
 Json connection_json(const SharedState &shared, const Connection &connection) {
     const ConnectionInfo &info = connection.info;
@@ -96,6 +104,8 @@ Json connection_json(const SharedState &shared, const Connection &connection) {
                          {"database", info.database.view()},
                          {"username", info.user.view()},
                          {"state", name_of(connection.lease.state)},
+                         {"session_id", connection.use ? Json(connection.use->session) : Json()},
+                         {"session_state", connection.use ? Json(session_state_of(connection)) : Json()},
                          {"pinned_reason", text_or_null(info.pinned_reason.view())},
                          {"create_time", utc_text(info.create_time_us)},
                          {"lease_time", utc_text(connection.lease.lease_time_us)},
@@ -113,8 +123,12 @@ Json process_json(const SharedState &shared, int index, bool &active) {
     std::optional<Connection> last;
     for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
         Connection connection;
-        if (!shared.connection(index, static_cast<int>(slot)).read(connection.info, connection.lease)) {
+        const ConnectionSlotShm &published = shared.connection(index, static_cast<int>(slot));
+        if (!published.read(connection.info, connection.lease)) {
             continue;
+        }
+        if (ConnectionUse use; is_leased(connection.lease.state) && published.read(use) && use.session != 0) {
+            connection.use = use;
         }
         pools.add(connection_json(shared, connection));
         active |= is_leased(connection.lease.state);
