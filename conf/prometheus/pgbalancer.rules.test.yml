@@ -19,7 +19,7 @@ tests:
         values: '1x20'
       - series: 'pgbalancer_backend_replication_lag_seconds{instance="a", node_id="1", hostname="db1"}'
         values: '45x20'
-      - series: 'pgbalancer_pool_waiting_clients{instance="a"}'
+      - series: 'pgbalancer_pool_clients{instance="a", database="shop", user="app", state="waiting"}'
         values: '0x20'
     alert_rule_test:
       - eval_time: 1m
@@ -46,6 +46,38 @@ tests:
       - eval_time: 9m
         alertname: PgbalancerDown
         exp_alerts: []
+
+  - name: a full pool
+    interval: 30s
+    input_series:
+      - series: 'pgbalancer_pool_clients{instance="a", database="shop", user="app", state="waiting"}'
+        values: '17x20'
+      - series: 'pgbalancer_pool_wait_duration_seconds_bucket{instance="a", database="shop", user="app", le="1.0"}'
+        values: '0+80x20'
+      - series: 'pgbalancer_pool_wait_duration_seconds_bucket{instance="a", database="shop", user="app", le="2.5"}'
+        values: '0+100x20'
+      - series: 'pgbalancer_pool_wait_duration_seconds_bucket{instance="a", database="shop", user="app", le="+Inf"}'
+        values: '0+100x20'
+      - series: 'pgbalancer_pool_timeouts_total{instance="a", database="shop", user="app", timeout="query_wait_timeout"}'
+        values: '0+1x20'
+      - series: 'pgbalancer_pool_timeouts_total{instance="a", database="shop", user="app", timeout="client_idle_limit"}'
+        values: '0+1x20'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: PgbalancerClientsWait
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, database: shop, user: app}
+            exp_annotations: {summary: Clients of shop/app wait for a server connection; run `bctl why` for the cause}
+      - eval_time: 7m
+        alertname: PgbalancerLongWaits
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, database: shop, user: app}
+            exp_annotations: {summary: Over 5% of the transactions of shop/app wait more than a second for a server connection}
+      - eval_time: 2m
+        alertname: PgbalancerWaitTimeouts
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, database: shop, user: app, timeout: query_wait_timeout}
+            exp_annotations: {summary: Clients of shop/app got no server connection within query_wait_timeout}
 
   - name: a failover would not work
     interval: 30s

@@ -27,11 +27,22 @@ groups:
         annotations:
           summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is {{ $value | humanizeDuration }} behind the primary
       - alert: PgbalancerClientsWait
-        expr: pgbalancer_pool_waiting_clients > 0
+        expr: sum without (state) (pgbalancer_pool_clients{state="waiting"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Clients wait for a server connection; max_pool may be too small
+          summary: Clients of {{ $labels.database }}/{{ $labels.user }} wait for a server connection; run `bctl why` for the cause
+      - alert: PgbalancerLongWaits
+        expr: histogram_quantile(0.95, rate(pgbalancer_pool_wait_duration_seconds_bucket[5m])) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Over 5% of the transactions of {{ $labels.database }}/{{ $labels.user }} wait more than a second for a server connection
+      - alert: PgbalancerWaitTimeouts
+        expr: increase(pgbalancer_pool_timeouts_total{timeout=~"query_wait_timeout|failover_hold_timeout"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Clients of {{ $labels.database }}/{{ $labels.user }} got no server connection within {{ $labels.timeout }}
       - alert: PgbalancerLoginRefused
         expr: pgbalancer_backend_login_ok == 0
         for: 1m

@@ -5,11 +5,16 @@
 #include "common/unique_fd.h"
 
 #include <algorithm>
+#include <atomic>
+#include <cerrno>
 #include <cstdio>
 #include <cstring>
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <new>
 #include <span>
+#include <sys/mman.h>
+#include <sys/stat.h>
 #include <syslog.h>
 #include <unistd.h>
 
@@ -19,9 +24,18 @@ LogLevel log_detail::threshold = LogLevel::notice;
 
 namespace {
 
+// Lines that could not be written. The log has its own shared page for this, because it is used before the service's
+// shared memory exists, and after that has gone.
+struct LostLines {
+    std::atomic<uint64_t> count{0};
+    std::atomic<bool> torn{false}; // the log ends in a part of a line, which could not be removed
+};
+
 struct Sink {
     LogDestination destination = LogDestination::standard_error;
+    LogFormat format = LogFormat::text;
     int fd = STDERR_FILENO;
+    LostLines *lost = nullptr; // null before log_configure()
     bool keep_standard_error = false;
     bool as_pgbouncer = false; // for this field and the next two, see log_as_pgbouncer()
     bool quiet = false;
@@ -65,30 +79,151 @@ int facility_named(std::string_view written) {
     return name == "auth" ? LOG_AUTH : name == "authpriv" ? LOG_AUTHPRIV : name == "user" ? LOG_USER : LOG_DAEMON;
 }
 
-// Writes what precedes the text of a line, and returns its length.
-size_t write_prefix(LogLevel level, std::span<char> line) {
+// -- The form of a line.
+
+// With its end, a line stays within PIPE_BUF, so that the lines of several processes do not mix in a pipe either.
+constexpr size_t kMaxLineBytes = 4090;
+using LogLine = fmt::basic_memory_buffer<char, kMaxLineBytes + 256>;
+using LogFields = std::initializer_list<LogField>;
+
+size_t room_in(const LogLine &line) { return kMaxLineBytes - std::min(line.size(), kMaxLineBytes); }
+
+// Appends as much as fits. Text from a peer must not forge a second line or a field, or control the reader's terminal.
+void append_log_text(LogLine &line, std::string_view text, bool quoted) {
+    char shown[kMaxLineBytes];
+    const size_t size = copy_visible(text, std::span(shown, room_in(line)));
+    if (!quoted) {
+        line.append(shown, shown + size);
+        return;
+    }
+    line.push_back('"');
+    for (const char c : std::string_view(shown, size)) {
+        const bool continues_character = (c & 0xC0) == 0x80;
+        if (room_in(line) < 4 && !continues_character) {
+            break;
+        }
+        if (c == '"' || c == '\\') {
+            line.push_back('\\');
+        }
+        line.push_back(c);
+    }
+    line.push_back('"');
+}
+
+void append_log_fields(LogLine &line, LogFields fields) {
+    constexpr size_t kLongestNumber = 32;
+    for (const LogField &field : fields) {
+        if (room_in(line) < field.name.size() + kLongestNumber) {
+            break;
+        }
+        if (sink.format == LogFormat::json) {
+            fmt::format_to(fmt::appender(line), ",\"{}\":", field.name);
+        } else {
+            fmt::format_to(fmt::appender(line), " {}=", field.name);
+        }
+        if (field.is_number) {
+            fmt::format_to(fmt::appender(line), "{:.15g}", field.number);
+        } else {
+            append_log_text(line, field.text, true);
+        }
+    }
+}
+
+// Appends what precedes the message. JSON has the keys of PostgreSQL's jsonlog.
+void append_log_prefix(LogLine &line, LogLevel level) {
     const int64_t now = wall_now_us();
     const time_t seconds = now / 1000000;
     const int64_t ms = now / 1000 % 1000;
     const auto index = static_cast<size_t>(level);
     tm parts{};
-    if (sink.as_pgbouncer) {
-        localtime_r(&seconds, &parts);
-        const size_t used = strftime(line.data(), line.size(), "%Y-%m-%d %H:%M:%S", &parts);
-        return used + fmt::format_to_n(&line[used], line.size() - used, ".{:03} {:.16} [{}] {} ", ms, parts.tm_zone,
-                                       getpid(), kPgbouncerLevelNames[index])
-                          .size;
+    char time[32];
+    if (sink.as_pgbouncer && sink.format == LogFormat::text) {
+        strftime(time, sizeof time, "%Y-%m-%d %H:%M:%S", localtime_r(&seconds, &parts));
+        fmt::format_to(fmt::appender(line), "{}.{:03} {:.16} [{}] {} ", time, ms, parts.tm_zone, getpid(),
+                       kPgbouncerLevelNames[index]);
+        return;
     }
-    gmtime_r(&seconds, &parts);
-    const size_t used = strftime(line.data(), line.size(), "%Y-%m-%dT%H:%M:%S", &parts);
-    return used + fmt::format_to_n(&line[used], line.size() - used, ".{:03}Z [{}] {} {}: ", ms, getpid(), sink.role,
-                                   kLevelNames[index])
-                      .size;
+    strftime(time, sizeof time, "%Y-%m-%dT%H:%M:%S", gmtime_r(&seconds, &parts));
+    if (sink.format == LogFormat::json) {
+        fmt::format_to(fmt::appender(line),
+                       R"({{"timestamp":"{}.{:03}Z","pid":{},"backend_type":"{}","error_severity":"{}","message":)",
+                       time, ms, getpid(), sink.role, kLevelNames[index]);
+    } else {
+        fmt::format_to(fmt::appender(line), "{}.{:03}Z [{}] {} {}: ", time, ms, getpid(), sink.role,
+                       kLevelNames[index]);
+    }
+}
+
+// Appends a whole line. Returns the offset of its message.
+size_t append_log_line(LogLine &line, LogLevel level, std::string_view message, LogFields fields) {
+    append_log_prefix(line, level);
+    const size_t message_at = line.size();
+    append_log_text(line, message, sink.format == LogFormat::json);
+    append_log_fields(line, fields);
+    line.append(std::string_view(sink.format == LogFormat::json ? "}\n" : "\n"));
+    return message_at;
+}
+
+// -- Writing.
+
+// Removes the last `bytes` bytes of a log file that has `size` bytes. Fails for a pipe, or if the file has grown since.
+bool remove_torn_line(off_t size, size_t bytes) {
+    struct stat file {};
+    const off_t begin = size - static_cast<off_t>(bytes);
+    return fstat(sink.fd, &file) == 0 && file.st_size == size && ftruncate(sink.fd, begin) == 0 &&
+           lseek(sink.fd, begin, SEEK_SET) == begin;
+}
+
+// Writes all of the text, or nothing if the disk is full. Returns false in that case.
+bool write_log_text(const LogLine &text) {
+    off_t size = -1;
+    for (size_t done = 0; done < text.size();) {
+        const ssize_t n = write(sink.fd, text.data() + done, text.size() - done);
+        if (n > 0) {
+            done += static_cast<size_t>(n);
+            size = done < text.size() ? lseek(sink.fd, 0, SEEK_CUR) : -1;
+        } else if (n == 0 || errno != EINTR) {
+            if (done > 0 && !remove_torn_line(size, done) && sink.lost != nullptr) {
+                sink.lost->torn = true;
+            }
+            return false;
+        }
+    }
+    return true;
+}
+
+// Writes the line, after a line about lost lines if there are any. Both are one write, so that a nearly full disk does
+// not fill up with such reports.
+void write_or_count(const LogLine &line) {
+    const uint64_t lost = sink.lost != nullptr ? sink.lost->count.exchange(0) : 0;
+    const bool torn = lost > 0 && sink.lost->torn.exchange(false);
+    LogLine both;
+    if (lost > 0) {
+        both.append(std::string_view(torn ? "\n" : ""));
+        append_log_line(both, LogLevel::warning, "log lines were lost because the log could not be written",
+                        {{"lost_lines", static_cast<double>(lost)}});
+        both.append(line);
+    }
+    if (!write_log_text(lost > 0 ? both : line) && sink.lost != nullptr) {
+        if (torn) {
+            sink.lost->torn = true;
+        }
+        sink.lost->count += lost + 1;
+    }
+}
+
+void share_lost_lines() {
+    void *page = mmap(nullptr, sizeof(LostLines), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    sink.lost = page != MAP_FAILED ? new (page) LostLines : nullptr;
 }
 
 } // namespace
 
 bool log_configure(const LogOptions &options) {
+    if (sink.lost == nullptr) {
+        share_lost_lines();
+    }
+    sink.format = options.format;
     if (sink.keep_standard_error) {
         log_detail::threshold = options.level;
         return true;
@@ -143,28 +278,32 @@ void log_set_role(std::string_view role, int number) {
 
 int log_descriptor() { return sink.destination == LogDestination::syslog && !sink.as_pgbouncer ? -1 : sink.fd; }
 
-// Each message becomes one line: text from a peer must not forge a second line, or control the reader's terminal.
 void log_detail::write_line(LogLevel level, fmt::string_view format, fmt::format_args args) {
     char message[4000];
-    const std::string_view text(message, fmt::vformat_to_n(message, sizeof message - 1, format, args).out);
-    char line[4096];
+    log_fields(level, {message, fmt::vformat_to_n(message, sizeof message - 1, format, args).out}, {});
+}
+
+void log_fields(LogLevel level, std::string_view message, std::initializer_list<LogField> fields) {
+    LogLine line;
+    const size_t message_at = append_log_line(line, level, message, fields);
     if (sink.destination == LogDestination::syslog) {
-        const size_t used = copy_visible(text, line);
         const int priority = kSyslogPriorities[static_cast<size_t>(level)];
+        const size_t from = sink.format == LogFormat::json ? 0 : message_at;
+        const auto size = static_cast<int>(line.size() - 1 - from);
+        if (sink.as_pgbouncer || sink.format == LogFormat::json) {
+            syslog(priority, "%.*s", size, line.data() + from);
+        } else {
+            syslog(priority, "%s: %.*s", sink.role, size, line.data() + from);
+        }
         if (!sink.as_pgbouncer) {
-            syslog(priority, "%s: %.*s", sink.role, static_cast<int>(used), line);
             return;
         }
-        syslog(priority, "%.*s", static_cast<int>(used), line);
     }
-    size_t used = write_prefix(level, line);
-    used += copy_visible(text, std::span(line).subspan(used, sizeof line - used - 1));
-    line[used++] = '\n';
     if (!sink.quiet || sink.fd != STDERR_FILENO) {
-        (void)!write(sink.fd, line, used); // a failure to log cannot be reported
+        write_or_count(line);
     }
     if (sink.as_pgbouncer && !sink.quiet && sink.fd != STDERR_FILENO) {
-        (void)!write(STDERR_FILENO, line, used);
+        (void)!write(STDERR_FILENO, line.data(), line.size()); // only a copy of the log file's line
     }
 }
 

@@ -13,7 +13,7 @@ using enum ImportAction;
 using enum ForeignProgram;
 
 constexpr std::string_view kAlwaysWritten = "log lines already include this information";
-constexpr std::string_view kFixedForm = "the format of log lines is fixed";
+constexpr std::string_view kFixedForm = "log lines have a fixed form, as text or as JSON (log_format)";
 constexpr std::string_view kRotation = "use logrotate and SIGUSR1 to rotate the log";
 constexpr std::string_view kWorkers = "each worker serves many clients and runs permanently";
 constexpr std::string_view kAcceptedAtOnce = "clients are accepted at once, up to max_client_conn";

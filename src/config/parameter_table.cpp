@@ -145,6 +145,8 @@ constexpr EnumWord kRequestLogLevels[] = {{"info", RequestLogLevel::info},
 constexpr EnumWord kLogDestinations[] = {
     {"stderr", LogDestination::standard_error}, {"file", LogDestination::file}, {"syslog", LogDestination::syslog}};
 
+constexpr EnumWord kLogFormats[] = {{"text", LogFormat::text}, {"json", LogFormat::json}};
+
 // The additional levels of pgpool and PostgreSQL are mapped to pgbalancer's levels.
 constexpr EnumWord kLogLevels[] = {
     {"debug", LogLevel::debug},     {"info", LogLevel::info},    {"notice", LogLevel::notice},
@@ -939,6 +941,9 @@ constexpr Parameter kTable[] = {
     {"rest_api_cors_origins", rest_api, TextType{&Config::rest_api_cors_origins, TextKind::plain}, kGuardedReload,
      "Comma-separated origins that may call the REST API, such as 'https://admin.example.com'.",
      "'*' allows all origins, but their changes need a token or API key."},
+    {"metrics_max_pools", rest_api, IntType{&Config::metrics_max_pools, 0, 1000}, kRestart,
+     "Number of pairs of database and user that have their own series in the metrics.",
+     "Pairs count in the order of their first use. Later pairs are added up under the name (other)."},
     {"rest_api_log_requests", rest_api, BoolType{&Config::rest_api_log_requests}, kReload,
      "Logs requests to the REST API.",
      "Requests that make changes are always logged."},
@@ -1000,12 +1005,21 @@ constexpr Parameter kTable[] = {
      "Program name in syslog."},
     {"syslog_facility", files_and_log, TextType{&Config::syslog_facility, TextKind::plain}, kGuardedReload,
      "Facility in syslog: auth, authpriv, daemon, user, or local0 to local7."},
+    {"log_format", files_and_log, choice<&Config::log_format>(kLogFormats), kReload,
+     "Form of the log's lines.",
+     "With json, each line is one object, with the keys timestamp, pid, backend_type, error_severity and message."},
     {"log_min_messages", files_and_log, choice<&Config::log_min_messages>(kLogLevels), kReload,
      "Lowest severity that is logged.",
      "The severities have the same order as in PostgreSQL. Messages from log_connections and similar parameters have the severity "
      "log. The values debug1 to debug5 mean debug, and panic means fatal."},
     {"log_per_node_statement", files_and_log, BoolType{&Config::log_per_node_statement}, kReload,
-     "Logs each statement with the node that receives it and the reason for that choice.",
+     "Logs each statement with the node that receives it and the reason for that choice."},
+    {"log_min_duration_statement", files_and_log, milliseconds(&Config::log_min_duration_statement, -1ms, kLongest), kReload,
+     "Logs each statement that took at least this long, including its wait for a server connection.",
+     "0 logs all statements, and -1 none. The line has the time waited, the time executed, the node and the reason for that node."},
+    {"log_statement_constants", files_and_log, BoolType{&Config::log_statement_constants}, kGuardedReload,
+     "Logs statements as they were written. Otherwise each constant becomes ?, and comments are left out.",
+     "The values of bind parameters are never logged. "
      "If a statement mentions a password, a secret or encryption, the log hides everything from its first string constant onward."},
     {"notice_per_node_statement", files_and_log, BoolType{&Config::notice_per_node_statement}, kReload,
      "Sends the client a NOTICE for each statement, with the node that receives it and the reason for that choice."},

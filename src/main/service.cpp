@@ -277,6 +277,7 @@ ServiceExit refuse_to_start(const std::string &why) {
 // Blocks all signals until the supervisor's loop handles them, so that none ends the process and leaves files behind.
 void hold_signals() {
     signal(SIGPIPE, SIG_IGN);
+    signal(SIGXFSZ, SIG_IGN); // a log that reaches the limit on file sizes is like a full disk
     signal(SIGUSR2, SIG_IGN);
     sigset_t all;
     sigfillset(&all);

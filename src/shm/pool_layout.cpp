@@ -32,9 +32,10 @@ int SharedState::join_pool(int worker, std::string_view database, std::string_vi
     }
     if (row == rows) {
         if (rows == static_cast<int>(sizes_.pool_rows())) {
-            for (row = 0; row < rows && is_pool_used(row); row++) {
+            // Search from the end, because the first rows give their names to the metrics.
+            for (row = rows - 1; row >= 0 && is_pool_used(row); row--) {
             }
-            if (row == rows) {
+            if (row < 0) {
                 abort(); // see SharedStateSizes::pool_rows()
             }
             clear_pool_totals(row);
@@ -74,6 +75,9 @@ void SharedState::clear_pools_of(int worker) {
     for (int row = 0; row < pool_rows(); row++) {
         PoolCountersShm &counters = pool_counters(worker, row);
         counters.clients = counters.waiting = counters.oldest_wait_us = 0;
+        PoolMetricsShm &metrics = pool_metrics(worker, row);
+        metrics.active = metrics.idle_in_transaction = metrics.idle_and_pinned = metrics.held = 0;
+        std::fill(metrics.pinned.begin(), metrics.pinned.end(), 0);
         PoolPlacesShm &places = pool_places(worker, row);
         places.lacks = PlaceLimit::none;
         places.taken = 0;

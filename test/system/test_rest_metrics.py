@@ -49,13 +49,19 @@ failover_total{reason}, backend_detach_total{node_id,hostname}, backend_attach_t
 retries_total{reason}, bytes_total{direction}, worker_restarts_total, watchdog_state, watchdog_quorum, watchdog_term,
 watchdog_writes, watchdog_virtual_ip, errors_total, cancel_requests_total, client_handovers_total, statement_cache_hits_total, statement_cache_misses_total,
 failover_ready, maintenance, backend_login_ok{node_id,hostname,login}, tls_clients, tls_handshakes_total{result},
-clients_logging_in, login_failures_total, login_refusals_total
+clients_logging_in, login_failures_total, login_refusals_total,
+pool_clients{database,user,state}, pool_timeouts_total{database,user,timeout}, pool_wait_duration_seconds_bucket{database,user,le},
+pool_wait_duration_seconds_sum{database,user}, pool_wait_duration_seconds_count{database,user},
+pool_query_duration_seconds_bucket{database,user,le}, pool_query_duration_seconds_sum{database,user},
+pool_query_duration_seconds_count{database,user}
 """
 
 
 def test_every_metric_is_there(balancer):
+    balancer.query("SELECT 1", dbname="postgres")
     samples = Scrape(RestClient(balancer.rest_port)).samples
     there = {re.sub(r'="(\\.|[^"])*"', "", sample) for sample in samples}
+    there.discard("pgbalancer_pool_pinned_connections{database,user,reason}")  # only while a session is pinned
     assert there == {"pgbalancer_" + name for name in re.findall(r"\w+(?:\{[^}]*\})?", PROMISED)}
 
 
@@ -229,6 +235,8 @@ def test_nothing_is_counted_by_nobody(make_balancer, cluster, dbname):
 
     def look() -> None:
         for name, value in Scrape(rest).samples.items():
+            if "database=" in name:  # see test_pool_metrics
+                continue
             # Of any node; any route and any duration will do.
             name = re.sub(r'\b(node_id|hostname|le)="[^"]*",?', "", name.removeprefix("pgbalancer_")).replace(",}", "}")
             name = name.partition("{")[0] if name.startswith("route_total") or name.endswith("{}") else name
@@ -243,7 +251,7 @@ def test_nothing_is_counted_by_nobody(make_balancer, cluster, dbname):
         many = [balancer.connect(dbname=dbname) for _ in range(8)]
         sleepers = [threads.submit(other.execute, "SELECT pg_sleep(60)") for other in many]
         # Some of them have to wait for a server connection.
-        await_condition(lambda: look() or seen["pool_waiting_clients"] > 0, 10, "somebody waits")
+        await_condition(lambda: look() or seen["pool_waiting_clients"] * seen['clients{state="waiting"}'] > 0, 10, "somebody waits")
         assert rest.get("/api/v1/pool/stats").json["waiting_clients"] > 0
         await_condition(lambda: rest.get("/api/v1/pool/stats").json["max_wait_ms"] > 0, 10, "a wait is told")
         for other in many:

@@ -275,8 +275,6 @@ void Pools::hand_over(ServerConnection &server, Subpool &subpool, size_t waiter_
     Session *waiter = subpool.waiters[waiter_index];
     subpool.waiters.erase(subpool.waiters.begin() + static_cast<std::ptrdiff_t>(waiter_index));
     note_dequeued(subpool, 1);
-    bump(subpool.pool->counters().wait_ms,
-         static_cast<uint64_t>(std::max<int64_t>(worker_.turn_ms() - waiter->waiting_since_ms(), 0)));
     publish_counts();
     waiter->on_lease(server);
 }

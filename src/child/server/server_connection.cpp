@@ -12,6 +12,7 @@
 #include "common/text.h"
 
 #include <algorithm>
+#include <bit>
 #include <cerrno>
 #include <cstring>
 #include <linux/sockios.h>
@@ -43,11 +44,15 @@ ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
       copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), settings_(worker_.no_settings()),
       unlisted_(slot == kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
       published_(slot == kNoSlot ? *unlisted_ : worker_.shared().connection(worker_.index(), slot)),
-      created_us_(wall_now_us()), number_(worker_.shared().next_connection_number()) {
+      metrics_(worker_.shared().pool_metrics(worker_.index(), pool.row())), created_us_(wall_now_us()),
+      number_(worker_.shared().next_connection_number()) {
     inspection_.connect_query_due = !pool.target().connect_query.empty();
 }
 
-ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
+ServerConnection::~ServerConnection() {
+    count_in_gauges(nullptr);
+    worker_.to_servers().forget(*this);
+}
 
 void ServerConnection::on_io(short what) {
     if (state_ == State::closed ||
@@ -439,7 +444,16 @@ void ServerConnection::close_unopened() {
 void ServerConnection::lease_to(Session &session) {
     session_ = &session;
     unanswered_ = false;
-    input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
+    const int64_t now_ms = worker_.turn_ms();
+    input_.want(now_ms - idle_since_ms_ >= copies_after_ms_);
+    statement_log_.begin_lease();
+    if (const int64_t waited_ms = now_ms - session.waiting_since_ms(); waited_ms > 0) {
+        metrics_.waited.add(static_cast<uint64_t>(waited_ms));
+        bump(pool_.counters().wait_ms, static_cast<uint64_t>(waited_ms));
+        statement_log_.note_wait(session.logged_in() ? waited_ms : 0);
+    } else {
+        metrics_.waited.add(0);
+    }
     state_ = State::leased;
     if (leases_++ > 0) {
         bump(worker_.counters().reuses);
@@ -635,7 +649,29 @@ void ServerConnection::note_temp_schema() {
     pool_.mark_not_uniform();
 }
 
+// Moves the connection to the gauges for the state of `session`, or out of all gauges if that is null.
+void ServerConnection::count_in_gauges(const Session *session) {
+    const auto move = [](CounterShm *&gauge, CounterShm *next) {
+        if (gauge != next && gauge != nullptr) {
+            drop(*gauge);
+        }
+        if (gauge != next && next != nullptr) {
+            bump(*next);
+        }
+        gauge = next;
+    };
+    const uint16_t pins = session != nullptr ? session->pins() : uint16_t{kNotPinned};
+    move(pin_gauge_, pins != kNotPinned ? &metrics_.pinned[static_cast<size_t>(std::countr_zero(pins))] : nullptr);
+    move(state_gauge_, session == nullptr || session->waiting()     ? nullptr
+                       : session->buffer.is_waiting_for(Wait::hold) ? &metrics_.held
+                       : !quiet() || pass_through_                  ? &metrics_.active
+                       : transaction_status() != 'I'                ? &metrics_.idle_in_transaction
+                       : pins != kNotPinned                         ? &metrics_.idle_and_pinned
+                                                                    : &metrics_.active);
+}
+
 void ServerConnection::publish_session() {
+    count_in_gauges(session_);
     if (session_ != nullptr && session_->logged_in() && published_session_ != session_->identity()) {
         publish_info(pin_reason_text(session_->pins()));
     }

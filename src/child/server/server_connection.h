@@ -17,6 +17,7 @@
 #include "child/session/lease.h"
 #include "child/session/server_loss.h"
 #include "child/session/standby_reads.h"
+#include "child/session/statement_log.h"
 #include "child/state/parameter_set.h"
 #include "common/event_loop.h"
 #include "shm/layout.h"
@@ -169,6 +170,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // When the client's running batch and its open transaction block began; 0 if there is none.
     int64_t batch_began_ms() const { return batch_began_ms_; }
     int64_t block_began_ms() const { return block_began_ms_; }
+    StatementLog &statement_log() { return statement_log_; }
     // Sends the client the replies that pgbalancer gives itself and that are next in the queue. Used for Flush.
     void deliver_local_replies();
     // True if the server is running something, or a transaction is open.
@@ -260,7 +262,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void publish_info(std::string_view pinned_reason);
     // Publishes the lease state. Called whenever that state changes.
     void publish_lease();
-    // Called periodically. Publishes the leasing session's details if the session has changed.
+    // Called periodically. Publishes the leasing session's state, and its details if the session has changed.
     void publish_session();
 
     // Resumes reading from the server, once the client can take bytes again.
@@ -314,6 +316,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void change_interest(short what);
     void read_more_soon();
     void on_unread();
+    void count_in_gauges(const Session *session);
 
     // Connecting and logging in (server_login.cpp)
     void begin_opening(const NodeSnapshot &node, std::string startup_packet, std::string_view pinned_reason);
@@ -433,6 +436,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     InputCopy input_;
     int64_t copies_after_ms_; // a lease's input is copied if the connection was idle for this long
     std::unique_ptr<ReadGuard> guard_;
+    StatementLog statement_log_;
 
     // State on the server
     ConnectionSettings settings_;
@@ -447,6 +451,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // Shared memory
     std::unique_ptr<ConnectionSlotShm> unlisted_; // private stand-in for a connection that has no slot
     ConnectionSlotShm &published_;
+    PoolMetricsShm &metrics_;
+    CounterShm *state_gauge_ = nullptr; // the gauges of metrics_ that count this connection, if any
+    CounterShm *pin_gauge_ = nullptr;
     const int64_t created_us_;
     const uint32_t number_;
     uint64_t published_session_ = 0; // identity of the session that publish_info() last saw, or 0

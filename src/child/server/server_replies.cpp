@@ -286,6 +286,9 @@ bool ServerConnection::on_ready(std::string_view body) {
     if (session_ == nullptr) {
         return false;
     }
+    if (statement_log_.has_batches()) {
+        statement_log_.on_ready(*session_);
+    }
     if (muted()) {
         on_read_refused(*session_);
         return false;
@@ -300,6 +303,7 @@ void ServerConnection::count_batch() {
     if (batch_began_ms_ != 0) {
         const int64_t now = worker_.turn_ms();
         worker_.node_counters(node_).durations.add(static_cast<uint64_t>(now - batch_began_ms_));
+        metrics_.executed.add(static_cast<uint64_t>(now - batch_began_ms_));
         if (now != batch_began_ms_) {
             bump(counters.query_ms, static_cast<uint64_t>(now - batch_began_ms_));
         }
@@ -671,7 +675,8 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
         release_held();
         return false;
     }
-    log_at(LogLevel::debug, "{}: retrying a read on the primary after this error: {}", server_name(), report.message);
+    // The error's message may quote a value, so it stays out of the log.
+    log_at(LogLevel::debug, "{}: retrying a read on the primary after error {}", server_name(), report.sqlstate);
     guard_->refuse(ours ? Refusal::temporary : refusal);
     return true;
 }

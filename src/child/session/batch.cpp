@@ -324,6 +324,9 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
         // The server finds the columns of EXECUTE while it parses.
         prepare_by_client_names(session, statement->statement()->what());
     }
+    if (session.worker.config().log_min_duration_statement.count() >= 0) { // a Parse can wait for a lock, too
+        session.server()->statement_log().note_sent(session, statement->statement(), text);
+    }
     switch (replay_for(session).parse(name, statement, message)) {
     case StatementReplay::Parsed::sent: break;
     case StatementReplay::Parsed::waits: session.buffer.await(Wait::outcome); return false;
@@ -367,6 +370,11 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
         }
     }
     const PreparedStatement *statement = named != nullptr && named->statement ? &*named->statement : nullptr;
+    if (statement != nullptr) {
+        session.note_statement(statement->statement());
+    } else {
+        session.note_statement({});
+    }
     StatementNeeds next;
     if (statement != nullptr && (session.server() == nullptr || !session.server()->skipping())) {
         session.note_statement(statement->statement());

@@ -551,7 +551,7 @@ ParameterSetRef ClientLogin::startup_settings(Session &session) {
 void ClientLogin::fetch_server_parameters(Session &session) {
     const ParameterSetRef cached = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
     if (!session.repeats_request_) {
-        session.waiting_since_ms_ = session.worker.now_ms();
+        session.waiting_since_ms_ = session.worker.turn_ms();
     }
     if (session.is_replication()) {
         start_replication(session);

@@ -3,7 +3,6 @@
 #include "child/console/pooler_commands.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
-#include "common/passwords.h"
 
 #include <fmt/core.h>
 #include <utility>
@@ -205,14 +204,14 @@ bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size
 }
 
 // Implements log_per_node_statement and notice_per_node_statement, with pgpool's wording.
-void log_route(Session &session, std::string_view text) {
+void log_route(Session &session, const StatementRef &statement, std::string_view text) {
     constexpr size_t kLongestShown = 1024;
     NodeSnapshot node;
     (void)session.worker.shared().read_node(session.server()->node(), node);
     const std::string reason = route_reason(session);
     if (session.worker.config().log_per_node_statement) {
         log_at(LogLevel::log, "DB node id: {} backend pid: {} reason: {} statement: {}", node.id,
-               session.server()->server_pid(), reason, masked_statement(text, kLongestShown));
+               session.server()->server_pid(), reason, logged_text(session, statement, text));
     }
     // A notice cannot be inserted in the middle of a server message.
     if (session.worker.config().notice_per_node_statement && !session.server()->mid_reply()) {
@@ -297,7 +296,10 @@ CommandContext console_context(Session &session) {
 // -- Counting.
 
 // Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
-NodeCountersShm &count_route(Session &session) {
+NodeCountersShm &count_route(Session &session, const StatementRef &statement, std::string_view text) {
+    if (session.worker.config().log_min_duration_statement.count() >= 0) {
+        session.server()->statement_log().note_sent(session, statement, text);
+    }
     NodeCountersShm &counters = session.worker.node_counters(session.server()->node());
     if (session.node_choice.note_sent()) {
         bump(counters.routed[static_cast<size_t>(session.node_choice.route().reason)]);
@@ -313,9 +315,9 @@ NodeCountersShm &count_route(Session &session) {
 }
 
 void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text) {
-    count_statements(count_route(session), statement->what());
+    count_statements(count_route(session, statement, text), statement->what());
     if (session.worker.config().log_per_node_statement || session.worker.config().notice_per_node_statement) {
-        log_route(session, text);
+        log_route(session, statement, text);
     }
 }
 

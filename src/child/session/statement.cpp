@@ -336,7 +336,7 @@ bool Session::lease(std::string_view data) {
 // Asks the pool for a connection to wanted_node(). Returns false if the session waits in the queue or for its settings.
 bool Session::request_server() {
     if (!std::exchange(repeats_request_, false)) {
-        waiting_since_ms_ = worker.now_ms();
+        waiting_since_ms_ = worker.turn_ms();
     }
     ServerConnection *server = worker.pools().lease(*this, wanted_node());
     if (server == nullptr) {

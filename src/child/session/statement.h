@@ -66,7 +66,7 @@ void route_query(Session &session, const StatementRef &statement, std::string_vi
 void choose_only_node(Session &session);
 void keep_route(Session &session);
 CommandContext console_context(Session &session);
-NodeCountersShm &count_route(Session &session);
+NodeCountersShm &count_route(Session &session, const StatementRef &statement = {}, std::string_view text = {});
 void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text);
 std::string route_reason(const Session &session);
 

@@ -24,6 +24,11 @@ bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) 
     return limit.count() > 0 && now_ms - since_ms >= limit.count();
 }
 
+void count_timeout(Session &session, Timeout timeout) {
+    PoolMetricsShm &metrics = session.worker.shared().pool_metrics(session.worker.index(), session.pool()->row());
+    bump(metrics.timeouts[static_cast<size_t>(timeout)]);
+}
+
 // True if the client is silent within a message, within a COPY, or after all its requests were answered.
 bool awaits_client(const Session &session) {
     if (!session.buffer.can_proceed()) {
@@ -80,14 +85,18 @@ void limit_waiting(Session &session, int64_t now_ms) {
     };
     const PoolSettings limits = limits_of(session);
     if (is_over(now_ms, session.waiting_since_ms(), limits.query_timeout)) {
+        count_timeout(session, Timeout::query);
         session.end({"57014", "terminating connection due to query_timeout"}, "query_timeout");
     } else if (away != 0) {
         if (too_long(config.failover_hold_timeout)) {
+            count_timeout(session, Timeout::failover_hold);
             session.give_up_waiting(pools.unavailable_error(expired("failover_hold_timeout")));
         }
     } else if (config.as_pgbouncer && is_over(now_ms, since_ms, limits.query_wait_timeout)) {
+        count_timeout(session, Timeout::query_wait);
         session.end({"08P01", "query_wait_timeout"});
     } else if (too_long(limits.query_wait_timeout)) {
+        count_timeout(session, Timeout::query_wait);
         session.give_up_waiting({"53300", "timed out waiting for a free server connection",
                                  expired("query_wait_timeout"), hint_after_waiting(session)});
     }
@@ -108,8 +117,10 @@ bool limit_running_time(Session &session, int64_t now_ms) {
     const PoolSettings limits = limits_of(session);
     const int64_t transaction_ms = server.block_began_ms() != 0 ? server.block_began_ms() : server.batch_began_ms();
     if (server.batch_began_ms() != 0 && is_over(now_ms, server.batch_began_ms(), limits.query_timeout)) {
+        count_timeout(session, Timeout::query);
         session.abort({"57014", "terminating connection due to query_timeout"}, "query timeout");
     } else if (transaction_ms != 0 && is_over(now_ms, transaction_ms, limits.transaction_timeout)) {
+        count_timeout(session, Timeout::transaction);
         session.abort({"25P04", "terminating connection due to transaction timeout"}, "transaction timeout");
     }
     return !session.is_open();
@@ -154,9 +165,11 @@ void limit_idle_time(Session &session, int64_t now_ms) {
                                      (session.server()->transaction_status() != 'I' || !session.server()->quiet()));
         const PoolSettings limits = limits_of(session);
         if (in_transaction && lasts(limits.idle_transaction_timeout)) {
+            count_timeout(session, Timeout::idle_transaction);
             session.end({"25P03", "terminating connection due to idle-in-transaction timeout"},
                         "idle transaction timeout");
         } else if (!in_transaction && lasts(limits.client_idle_limit)) {
+            count_timeout(session, Timeout::client_idle);
             session.end({"57P05", "terminating connection due to idle-session timeout"}, "client_idle_timeout");
         }
     } else if (session.server() != nullptr && lasts(kCheckClientAfter) && session.has_disconnected()) {

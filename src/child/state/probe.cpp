@@ -2,36 +2,18 @@
 
 #include "child/protocol/wire.h"
 #include "common/text.h"
+#include "shm/pool_layout.h"
 #include "sql/catalog_facts.h"
 
 #include <algorithm>
+#include <bit>
 
 namespace pgbalancer {
 
 std::string_view pin_reason_text(uint16_t reasons) {
-    struct Name {
-        uint16_t bit;
-        std::string_view text;
-    };
-    static constexpr Name kNames[] = {
-        {kPinnedByMode, "session mode"},
-        {kPinnedByReplication, "replication"},
-        {kPinnedByListen, "listen"},
-        {kPinnedByTempObject, "temporary object"},
-        {kPinnedByHoldCursor, "holdable cursor"},
-        {kPinnedByAdvisoryLock, "advisory lock"},
-        {kPinnedByPrepare, "prepared statement"},
-        {kPinnedByLoad, "load"},
-        {kPinnedBySequence, "sequence"},
-        {kPinnedBySetting, "setting"},
-        {kPinnedByUnknown, "unknown state"},
-    };
-    for (const auto &name : kNames) {
-        if ((reasons & name.bit) != 0) {
-            return name.text;
-        }
-    }
-    return {};
+    static_assert(kPinnedByUnknown == 1U << (kPinReasonNames.size() - 1));
+    const auto lowest = static_cast<size_t>(std::countr_zero(reasons));
+    return lowest < kPinReasonNames.size() ? kPinReasonNames[lowest] : std::string_view();
 }
 
 std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts) {

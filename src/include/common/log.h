@@ -3,11 +3,13 @@
 // Every line carries time, process role and id, level, and whatever context the caller put in the
 // text (session, node). The level is checked before the arguments are formatted. Never log a
 // secret, a cancel key or a bind value. Writes one line with one write(2), so lines of several
-// processes do not mix in one file. Not async-signal-safe.
+// processes do not mix in one file. Lines that cannot be written are counted, and the count precedes
+// the next line that any process writes. Not async-signal-safe.
 #pragma once
 
 #include <cstdint>
 #include <fmt/core.h>
+#include <initializer_list>
 #include <string>
 #include <string_view>
 
@@ -16,16 +18,19 @@ namespace pgbalancer {
 // Ordered as for PostgreSQL's server log. `log` is for output that an option asks for; only level `fatal` hides it.
 enum class LogLevel : uint8_t { debug, info, notice, warning, error, log, fatal };
 enum class LogDestination : uint8_t { standard_error, file, syslog };
+enum class LogFormat : uint8_t { text, json };
 
 struct LogOptions {
     LogDestination destination = LogDestination::standard_error;
     std::string file; // the log file; with standard_error, the file to redirect it to, or empty for no redirection
     LogLevel level = LogLevel::notice;
+    LogFormat format = LogFormat::text;
     std::string syslog_ident = "pgbalancer";
     std::string syslog_facility = "daemon";
 };
 
-// Opens the destination. On failure the former destination stays in use and false is returned.
+// Opens the destination. On failure the former destination stays in use and false is returned. Call it before the first
+// fork, so that all processes share the count of lost lines.
 [[nodiscard]] bool log_configure(const LogOptions &options);
 // For running in the foreground: from now on, this process and its children log to standard error, whatever destination
 // log_configure() gets.
@@ -49,6 +54,20 @@ inline bool log_enabled(LogLevel level) { return level >= log_detail::threshold;
 template <class... Args> void log_write(LogLevel level, fmt::format_string<Args...> format, Args &&...args) {
     log_detail::write_line(level, format, fmt::make_format_args(args...));
 }
+
+// A value that follows the message: as name=value in a line of text, and as a member in JSON. It does not own its
+// texts.
+struct LogField {
+    LogField(std::string_view field_name, std::string_view value) : name(field_name), text(value) {}
+    LogField(std::string_view field_name, double value) : name(field_name), number(value), is_number(true) {}
+
+    std::string_view name;
+    std::string_view text;
+    double number = 0;
+    bool is_number = false;
+};
+// Logs a line whatever the configured level is. A line that is too long loses its end, so put long fields last.
+void log_fields(LogLevel level, std::string_view message, std::initializer_list<LogField> fields);
 
 // Usage: log_at(LogLevel::warning, "node {}: {}", id, text);
 #define log_at(level, ...)                                                                                             \

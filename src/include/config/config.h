@@ -515,6 +515,7 @@ struct Config {
     std::vector<std::string> rest_api_allowlist; // addresses and networks; empty = all
     bool rest_api_cors_enabled = false;
     std::string rest_api_cors_origins = "*"; // separated by commas
+    int metrics_max_pools = 100;
     bool rest_api_log_requests = false;
     RequestLogLevel rest_api_log_level = RequestLogLevel::info;
     std::string rest_api_ssl_cert; // absolute; empty = plain HTTP
@@ -528,7 +529,10 @@ struct Config {
     std::string work_dir; // likewise
     LogDestination log_destination = LogDestination::standard_error;
     std::string log_file; // absolute; used with log_destination = 'file'
+    LogFormat log_format = LogFormat::text;
     LogLevel log_min_messages = LogLevel::notice;
+    std::chrono::milliseconds log_min_duration_statement{-1}; // -1 = off
+    bool log_statement_constants = false;
     bool log_connections = false;
     bool log_disconnections = false;
     bool log_pooler_errors = false;
@@ -575,6 +579,7 @@ inline LogOptions log_options(const Config &config) {
         options.file = config.work_dir + "/pgbalancer.log"; // a daemon has no other standard error
     }
     options.level = config.log_min_messages;
+    options.format = config.log_format;
     options.syslog_ident = config.syslog_ident;
     options.syslog_facility = config.syslog_facility;
     return options;

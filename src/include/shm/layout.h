@@ -77,26 +77,6 @@ inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::certificate_expires,
 };
 
-// Histogram of how long queries and batches took, from sending their first message to the end of their reply. The
-// worker reads the clock once per loop turn, with the resolution of a kernel tick (1 to 10 ms). So the sum is correct
-// on average, but durations below the first bound cannot be distinguished.
-inline constexpr std::array<uint32_t, 11> kDurationBoundsMs{10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000};
-struct DurationsShm {
-    std::array<CounterShm, kDurationBoundsMs.size() + 1> counts{}; // bucket i: above bound i-1, up to bound i
-    CounterShm sum_ms{0};
-
-    void add(uint64_t ms) {
-        size_t i = 0;
-        while (i < kDurationBoundsMs.size() && ms > kDurationBoundsMs[i]) {
-            i++;
-        }
-        bump(counts[i]);
-        if (ms > 0) {
-            bump(sum_ms, ms);
-        }
-    }
-};
-
 // NodeCountersShm has one worker's totals for one node. Only that worker writes them, and they stay when it has died.
 inline constexpr size_t kRouteReasonSlots = 32;
 struct alignas(kCacheLineBytes) NodeCountersShm {
@@ -112,7 +92,7 @@ struct alignas(kCacheLineBytes) NodeCountersShm {
     CounterShm panics{0};
     CounterShm fatals{0};
     CounterShm errors{0};
-    DurationsShm durations;
+    DurationsShm durations; // of queries and batches, from their first message to the end of their reply
     CounterShm openings{0}; // server connections opened; `closings` counts those closed since
     CounterShm closings{0};
     CounterShm waiting{0}; // gauge: clients queued for a connection to this node, as of the last tick
@@ -536,7 +516,7 @@ struct SharedStateSizes {
 struct SegmentLayout {
     uint64_t waits, pool_waits;
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
-    uint64_t pool_rows, pool_counters, pool_places, database_states;
+    uint64_t pool_rows, pool_counters, pool_places, pool_metrics, database_states;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
         failed_logins, operations, events, schedules, role_members, total;
 
@@ -571,6 +551,7 @@ struct SegmentLayout {
         layout.pool_rows = place(uint64_t{sizes.pool_rows()} * sizeof(PoolRowShm));
         layout.pool_counters = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolCountersShm));
         layout.pool_places = place(uint64_t{sizes.pool_rows()} * sizes.workers * sizeof(PoolPlacesShm));
+        layout.pool_metrics = place(uint64_t{kOwnMetricsRows + 1} * sizes.workers * sizeof(PoolMetricsShm));
         layout.database_states = place(kMaxFlaggedDatabases * sizeof(DatabaseStateShm));
         layout.waits = place(sizeof(WaitsShm));
         layout.pool_waits = place(uint64_t{sizes.pool_rows()} * sizeof(PoolWaitShm));

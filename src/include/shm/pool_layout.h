@@ -10,6 +10,7 @@
 #include <array>
 #include <atomic>
 #include <cstdint>
+#include <string_view>
 
 namespace pgbalancer {
 
@@ -59,6 +60,32 @@ inline constexpr CounterShm PoolCountersShm::*kPoolTotals[] = {
     &PoolCountersShm::client_bytes,  &PoolCountersShm::server_bytes, &PoolCountersShm::transaction_ms,
     &PoolCountersShm::query_ms,      &PoolCountersShm::wait_ms,      &PoolCountersShm::client_parses,
     &PoolCountersShm::server_parses, &PoolCountersShm::binds,        &PoolCountersShm::logins,
+};
+
+// In the order of the bits of PinReason.
+inline constexpr std::array<std::string_view, 11> kPinReasonNames{
+    "session mode",       "replication", "listen",   "temporary object", "holdable cursor", "advisory lock",
+    "prepared statement", "load",        "sequence", "setting",          "unknown state"};
+
+// The time limits that end a wait or a session, and their parameters.
+enum class Timeout : uint8_t { query_wait, failover_hold, query, transaction, idle_transaction, client_idle };
+inline constexpr std::array<std::string_view, 6> kTimeoutNames{
+    "query_wait_timeout",  "failover_hold_timeout",    "query_timeout",
+    "transaction_timeout", "idle_transaction_timeout", "client_idle_limit"};
+
+// One worker's figures for one pool that only the metrics need. They are large, so all rows from kOwnMetricsRows on
+// share one entry. The totals are never cleared. Only that worker writes; the supervisor clears a dead worker's gauges.
+inline constexpr int kOwnMetricsRows = 1000;
+struct alignas(kCacheLineBytes) PoolMetricsShm {
+    DurationsShm waited;   // by each lease
+    DurationsShm executed; // by each Query or batch
+    std::array<CounterShm, kTimeoutNames.size()> timeouts{};
+    // Gauges, as of the last tick: the sessions that have a server connection. Each is in one of these four states.
+    CounterShm active{0};
+    CounterShm idle_in_transaction{0};
+    CounterShm idle_and_pinned{0};
+    CounterShm held{0};                                      // waits for a pause or a failover to end
+    std::array<CounterShm, kPinReasonNames.size()> pinned{}; // in any state
 };
 
 // The limits on server connections that apply to one pool, over all workers. 0 = no limit.

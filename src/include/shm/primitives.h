@@ -43,6 +43,27 @@ inline void drop(CounterShm &counter, uint64_t n = 1) {
     counter.store(counter.load(std::memory_order_relaxed) - n, std::memory_order_relaxed);
 }
 
+// A histogram of durations. The worker reads the clock once per loop turn, with the resolution of a kernel tick (1 to
+// 10 ms). So the sum is correct on average, but durations below the first bound cannot be distinguished.
+inline constexpr std::array<uint32_t, 11> kDurationBoundsMs{10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000};
+struct DurationsShm {
+    std::array<CounterShm, kDurationBoundsMs.size() + 1> counts{}; // bucket i: above bound i-1, up to bound i
+    CounterShm sum_ms{0};
+
+    void add(uint64_t ms) {
+        if (ms == 0) {
+            bump(counts[0]);
+            return;
+        }
+        size_t i = 0;
+        while (i < kDurationBoundsMs.size() && ms > kDurationBoundsMs[i]) {
+            i++;
+        }
+        bump(counts[i]);
+        bump(sum_ms, ms);
+    }
+};
+
 // A value one process writes and any other reads, without a lock.
 //
 // The value lives in shared memory and has one writer at a time, which each declaration names. Readers never make the

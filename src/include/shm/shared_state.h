@@ -160,6 +160,9 @@ class SharedState {
     PoolPlacesShm &pool_places(int worker, int row) const {
         return table<PoolPlacesShm>(layout_.pool_places)[int64_t{row} * worker_count() + worker];
     }
+    PoolMetricsShm &pool_metrics(int worker, int row) const {
+        return table<PoolMetricsShm>(layout_.pool_metrics)[std::min(row, kOwnMetricsRows) * worker_count() + worker];
+    }
     uint64_t pool_total(int row, CounterShm PoolCountersShm::*counter) const; // the sum over all workers
     bool is_pool_used(int row) const;
     // The server connections of all workers: of this pool, or of all pools that share its limit.

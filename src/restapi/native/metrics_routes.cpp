@@ -7,6 +7,7 @@
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 #include "restapi/http/metrics_text.h"
+#include "restapi/native/pool_metrics.h"
 #include "shm/names.h"
 #include "shm/shared_state.h"
 
@@ -18,11 +19,6 @@ namespace pgbalancer {
 namespace {
 
 using enum MetricType;
-
-std::string seconds_text(uint32_t ms) {
-    const std::string text = std::to_string(ms / 1000) + "." + std::to_string(1000 + ms % 1000).substr(1);
-    return text.substr(0, std::max(text.find_last_not_of('0'), text.find('.') + 1) + 1);
-}
 
 // Returns the smallest nonzero value of a counter among the workers, or 0 if there is none.
 uint64_t lowest_nonzero(const SharedState &shared, CounterShm WorkerCountersShm::*counter) {
@@ -48,6 +44,7 @@ class ClusterMetrics {
         write_watchdog();
         write_pool();
         write_clients();
+        PoolMetrics(shared_, config_.metrics_max_pools).write(text_);
         write_statements();
         write_health();
         return text_.finish();
@@ -123,8 +120,7 @@ class ClusterMetrics {
             uint64_t count = 0;
             for (size_t i = 0; i < totals.durations.size(); i++) {
                 count += totals.durations[i];
-                const std::string bound = i < kDurationBoundsMs.size() ? seconds_text(kDurationBoundsMs[i]) : "+Inf";
-                node_sample(node, count, {"le", bound}, "_bucket");
+                node_sample(node, count, {"le", bucket_bound(i)}, "_bucket");
             }
             node_sample(node, static_cast<double>(totals.duration_ms) / 1000, {}, "_sum");
             node_sample(node, count, {}, "_count");
@@ -210,11 +206,17 @@ class ClusterMetrics {
     }
 
     void write_clients() {
-        const double clients = sum(&WorkerCountersShm::clients);
-        const double active = std::min(sum(&WorkerCountersShm::active_connections), clients);
-        text_.family("clients", gauge, "Clients that are using a server connection (active) or are not (idle)");
+        // Unlike the workers' count of clients, the pools' count includes the clients that wait during their login.
+        double clients = 0;
+        for (int row = 0; row < shared_.pool_rows(); row++) {
+            clients += static_cast<double>(shared_.pool_total(row, &PoolCountersShm::clients));
+        }
+        const double waiting = std::min(sum(&WorkerCountersShm::waiting), clients);
+        const double active = std::min(sum(&WorkerCountersShm::active_connections), clients - waiting);
+        text_.family("clients", gauge, "Clients that have a server connection (active), wait for one, or are idle");
         text_.sample({{"state", "active"}}, active);
-        text_.sample({{"state", "idle"}}, clients - active);
+        text_.sample({{"state", "waiting"}}, waiting);
+        text_.sample({{"state", "idle"}}, clients - active - waiting);
         text_.single("client_connections", counter, "Connections accepted from clients",
                      sum(&WorkerCountersShm::connections));
         text_.family("bytes", counter, "Bytes from clients (in) and to clients (out)");
