@@ -47,6 +47,7 @@ class DeferredTransaction {
     State state() const { return state_; }
     bool none() const { return state_ == State::none; }
     bool deferred() const { return state_ == State::deferred; }
+    bool has_only_begun() const { return deferred() && !queried_; }
     bool failed() const { return state_ == State::failed || state_ == State::failed_here; }
     bool fails_on_server() const { return state_ == State::failed; }
     // Whether the next statement is refused, unless it ends the transaction.
@@ -61,6 +62,7 @@ class DeferredTransaction {
     [[nodiscard]] Answer on_command(const Classification &what, std::string_view text);
     // `bound` is true if the client bound the last command to the unnamed portal, and false if it came as a Query.
     void note_bound(bool bound) { bound_ = bound; }
+    bool is_bound() const { return bound_; }
     // Notes a read on a standby. `queries` means that the read takes a snapshot.
     void note_read(bool queries) { queried_ = queried_ || queries; }
 

@@ -33,7 +33,8 @@ struct PlainState {
     CommitTicket ticket;
     TlsDescription encryption; // describes the kernel's TLS connection; empty without TLS
     bool in_session_mode;
-    bool logging_in; // the login waits for a server connection, which supplies the parameters to report
+    bool is_begin_bound; // see DeferredTransaction::note_bound()
+    bool logging_in;     // the login waits for a server connection, which supplies the parameters to report
 };
 
 // Serializes a session's state. Stops copying text beyond `max_bytes` bytes; take() then returns an empty string.
@@ -141,8 +142,11 @@ class StateReader {
 bool SessionTransfer::may_leave(Session &session) {
     const bool waits_only = session.buffer.waits_only_for(Wait::lease) &&
                             session.worker.pools().unavailable_since_ms(session.wanted_node()) == 0;
+    // Most drivers send BEGIN first, so a session usually begins to wait in a deferred transaction.
+    const bool can_move_transaction =
+        session.transaction.none() || (waits_only && session.transaction.has_only_begun() && !session.options.in_use());
     const bool idle = (session.phase() == Phase::ready || (session.phase() == Phase::login && waits_only)) &&
-                      session.server() == nullptr && session.transaction.none() && !session.blocked() &&
+                      session.server() == nullptr && can_move_transaction && !session.blocked() &&
                       !session.waits_to_send() &&
                       (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) &&
                       !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
@@ -177,11 +181,13 @@ std::string SessionTransfer::serialize(Session &session, size_t max_bytes) {
                          .ticket = own ? own->ticket : CommitTicket(),
                          .encryption = session.tls_ != nullptr ? *session.tls_->kernel_description() : TlsDescription(),
                          .in_session_mode = session.pins() == kPinnedByMode,
+                         .is_begin_bound = session.transaction.is_bound(),
                          .logging_in = session.phase() == Phase::login});
     out.text(session.pool()->name());
     out.text(session.pool()->user());
     out.text(session.login.client_user() ? *session.login.client_user() : std::string());
     out.text(session.buffer.kept());
+    out.text(session.transaction.deferred() ? session.transaction.begun_with()->text() : std::string());
     out.text(session.last_statement() ? session.last_statement()->shown_text() : std::string_view());
     out.set(*session.settings.at_start());
     out.set(*session.settings.now());
@@ -246,6 +252,7 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
         session.login.set_client_user(client_user);
     }
     const std::string_view unread = in.text();
+    const std::string_view begin = in.text();
     if (const std::string_view shown = in.text(); !shown.empty()) {
         session.note_statement(session.worker.statements().classify(shown, {})); // the cache shares it among sessions
     }
@@ -293,6 +300,10 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     }
     for (const std::string_view name : custom) {
         (void)session.database().add_custom_setting(std::string(name)); // if the list is full, setting this name pins
+    }
+    if (!begin.empty()) {
+        session.transaction.begin(intern_statement(session, begin, std::string_view("\0\0", 2)));
+        session.transaction.note_bound(plain.is_begin_bound);
     }
     session.phase_ = plain.logging_in ? Phase::login : Phase::ready;
     if (session.phase() == Phase::ready) {
