@@ -12,6 +12,8 @@ namespace pgbalancer {
 inline constexpr int64_t kMovePlaceMs = 100;
 // A wait that is this much longer than the owner's own takes the place.
 inline constexpr int64_t kLongerWaitMs = 50;
+// Likewise, between two workers that both have connections of the pool. Otherwise an odd place would move all the time.
+inline constexpr int64_t kMuchLongerWaitMs = 200;
 
 // The owner of a connection, or a claimant for its place.
 struct PlaceDemand {
@@ -25,7 +27,7 @@ struct PlaceDemand {
 constexpr bool yields_place_within_pool(PlaceDemand owner, PlaceDemand claimant) {
     const int64_t owner_clients = owner.connections + owner.waiters;
     const int64_t claimant_clients = claimant.connections + claimant.waiters;
-    return claimant.waited_ms >= owner.waited_ms + kLongerWaitMs ||
+    return claimant.waited_ms >= owner.waited_ms + (claimant.connections == 0 ? kLongerWaitMs : kMuchLongerWaitMs) ||
            3 * owner_clients * (claimant.connections + 1) <= 2 * claimant_clients * (owner.connections - 1) ||
            (owner.waiters == 0 && owner.connections > claimant.connections + 1);
 }
