@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import os
 import signal
+import re
 import statistics
 import threading
 import time
@@ -69,11 +70,35 @@ def test_databases_share_the_limit_of_a_user(make_balancer, dbname):
         assert most_connections(sessions, f"datname = '{dbname}' AND usename = 'app'") == 2
 
 
+def test_all_workers_take_turns_in_one_list_of_hosts(make_bouncer, cluster):
+    bouncer = make_bouncer("shop = host=$host,$directory/link port=$server_port dbname=postgres", pool_mode="transaction")
+    (bouncer.directory / "link").symlink_to(cluster.primary.scalar("SHOW unix_socket_directories"))
+    with on_both_workers(bouncer, "shop", each=1) as sessions:
+        for session in sessions:
+            session.query("BEGIN; SELECT 1")
+        opened = re.findall(r"new connection to server.*", bouncer.log_text())
+    over_tcp = [cluster.primary.host in line for line in opened]
+    assert len(over_tcp) >= 2 and over_tcp == [turn % 2 == 0 for turn in range(len(over_tcp))]
+
+
 def test_a_client_moves_to_the_worker_that_has_the_connection(make_balancer, dbname):
     balancer = make_balancer(num_init_children=2, default_pool_size=1)
     with contextlib.ExitStack() as stack:
         sessions = [stack.enter_context(connected(balancer, dbname)) for _ in range(30)]
         assert len({session.value("SELECT pg_backend_pid()") for session in sessions}) <= 2
+
+
+def test_a_client_moves_with_the_transaction_that_it_has_begun(make_bouncer, dbname):
+    bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1, workers=8)
+    with contextlib.ExitStack() as stack:
+        pids = set()
+        for session in [stack.enter_context(connected(bouncer, dbname)) for _ in range(60)]:
+            session.query("BEGIN ISOLATION LEVEL SERIALIZABLE")
+            [(pid, level)] = session.rows("SELECT pg_backend_pid(), current_setting('transaction_isolation')")
+            session.query("COMMIT")
+            assert level == b"serializable"
+            pids.add(pid)
+        assert len(pids) <= 2
 
 
 @pytest.mark.parametrize("mode", ["transaction", "session"])

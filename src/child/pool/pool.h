@@ -287,7 +287,7 @@ class Pool {
     }
     bool unused() const;
     void configure(const Config &config);
-    const std::string &next_host();
+    const std::string &next_host(SharedState &shared);
     void note_host_failed(const std::string &host);
 
     struct Reported {
@@ -309,8 +309,8 @@ class Pool {
     bool has_forced_user_ = false;
     bool rotates_hosts_ = true;
     bool counts_prepared_ = true;
-    uint32_t flags_ = 0; // DatabaseFlag
-    size_t next_host_ = 0;
+    uint32_t flags_ = 0;      // DatabaseFlag
+    size_t working_host_ = 0; // without rotation, this index advances after a failure
     PoolSettings settings_{};
     PlaceLimits limits_;
     int64_t announced_ms_ = 0;     // when this worker last announced a claim for a place
@@ -623,7 +623,7 @@ class Pools {
     bool may_open(const Subpool &subpool, NodeSnapshot &node);
     void open_spare(Subpool &subpool, const PlaceLimits &limits);
     void start_login(ServerConnection &server, NodeSnapshot &node, const ParameterSetRef &startup);
-    static void choose_host(Pool &pool, NodeSnapshot &node);
+    void choose_host(Pool &pool, NodeSnapshot &node);
     bool is_primary(const Subpool &subpool) const { return subpool.node == primary_of(*subpool.pool); }
     bool refuses_logins(int node) const;
     void open_for(Subpool &subpool);

@@ -65,11 +65,13 @@ void Pool::configure(const Config &config) {
     rotates_hosts_ = entry == nullptr || entry->load_balance_hosts == HostOrder::round_robin;
 }
 
-const std::string &Pool::next_host() {
-    return target_.hosts[(rotates_hosts_ ? next_host_++ : next_host_) % target_.hosts.size()];
+const std::string &Pool::next_host(SharedState &shared) {
+    return target_.hosts[(rotates_hosts_ ? shared.pool_row(row_).next_host++ : working_host_) % target_.hosts.size()];
 }
 
-void Pool::note_host_failed(const std::string &host) { next_host_ += !rotates_hosts_ && host == next_host() ? 1 : 0; }
+void Pool::note_host_failed(const std::string &host) {
+    working_host_ += !rotates_hosts_ && host == target_.hosts[working_host_ % target_.hosts.size()] ? 1 : 0;
+}
 
 Pool &Pools::find_or_make(const std::string &name, const std::string &user) {
     const PoolKey key(name, user, 0);

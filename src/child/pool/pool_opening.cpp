@@ -130,7 +130,7 @@ void Pools::open_spare(Subpool &subpool, const PlaceLimits &limits) {
 
 void Pools::choose_host(Pool &pool, NodeSnapshot &node) {
     if (pool.is_plain()) {
-        node.hostname.set(pool.next_host());
+        node.hostname.set(pool.next_host(worker_.shared()));
         node.port = pool.target().port;
     }
 }

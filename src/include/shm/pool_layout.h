@@ -25,6 +25,7 @@ struct PoolRowShm {
     std::atomic<uint64_t> user_key{0};
     std::atomic<bool> listed{false};    // false after pool_idle_timeout; the totals still count
     std::atomic<int64_t> claimed_ms{0}; // monotonic time of the last claim for a place; any worker, without the lock
+    std::atomic<uint32_t> next_host{0}; // the turn in a list of hosts; any worker, without the lock
     SeqlockShm<PoolName> name;
     // The sums of kPoolTotals when the last two periods of stats_period began. Written by the worker that ends a
     // period.
