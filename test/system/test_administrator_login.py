@@ -27,7 +27,7 @@ def test_psql_as_the_first_client_of_its_user_and_database(make_balancer, raw, m
     command = [postgres_program("psql"), "-XAt", conninfo, "-c", "SHOW POOL_PROCESSES", "-c", r"\encoding"]
     # On a terminal, psql sends the locale's encoding.
     done = subprocess.run(command, env=os.environ | {"PGCLIENTENCODING": "LATIN1"}, capture_output=True, text=True, timeout=30, check=True)
-    assert str(balancer.worker_pids()[0]) in done.stdout and done.stdout.endswith("LATIN1\n")
+    assert done.stdout.count("|idle_in_transaction\n") == 2 and done.stdout.endswith("LATIN1\n")
 
 
 @pytest.mark.parametrize("mode", ["transaction", "session"])

@@ -10,7 +10,7 @@ namespace pgbalancer {
 namespace {
 
 // One turn's share of a long answer takes about a millisecond.
-constexpr size_t kRecordsPerTurn = 400;
+constexpr size_t kRecordsPerTurn = 250;
 constexpr size_t kActionsPerTurn = 25;
 
 using SurveyKind = SurveyQuestion::Kind;

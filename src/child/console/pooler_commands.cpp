@@ -131,7 +131,8 @@ PoolerCell node_id(const SharedState &shared, int index) {
 
 constexpr std::string_view kProcessColumns =
     "pool_pid start_time client_connection_count database username backend_connection_time pool_counter status "
-    "backend_id pool_backendpid pinned_reason client_address application_name client_encryption client_user";
+    "backend_id pool_backendpid pinned_reason client_address application_name client_encryption client_user "
+    "session_id session_state";
 
 // A row for every server connection, and one for a worker that has none.
 PoolerRows process_rows(const CommandContext &context, std::string_view) {
@@ -146,15 +147,19 @@ PoolerRows process_rows(const CommandContext &context, std::string_view) {
             if (!shared.connection(w, static_cast<int>(slot)).read(info, lease)) {
                 continue;
             }
+            ConnectionUse use;
+            const bool is_used =
+                is_leased(lease.state) && shared.connection(w, static_cast<int>(slot)).read(use) && use.session != 0;
             const auto if_leased = [&](const auto &text) { return is_leased(lease.state) ? text.view() : ""; };
             rows.push_back(joined(worker, {info.database.view(), info.user.view(), time_text(info.create_time_us),
                                            lease.uses, name_of(lease.state), node_id(shared, info.node),
                                            info.server_pid, info.pinned_reason.view(), if_leased(info.client_address),
                                            if_leased(info.application_name), if_leased(info.client_encryption),
-                                           if_leased(info.client_user)}));
+                                           if_leased(info.client_user), is_used ? std::to_string(use.session) : "",
+                                           is_used ? session_state_of(lease, use) : ""}));
         }
         if (rows.size() == before) {
-            rows.push_back(joined(worker, {"", "", "", "0", "idle", "", "", "", "", "", "", ""}));
+            rows.push_back(joined(worker, {"", "", "", "0", "idle", "", "", "", "", "", "", "", "", ""}));
         }
     }
     return rows;

@@ -84,6 +84,13 @@ constexpr std::string_view name_of(ConnectionState state) {
     return {};
 }
 
+// The state of the session that has leased a connection, as in the list of sessions. The connection's own state is
+// "active" for a whole transaction.
+constexpr std::string_view session_state_of(const ConnectionLease &lease, const ConnectionUse &use) {
+    const bool is_pinned = lease.state == ConnectionState::pinned;
+    return use.is_running ? "active" : use.in_transaction ? "idle_in_transaction" : is_pinned ? "pinned" : "active";
+}
+
 constexpr std::string_view name_of(OperationKind kind) {
     switch (kind) {
     case OperationKind::failover: return "failover";

@@ -89,31 +89,25 @@ struct Connection {
     std::optional<ConnectionUse> use; // set once a lease has lasted until its worker's next tick
 };
 
-// The state as in GET sessions. A connection's own state is "active" for the whole of a transaction.
-std::string_view session_state_of(const Connection &connection) {
-    const ConnectionUse &use = *connection.use;
-    const bool is_pinned = connection.lease.state == ConnectionState::pinned;
-    return use.is_running ? "active" : use.in_transaction ? "idle_in_transaction" : is_pinned ? "pinned" : "active";
-}
-
 Json connection_json(const SharedState &shared, const Connection &connection) {
     const ConnectionInfo &info = connection.info;
     const bool lent = is_leased(connection.lease.state);
-    return Json::object({{"backend_id", id_of_node(shared, info.node)},
-                         {"server_pid", info.server_pid},
-                         {"database", info.database.view()},
-                         {"username", info.user.view()},
-                         {"state", name_of(connection.lease.state)},
-                         {"session_id", connection.use ? Json(connection.use->session) : Json()},
-                         {"session_state", connection.use ? Json(session_state_of(connection)) : Json()},
-                         {"pinned_reason", text_or_null(info.pinned_reason.view())},
-                         {"create_time", utc_text(info.create_time_us)},
-                         {"lease_time", utc_text(connection.lease.lease_time_us)},
-                         {"pool_counter", connection.lease.uses},
-                         {"client_address", lent ? Json(info.client_address.view()) : Json()},
-                         {"application_name", lent ? Json(info.application_name.view()) : Json()},
-                         {"client_encryption", lent ? text_or_null(info.client_encryption.view()) : Json()},
-                         {"client_user", lent ? Json(info.client_user.view()) : Json()}});
+    return Json::object(
+        {{"backend_id", id_of_node(shared, info.node)},
+         {"server_pid", info.server_pid},
+         {"database", info.database.view()},
+         {"username", info.user.view()},
+         {"state", name_of(connection.lease.state)},
+         {"session_id", connection.use ? Json(connection.use->session) : Json()},
+         {"session_state", connection.use ? Json(session_state_of(connection.lease, *connection.use)) : Json()},
+         {"pinned_reason", text_or_null(info.pinned_reason.view())},
+         {"create_time", utc_text(info.create_time_us)},
+         {"lease_time", utc_text(connection.lease.lease_time_us)},
+         {"pool_counter", connection.lease.uses},
+         {"client_address", lent ? Json(info.client_address.view()) : Json()},
+         {"application_name", lent ? Json(info.application_name.view()) : Json()},
+         {"client_encryption", lent ? text_or_null(info.client_encryption.view()) : Json()},
+         {"client_user", lent ? Json(info.client_user.view()) : Json()}});
 }
 
 // Describes one worker. "database" to "backend_id" show its most recently used server connection, or are null.
