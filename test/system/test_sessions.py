@@ -124,6 +124,16 @@ def test_the_last_statement_of_each_protocol(balancer, raw, tmp_path):
     assert len(row) == 11 and "\x1b" not in row[10]
 
 
+def test_a_session_on_a_server_that_is_no_node(make_balancer, cluster, raw):
+    server = {"database_hostname0": cluster.primary.host, "database_port0": cluster.primary.port, "database_dbname0": "postgres"}
+    balancer = make_balancer(database_name0="away", database_name1="*", **server)
+    client = raw(balancer, "away", application_name="visitor")
+    pid = client.value("BEGIN; SELECT pg_backend_pid()")
+    listed = session_of(balancer, "visitor", "idle_in_transaction")
+    assert (listed["database"], listed["node"], listed["server_pid"]) == ("away", None, int(pid))
+    assert listed["statement"] == "BEGIN; SELECT pg_backend_pid()"
+
+
 def test_viewers_see_no_statements(make_balancer, raw):
     balancer = make_balancer(rest_api_auth="on", rest_api_secret_key=SECRET)
     raw(balancer, application_name="talker").query("SELECT 1")

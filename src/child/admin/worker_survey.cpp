@@ -1,5 +1,6 @@
 #include "child/admin/worker_survey.h"
 
+#include "child/admin/connection_record.h"
 #include "child/session/serving_worker.h"
 
 #include <algorithm>

@@ -117,7 +117,6 @@ size_t bind_unknown(Session &session, const BindMessage &bind) {
     if (replay_for(session).hide(bind.name)) {
         return start_streaming(session, bind.header, bind.data, false);
     }
-    session.note_statement({});
     note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
     bump(count_route(session).others);
     return send_bind(session, bind);
@@ -377,7 +376,6 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
     }
     StatementNeeds next;
     if (statement != nullptr && (session.server() == nullptr || !session.server()->skipping())) {
-        session.note_statement(statement->statement());
         next = needs_of(session, *statement, data, header.total());
         if (next.reset == ResetCheck::wait) {
             return 0;

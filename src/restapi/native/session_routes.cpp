@@ -15,7 +15,7 @@ namespace {
 // By ConnectionRecord::Activity.
 constexpr std::string_view kSessionStates[] = {"idle", "waiting", "active", "idle_in_transaction", "pinned"};
 
-std::string_view state_of(const ListedConnection &session) {
+std::string_view activity_name(const ListedConnection &session) {
     return kSessionStates[static_cast<size_t>(session.activity)];
 }
 
@@ -31,7 +31,7 @@ constexpr SessionOrder kSessionOrders[] = {
     {"user", [](const auto &a, const auto &b) { return a.user.view() < b.user.view(); }},
     {"database", [](const auto &a, const auto &b) { return a.database.view() < b.database.view(); }},
     {"application", [](const auto &a, const auto &b) { return a.application_name.view() < b.application_name.view(); }},
-    {"state", [](const auto &a, const auto &b) { return state_of(a) < state_of(b); }},
+    {"state", [](const auto &a, const auto &b) { return activity_name(a) < activity_name(b); }},
     {"seconds", [](const auto &a, const auto &b) { return a.activity_ms < b.activity_ms; }},
     {"node", [](const auto &a, const auto &b) { return a.node_id < b.node_id; }},
     {"server_pid", [](const auto &a, const auto &b) { return a.server_pid < b.server_pid; }},
@@ -48,7 +48,7 @@ struct SessionQuery {
 
     Status set(std::string_view name, std::string_view value);
     bool matches(const ListedConnection &session) const {
-        return (states.empty() || std::ranges::count(states, state_of(session)) > 0) &&
+        return (states.empty() || std::ranges::count(states, activity_name(session)) > 0) &&
                (!user || *user == session.user.view()) && (!database || *database == session.database.view()) &&
                (!application || *application == session.application_name.view()) && (!node || *node == session.node_id);
     }
@@ -95,7 +95,7 @@ Json session_json(const ListedConnection &session, bool with_statement) {
                          {"user", session.user.view()},
                          {"database", session.database.view()},
                          {"application", session.application_name.view()},
-                         {"state", state_of(session)},
+                         {"state", activity_name(session)},
                          {"detail", text_or_null(session.detail.view())},
                          {"seconds", static_cast<double>(session.activity_ms) / 1000},
                          {"node", session.node_id < 0 ? Json() : Json(session.node_id)},
@@ -157,7 +157,7 @@ struct SessionAction {
     bool is_repeated = false;
 };
 
-HttpResponse outcome_of(const SessionAction &action, const std::vector<int> &silent_workers) {
+HttpResponse action_response(const SessionAction &action, const std::vector<int> &silent_workers) {
     std::vector<std::string> parts;
     if (!action.done.empty()) {
         const bool ends = action.kind == SurveyQuestion::Kind::end_session;
@@ -193,7 +193,7 @@ Reply act_on_sessions(ApiServer &api, ApiCall &call, SessionAction action) {
                 std::erase(action.missing, session.number);
             }
             if (action.missing.empty() || !result.silent_workers.empty() || std::exchange(action.is_repeated, true)) {
-                return Reply(outcome_of(action, result.silent_workers));
+                return Reply(action_response(action, result.silent_workers));
             }
             return act_on_sessions(api, open_call, action);
         });
