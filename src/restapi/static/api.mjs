@@ -1,6 +1,7 @@
 // api.mjs: the REST API, and who asks it. The token lives as long as the tab.
 
 const TIMEOUT_MS = 10000
+const OPERATION_POLL_MS = 250
 
 export class ApiError extends Error {
   constructor(message, status = 0) {
@@ -49,6 +50,19 @@ export class Api {
 
   send(method, path, body) {
     return this.#ask(method, `api/v1/${path}`, body)
+  }
+
+  // Returns the message of an answer. If the request has started an operation, waits for its end, and throws if it fails.
+  // `onProgress(operation)` is called meanwhile.
+  async outcomeOf(answer, onProgress) {
+    if (answer.operation_id === undefined) return answer.message
+    for (;;) {
+      const operation = await this.get(`operations/${answer.operation_id}`)
+      if (operation.status === 'failed') throw new Error(operation.message)
+      if (operation.status !== 'running') return operation.message
+      onProgress(operation)
+      await new Promise((resolve) => setTimeout(resolve, OPERATION_POLL_MS))
+    }
   }
 
   async #ask(method, path, body) {

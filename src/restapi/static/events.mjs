@@ -24,6 +24,7 @@ const WHAT = {
   restart: 'Restart',
   schedule: 'Schedule',
   leader_changed: 'Watchdog',
+  clients_wait: 'Clients wait',
 }
 const ABOUT_A_SERVER = new Set(['node_status', 'node_role', 'node_weight', 'failover', 'switchover', 'recovery', 'restart'])
 

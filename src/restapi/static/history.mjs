@@ -49,7 +49,7 @@ export class HistoryView {
       [new Chart(byId('traffic'), 'Queries per second', count, byNode), (sample) => sample.queries_per_second],
       [new Chart(byId('latency'), 'Mean response time', milliseconds), line('avg_response_time_ms')],
       [new Chart(byId('waiting'), 'Waiting clients', count), line('waiting_clients')],
-      [new Chart(byId('longest-wait'), 'Longest wait', milliseconds), line('max_wait_ms')],
+      [new Chart(byId('longest-wait'), 'Longest wait', (ms) => (ms === 0 ? 'none' : milliseconds(ms))), line('max_wait_ms')],
     ]
     byId('period').addEventListener('change', () => this.#draw())
   }

@@ -48,6 +48,10 @@ export class Login {
     return this.#api.session ? ['operator', 'admin'].includes(this.#api.session.role) : this.#open
   }
 
+  get mayConfigure() {
+    return this.#api.session ? this.#api.session.role === 'admin' : this.#open
+  }
+
   show() {
     const session = this.#api.session
     byId('log-in').hidden = session !== null || this.#open

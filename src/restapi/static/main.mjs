@@ -1,6 +1,8 @@
 // main.mjs: asks the API every two seconds while somebody looks, and shows what it says.
 
 import { Api } from './api.mjs'
+import { CausesBanner } from './causes.mjs'
+import { Confirmation } from './confirmation.mjs'
 import { byId, setAttribute, setText } from './dom.mjs'
 import { EventList } from './events.mjs'
 import { ForecastView } from './forecast.mjs'
@@ -10,13 +12,17 @@ import { Login } from './login.mjs'
 import { NodeDialog } from './node_dialog.mjs'
 import { PoolView } from './pool.mjs'
 import { showHeldReads } from './routing.mjs'
+import { SessionsPage } from './sessions.mjs'
 import { address, Topology } from './topology.mjs'
 import { WatchdogView } from './watchdog.mjs'
 
 const PERIOD_MS = 2000
-const HEALTH = { ok: 'All is well', degraded: 'Degraded', down: 'Down' }
+const LONG_WAIT_MS = 1000 // shorter waits are normal under load
+const HEALTH = { ok: 'All is well', waiting: 'Clients are waiting', degraded: 'Degraded', down: 'Down' }
 
-let nodes = []
+let nodes = [] // as GET nodes lists them
+let nodeDetails = [] // as GET nodes/ID shows them
+const shownPage = () => (location.hash === '#sessions' ? 'sessions' : 'overview')
 const nameOf = (id) => {
   const node = nodes.find(({ node_id }) => node_id === id)
   return node ? address(node) : `server ${id}`
@@ -25,52 +31,72 @@ const nameOf = (id) => {
 const api = new Api(sessionStorage)
 const login = new Login(api, () => refresh())
 const dialog = new NodeDialog(api, () => login.mayChange, () => refresh())
-const topology = new Topology((id) => dialog.open(nodes.find((node) => node.node_id === id)))
+const topology = new Topology((id) => dialog.open(nodeDetails.find((node) => node.node_id === id)))
 const pool = new PoolView()
 const outlook = new ForecastView()
 const watchdog = new WatchdogView()
 const charts = new HistoryView(api, nameOf)
 const events = new EventList()
+const confirmation = new Confirmation(api, () => refresh())
+const banner = new CausesBanner(login, confirmation)
+const sessions = new SessionsPage(api, login, confirmation, () => refresh())
 
 let timer = null
 let running = null
 
-function showHealth(health) {
+function showHealth(health, clientsWait) {
   const { status, maintenance, nodes_up: up, total_nodes: all, primary_node: primary } = health
-  setAttribute(byId('health'), 'data-state', status)
-  setText(byId('health'), `${HEALTH[status] ?? status}: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up${maintenance ? ', maintenance mode is on' : ''}`)
+  const state = status === 'ok' && clientsWait ? 'waiting' : status
+  setAttribute(byId('health'), 'data-state', state)
+  setText(byId('health'), `${HEALTH[state] ?? state}: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up${maintenance ? ', maintenance mode is on' : ''}`)
   setText(byId('uptime'), `${health.version}, up for ${duration(health.uptime_seconds)}`)
 }
 
-function showTraffic(status) {
-  setText(byId('hub-queries'), count(status.performance.queries_per_second))
-  setText(byId('hub-waiting'), count(status.pool.waiting_clients))
-}
-
-async function load() {
-  // The one question that anybody may ask.
-  showHealth(await api.get('health'))
-  const [status, list, stats, processes, forecast, pgbalancers, history, held] = await Promise.all([
-    api.get('status'), api.get('nodes'), api.get('pool/stats'), api.get('pool/processes'), api.get('failover/forecast'), api.get('watchdog'),
-    api.get('failover/history'), api.get('routing/tables?limit=10'), charts.fetch(),
+async function loadOverview(stats) {
+  const [status, details, processes, forecast, pgbalancers, history, held] = await Promise.all([
+    api.get('status'), Promise.all(nodes.map((node) => api.get(`nodes/${node.node_id}`))), api.get('pool/processes'),
+    api.get('failover/forecast'), api.get('watchdog'), api.get('failover/history'), api.get('routing/tables?limit=10'), charts.fetch(),
   ])
-  nodes = await Promise.all(list.nodes.map((node) => api.get(`nodes/${node.node_id}`)))
-  topology.show(nodes)
-  dialog.refresh(nodes)
+  nodeDetails = details
+  topology.show(details)
+  dialog.refresh(details)
   outlook.show(forecast, nameOf)
   watchdog.show(pgbalancers)
   events.show(history.events, nameOf)
   charts.show(history.events)
   showHeldReads(held.tables)
-  showTraffic(status)
   setText(byId('clients'), count(stats.clients))
+  setText(byId('hub-queries'), count(status.performance.queries_per_second))
+  setText(byId('hub-waiting'), count(status.pool.waiting_clients))
   pool.show(stats, processes.processes.flatMap((worker) => worker.pools))
+}
+
+// Asks only for the page that is shown, because listing the sessions is work for every worker.
+async function load() {
+  const health = await api.get('health') // needs no login
+  const [list, stats, { causes }] = await Promise.all([api.get('nodes'), api.get('pool/stats'), api.get('why')]).catch((error) => {
+    showHealth(health, false)
+    throw error
+  })
+  login.welcome()
+  nodes = list.nodes
+  showHealth(health, causes.length > 0 || stats.max_wait_ms >= LONG_WAIT_MS)
+  banner.show(causes)
+  await (shownPage() === 'sessions' ? sessions.load(nodes, nameOf) : loadOverview(stats))
+}
+
+function showPage() {
+  for (const page of ['overview', 'sessions']) {
+    byId(`${page}-page`).hidden = page !== shownPage()
+    setAttribute(document.querySelector(`nav [href="#${page}"]`), 'aria-current', page === shownPage() ? 'page' : null)
+  }
+  refresh()
 }
 
 function showTrouble(text) {
   byId('trouble').hidden = text === ''
   setText(byId('trouble'), text)
-  document.querySelector('main').classList.toggle('stale', text !== '')
+  document.body.classList.toggle('stale', text !== '')
 }
 
 // One at a time; whoever asks during one gets the next.
@@ -79,12 +105,13 @@ async function refresh() {
   clearTimeout(timer)
   while (running) await running
   running = load().then(
-    () => {
-      showTrouble('')
-      login.welcome()
-    },
+    () => showTrouble(''),
     (error) => {
       loggedOut = error.status === 401
+      if (loggedOut) {
+        sessions.clear()
+        banner.show([])
+      }
       if (error.status === 0) {
         setAttribute(byId('health'), 'data-state', 'unknown')
         setText(byId('health'), 'No answer')
@@ -99,4 +126,5 @@ async function refresh() {
 }
 
 document.addEventListener('visibilitychange', () => !document.hidden && refresh())
-refresh()
+window.addEventListener('hashchange', showPage)
+showPage()

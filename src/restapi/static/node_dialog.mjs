@@ -4,7 +4,6 @@ import { byId, element, setAttribute, setText } from './dom.mjs'
 import { clock, count, lag, milliseconds } from './format.mjs'
 import { address } from './topology.mjs'
 
-const POLL_MS = 250
 const DRAIN_SECONDS = 60
 
 // What each action asks first, and how it is done. Those without a question are undone as easily.
@@ -158,9 +157,11 @@ export class NodeDialog {
     this.#allow()
     say('')
     try {
-      const answer = await act()
-      const outcome = answer.operation_id === undefined ? answer : await this.#follow(answer.operation_id, say)
-      say(outcome.message, outcome.status === 'failed')
+      say(await this.#api.outcomeOf(await act(), ({ percent, phase }) => {
+        byId('node-progress').hidden = false
+        byId('node-progress').value = percent
+        say(phase)
+      }))
     } catch (error) {
       say(error.message, true)
     } finally {
@@ -169,19 +170,6 @@ export class NodeDialog {
       if (this.#node) this.#allow()
       if (this.#node && document.activeElement === document.body) this.#dialog.querySelector('.close').focus()
       this.onChange()
-    }
-  }
-
-  // Shows how far an operation is until it has ended, and returns it then.
-  async #follow(id, say) {
-    const bar = byId('node-progress')
-    bar.hidden = false
-    for (;;) {
-      const operation = await this.#api.get(`operations/${id}`)
-      bar.value = operation.percent
-      if (operation.status !== 'running') return operation
-      say(operation.phase)
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS))
     }
   }
 

@@ -9,6 +9,7 @@ import { marksOf, merge } from '../../../src/restapi/static/history.mjs'
 import { connectionStates, groupPools } from '../../../src/restapi/static/pool.mjs'
 import * as format from '../../../src/restapi/static/format.mjs'
 import { ceiling, linePath, Series, stackedAreas, total } from '../../../src/restapi/static/series.mjs'
+import { sessionsPath, sessionsSummary } from '../../../src/restapi/static/sessions.mjs'
 import { remark } from '../../../src/restapi/static/topology.mjs'
 import { describePeer, leadership } from '../../../src/restapi/static/watchdog.mjs'
 
@@ -120,6 +121,12 @@ test('each change of the primary has one mark', () => {
   assert.deepEqual(marksOf(events, (id) => `db${id}`), [
     { time: 14000, text: 'Switchover to db1' }, { time: 50000, text: 'Failover failed' }, { time: 90000, text: 'Change of the primary to db2' },
   ])
+})
+
+test('the list of sessions is always limited, and says so', () => {
+  assert.equal(sessionsPath([['state', ''], ['user', 'a&b+c d']], '-id'), 'sessions?user=a%26b%2Bc%20d&sort=-id&limit=100')
+  assert.equal(sessionsSummary(100, 10000), 'The first 100 of 10,000 sessions. Filter or sort to see others.')
+  assert.equal(sessionsSummary(1, 1), '1 session')
 })
 
 test('a scale ends at a round number', () => {

@@ -4,6 +4,7 @@ import test from 'node:test'
 
 import { Api } from '../../../src/restapi/static/api.mjs'
 import { connectionStates, groupPools } from '../../../src/restapi/static/pool.mjs'
+import { sessionsPath } from '../../../src/restapi/static/sessions.mjs'
 
 const url = process.env.DASHBOARD_URL
 const stored = new Map()
@@ -53,6 +54,12 @@ test('nodes', async () => {
       server_version: 'string|null', timeline: 'number|null', lsn: 'string|null',
     })
   }
+})
+
+test('sessions and causes', async () => {
+  const everything = [['state', 'waiting,active,idle_in_transaction,pinned'], ['user', 'a&b'], ['database', 'c'], ['application', 'd'], ['node', '0']]
+  assert.deepEqual(await api.get(sessionsPath(everything, '-seconds')), { sessions: [], total: 0, silent_workers: [] })
+  assert.deepEqual((await api.get('why')).causes, [])
 })
 
 test('events, from the first that is known', async () => {

@@ -1,0 +1,208 @@
+"""In a browser: the dashboard's page of sessions, and the banner that says why clients wait."""
+
+import contextlib
+import resource
+from pathlib import Path
+
+import pytest
+
+from support import browser, frontend
+from support.credentials import SECRET, verifier
+from support.raw_client import connected
+from support.waiting import await_condition
+
+pytestmark = [
+    pytest.mark.pooler_only,
+    pytest.mark.long,
+    pytest.mark.skipif(not browser.available(), reason="chromium, chromedriver or selenium is not installed"),
+]
+
+TAB, ENTER = "\ue004", "\ue007"
+MARKUP = "<img src=x onerror=alert(1)>&a=\"b\"+'"
+LONG = "w" * 63
+CONTRAST = Path(__file__).parent / "node" / "contrast.js"
+
+
+@pytest.fixture
+def start(make_balancer, session_directory):
+    """start(**settings) starts a pgbalancer with one worker. Each role has a user, whose name and password are the role."""
+    users = session_directory.make("api") / "users"
+    users.write_text("".join(f"{role}:{role}:{verifier(role)}\n" for role in ("viewer", "operator", "admin")))
+    users.chmod(0o600)
+    logins = {"rest_api_auth": "on", "rest_api_secret_key": SECRET, "rest_api_users_file": users}
+    return lambda **settings: make_balancer(**logins | {"num_init_children": 1} | settings)
+
+
+@pytest.fixture
+def resources():
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def open_page(resources):
+    def open_as(role: str, balancer, fragment: str = "") -> browser.Browser:
+        page = resources.enter_context(contextlib.closing(browser.Browser(f"http://127.0.0.1:{balancer.rest_port}/{fragment}")))
+        log_in(page, role)
+        return page
+
+    return open_as
+
+
+def log_in(page, role: str) -> None:
+    await_condition(lambda: page.find("#login").is_displayed(), 20, "the page asks for a login")
+    page.find("#username").clear()
+    page.find("#username").send_keys(role, TAB, role, ENTER)
+    page.await_text("#user", role)
+
+
+def column(page, label: str) -> list[str]:
+    script = "return [...document.querySelectorAll(arguments[0])].map((cell) => cell.firstChild.textContent)"
+    return page.driver.execute_script(script, f'#session-rows [data-label="{label}"]')
+
+
+def await_applications(page, *names: str) -> None:
+    await_condition(lambda: column(page, "Application") == list(names), 20, f"the page lists {names}")
+
+
+def confirm(page, button: str) -> None:
+    page.find(button).click()
+    page.find("#confirmation-yes").click()
+
+
+def requests_for(page, part: str) -> int:
+    script = "return performance.getEntriesByType('resource').filter(({ name }) => name.includes(arguments[0])).length"
+    return page.driver.execute_script(script, part)
+
+
+def assert_readable(page) -> None:
+    """At every width, in both colour schemes: nothing is cut off, and no name has become an element."""
+    for width, dark in (320, False), (800, True), (1130, False), (1920, True):
+        page.resize(width, 900, dark)
+        assert page.driver.execute_script("return document.documentElement.scrollWidth - document.documentElement.clientWidth") == 0
+        assert page.driver.execute_script(CONTRAST.read_text()) == []
+    assert page.driver.execute_script("return document.images.length") == 1, "only the logo"
+    assert [text for text in page.complaints() if "401" not in text] == []
+
+
+# --- The sessions ---
+
+
+def test_an_operator_filters_sorts_cancels_and_ends(start, open_page, resources):
+    balancer = start()
+    _, holder, sleeper = (resources.enter_context(connected(balancer, application_name=name)) for name in ("idle", MARKUP, LONG))
+    holder.query(f'BEGIN; SELECT \'a secret\' AS "<img src=y>", {"now(), " * 200} 1')
+    sleeper.send(frontend.query("SELECT pg_sleep(600)"))
+    page = open_page("operator", balancer, "#sessions")
+    await_applications(page, MARKUP, LONG)
+    await_condition(lambda: column(page, "State") == ["idle in transaction", "active"])
+    assert "<img src=y>" in page.text("#session-rows") and "a secret" not in page.text("#session-rows")
+    assert_readable(page)
+
+    page.find('[name="state"] [value=""]').click()
+    for order in (MARKUP, "idle", LONG), (LONG, "idle", MARKUP):
+        page.find('[data-sort="application"] button').click()
+        await_applications(page, *order)
+
+    confirm(page, '[data-state="active"] [data-action="cancel"]')
+    assert b"57014" in sleeper.receive_ready()[-2].payload
+    assert sleeper.value("SELECT 1") == "1"
+
+    page.find('[name="application"]').send_keys(MARKUP, ENTER)
+    await_applications(page, MARKUP)
+    page.find('#session-rows [data-action="end"]').click()
+    assert MARKUP in page.text("#confirmation")
+    page.type(ENTER)  # "No" has the focus
+    assert holder.value("SELECT 2") == "2"
+    confirm(page, '#session-rows [data-action="end"]')
+    assert b"57P01" in holder.receive_to_end()[-1].payload
+    page.await_text("#session-summary", "No session matches")
+
+
+def test_a_session_that_has_gone_is_reported_in_the_dialog(start, open_page):
+    balancer = start()
+    page = open_page("operator", balancer, "#sessions")
+    with connected(balancer, application_name="gone") as client:
+        client.query("BEGIN; SELECT 1")
+        await_applications(page, "gone")
+        page.find('#session-rows [data-action="end"]').click()
+    await_applications(page)
+    page.find("#confirmation-yes").click()
+    page.await_text("#confirmation-error", "not found")
+
+
+def test_a_viewer_sees_no_statements_and_no_buttons(start, open_page, resources):
+    balancer = start()
+    resources.enter_context(connected(balancer, application_name="report")).query("BEGIN; SELECT 1 AS salary")
+    page = open_page("operator", balancer, "#sessions")
+    page.await_text("#session-rows", "salary")
+    page.find("#log-out").click()
+    await_applications(page)
+    log_in(page, "viewer")
+    await_applications(page, "report")
+    assert "salary" not in page.driver.page_source
+    assert not page.find('#session-rows [data-action="end"]').is_displayed()
+
+
+def test_the_sessions_are_asked_for_only_while_they_are_shown(start, open_page):
+    page = open_page("viewer", start())
+
+    def await_refreshes() -> None:
+        before = requests_for(page, "v1/status/history")
+        await_condition(lambda: requests_for(page, "v1/status/history") >= before + 2, 20, "the overview is refreshed")
+
+    await_refreshes()
+    assert requests_for(page, "v1/sessions") == 0
+    page.find('nav [href="#sessions"]').click()
+    page.await_text("#session-summary", "No session matches")
+    page.driver.back()
+    await_refreshes()
+    before = requests_for(page, "v1/sessions")
+    await_refreshes()
+    assert requests_for(page, "v1/sessions") == before > 0
+
+
+def test_one_session_is_found_among_ten_thousand(start, open_page, resources):
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limit < 11000:
+        pytest.skip("too few file descriptors")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    balancer = start(num_init_children=2, max_client_conn=10100)
+    clients = [resources.enter_context(connected(balancer, application_name=f"client {n}")) for n in range(10000)]
+    clients[7777].query("BEGIN; SELECT 1")
+    page = open_page("operator", balancer, "#sessions")
+    await_applications(page, "client 7777")
+    page.find('[name="state"] [value=""]').click()
+    page.await_text("#session-summary", "The first 100 of 10,000 sessions")
+    assert len(column(page, "ID")) == 100
+    page.find('[name="application"]').send_keys("client 9999", ENTER)
+    await_applications(page, "client 9999")
+
+
+# --- The banner ---
+
+
+def test_a_lock_holder_is_ended_with_two_clicks(start, open_page, resources):
+    balancer = start(max_pool=3)
+    holder = resources.enter_context(connected(balancer, application_name=MARKUP))
+    victims = [resources.enter_context(connected(balancer)) for _ in range(5)]
+    holder.query("BEGIN; SELECT pg_advisory_xact_lock(41)")
+    for victim in victims:
+        victim.send(frontend.query("SELECT pg_advisory_xact_lock(41)"))
+    page = open_page("viewer", balancer)
+    page.await_text("#causes", "lock of session")
+    page.await_text("#causes", MARKUP)
+    page.await_text("#health", "Clients are waiting")
+    page.await_text("#events", "Clients wait")
+    page.await_text("#waiting .figure", "3")
+    assert not page.find("#causes button").is_displayed()
+
+    page.find("#log-out").click()
+    log_in(page, "operator")
+    page.await_text("#causes", "bctl sessions end")
+    assert_readable(page)
+    confirm(page, "#causes button")
+    for victim in victims:
+        assert b"E" not in [message.kind for message in victim.receive_ready()]
+    page.await_text("#health", "All is well")
+    assert not page.find("#causes").is_displayed()
