@@ -44,6 +44,22 @@ def test_waiting_and_executing_are_logged_apart(make_balancer, dbname):
     assert waited["reason"] and executed["statement"] == "SELECT pg_sleep(?)"
 
 
+def test_a_pause_counts_as_waiting_for_a_session_that_has_its_connection(make_balancer, dbname):
+    balancer = make_balancer(pool_mode="session", log_format="json", log_min_duration_statement=0)
+    rest = RestClient(balancer.rest_port)
+    with connected(balancer, dbname, application_name="mine") as client:
+        client.query("SELECT 1")
+        assert balancer.command("ctl", "pause").returncode == 0
+        client.send(fe.query("SELECT 2"))
+        await_condition(lambda: Scrape(rest).sum("pgbalancer_pool_clients", '"waiting"') == 1)
+        assert client.is_silent(0.2)
+        assert balancer.command("ctl", "resume").returncode == 0
+        client.receive_ready()
+        client.query("SELECT 3")
+    before, paused, after = [line["waited_ms"] for line in statements(balancer)]
+    assert before == after == 0 and paused > 180
+
+
 def test_each_batch_of_a_pipeline_has_its_own_line(make_balancer, dbname):
     balancer = make_balancer(log_format="json", log_min_duration_statement=0)
     batches = {

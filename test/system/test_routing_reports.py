@@ -1,5 +1,7 @@
 """What tells where statements go: POOL_ROUTES, POOL_NODES, the log, notices."""
 
+import re
+
 import pytest
 
 from support import frontend as fe
@@ -93,6 +95,17 @@ def test_each_statement_is_logged_with_its_node(balanced):
     read, volatile = lines()
     assert read.startswith("DB node id: 1 backend pid: ") and "reason: balanced statement: SELECT n FROM t" in read
     assert volatile.startswith("DB node id: 0 backend pid: ") and "reason: volatile function" in volatile
+
+
+def test_a_slow_statement_is_logged_with_its_node(balanced):
+    balancer = balanced(log_min_duration_statement=0, backend_weight2=0)
+    with connected(balancer, DATABASE) as client:
+        client.query("SELECT n FROM t")
+        client.send(fe.extended("SELECT random()"), fe.sync(), fe.query("SELECT n AS again FROM t"))
+        client.receive_ready()
+    log = balancer.log_text()
+    assert re.search(r'node=1 server_pid=\d+ reason="balanced" statement="SELECT n FROM t"', log)
+    assert re.search(r'node=0 server_pid=\d+ reason="volatile function[^"]*" statement="SELECT random\(\)"', log)
 
 
 def test_each_statement_is_noticed_with_its_node(balanced):

@@ -148,6 +148,9 @@ void Pools::release() {
         }
     }
     for (Session *waiter : kept) {
+        if (waiter->buffer.is_waiting_for(Wait::hold) && waiter->server() != nullptr) {
+            waiter->server()->count_wait();
+        }
         waiter->resume(Wait::hold);
     }
     for (ServerConnection *server : free) {

@@ -441,19 +441,23 @@ void ServerConnection::close_unopened() {
 
 // -- The lease.
 
+void ServerConnection::count_wait() {
+    const int64_t waited_ms = worker_.turn_ms() - session_->waiting_since_ms();
+    if (waited_ms <= 0) {
+        metrics_.waited.add(0);
+        return;
+    }
+    metrics_.waited.add(static_cast<uint64_t>(waited_ms));
+    bump(pool_.counters().wait_ms, static_cast<uint64_t>(waited_ms));
+    statement_log_.note_wait(session_->logged_in() ? waited_ms : 0);
+}
+
 void ServerConnection::lease_to(Session &session) {
     session_ = &session;
     unanswered_ = false;
-    const int64_t now_ms = worker_.turn_ms();
-    input_.want(now_ms - idle_since_ms_ >= copies_after_ms_);
+    input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     statement_log_.begin_lease();
-    if (const int64_t waited_ms = now_ms - session.waiting_since_ms(); waited_ms > 0) {
-        metrics_.waited.add(static_cast<uint64_t>(waited_ms));
-        bump(pool_.counters().wait_ms, static_cast<uint64_t>(waited_ms));
-        statement_log_.note_wait(session.logged_in() ? waited_ms : 0);
-    } else {
-        metrics_.waited.add(0);
-    }
+    count_wait();
     state_ = State::leased;
     if (leases_++ > 0) {
         bump(worker_.counters().reuses);

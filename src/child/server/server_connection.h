@@ -151,6 +151,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // -- The lease.
     void lease_to(Session &session);
+    // Counts the wait of the session that ends now: for this connection, or for a hold on it to end.
+    void count_wait();
     // Ends the lease and makes the connection idle. The caller must then give it back to the pools.
     void end_lease();
     // Makes the connection idle after an inspection, which does not count as use for connection_life_time.

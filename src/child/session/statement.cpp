@@ -214,7 +214,7 @@ bool Session::must_wait(char type) {
     // lets sessions in session mode continue.
     if ((worker.pools().is_held(server_->node()) && !server_->busy() && !server_->mid_reply()) ||
         (pool_->is_paused() && is_pinned_and_idle(*server_))) {
-        waiting_since_ms_ = worker.now_ms();
+        waiting_since_ms_ = worker.turn_ms();
         buffer.await(Wait::hold);
         return true;
     }

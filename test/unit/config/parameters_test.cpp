@@ -150,6 +150,7 @@ TEST(only_these_parameters_need_a_restart) {
         "enable_rest_api",
         "rest_api_port",
         "rest_api_hostname",
+        "metrics_max_pools",
         "pid_file_name",
         "pgbalancer_user",
         "work_dir",
