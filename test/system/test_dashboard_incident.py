@@ -8,6 +8,7 @@ import pytest
 
 from support import browser, frontend
 from support.credentials import SECRET, verifier
+from support.moving_cluster import await_successor, end
 from support.raw_client import connected
 from support.waiting import await_condition
 
@@ -206,3 +207,18 @@ def test_a_lock_holder_is_ended_with_two_clicks(start, open_page, resources):
         assert b"E" not in [message.kind for message in victim.receive_ready()]
     page.await_text("#health", "All is well")
     assert not page.find("#causes").is_displayed()
+
+
+def test_a_standby_is_promoted_with_two_clicks(moving, guard, resources):
+    balancer = guard(failover_confirm_time="1h", failover_hold_timeout=120)
+    client = resources.enter_context(connected(balancer, timeout=60))
+    await_successor(balancer, 1)
+    page = resources.enter_context(contextlib.closing(browser.Browser(f"http://127.0.0.1:{balancer.rest_port}/")))
+    end(moving.nodes[0])
+    page.await_text("#health", "no primary")
+    client.send(frontend.query("SELECT txid_current()"))
+    page.await_text("#causes button", "Promote")
+    confirm(page, "#causes button")
+    assert b"E" not in [message.kind for message in client.receive_ready()]
+    page.await_text("#outcome", "is the primary")
+    page.await_text("#marks", "Failover to")

@@ -48,7 +48,9 @@ function showHealth(health, clientsWait) {
   const { status, maintenance, nodes_up: up, total_nodes: all, primary_node: primary } = health
   const state = status === 'ok' && clientsWait ? 'waiting' : status
   setAttribute(byId('health'), 'data-state', state)
-  setText(byId('health'), `${HEALTH[state] ?? state}: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up${maintenance ? ', maintenance mode is on' : ''}`)
+  const hasOnlyPlainServers = all === 0 && status === 'ok'
+  const servers = hasOnlyPlainServers ? '' : `: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up`
+  setText(byId('health'), `${HEALTH[state] ?? state}${servers}${maintenance ? ', maintenance mode is on' : ''}`)
   setText(byId('uptime'), `${health.version}, up for ${duration(health.uptime_seconds)}`)
 }
 
