@@ -15,6 +15,8 @@ namespace {
 
 using HeldList = std::vector<const HeldConnection *>;
 
+constexpr int64_t kAssumedRoom = 20; // free connections of a server that cannot be asked
+
 // ---- Words ----
 
 std::string span_text(int64_t ms) {
@@ -55,6 +57,16 @@ std::string shell_quoted(std::string_view word) {
 
 std::string psql_command(const ServerActivity &server, std::string_view sql) {
     return fmt::format("psql -h {} -p {} -d postgres -c {}", shell_quoted(server.host), server.port, shell_quoted(sql));
+}
+
+std::string terminating(const ServerActivity &server, std::string_view condition) {
+    return psql_command(server,
+                        fmt::format("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {}", condition));
+}
+
+// An SQL condition for as many of the processes as fit into a command.
+std::string is_among(std::span<const int32_t> pids) {
+    return fmt::format("pid IN ({})", fmt::join(pids.first(std::min<size_t>(pids.size(), 100)), ", "));
 }
 
 template <size_t N> void set_visible(FixedText<N> &field, std::string_view text) {
@@ -188,6 +200,7 @@ class Explainer {
             return held->is_running && !held->in_transaction && held->pin_reason.empty();
         });
         std::ranges::transform(chosen, result_.sessions.begin(), &HeldConnection::session);
+        std::sort(result_.sessions.begin(), result_.sessions.begin() + std::ssize(chosen));
         result_.session_count = static_cast<uint32_t>(chosen.size());
         advise(cancels ? fmt::format("Cancel {}. {}", counted(chosen.size(), "statement", "statements"), afterwards)
                        : fmt::format("End {}; open transactions are rolled back. {}",
@@ -246,13 +259,20 @@ class Explainer {
         } else if (is_taken_out(primary.status)) {
             result_.value = primary.node;
             advise("Attach the node.", fmt::format("bctl nodes attach {}", primary.node), WaitRemedy::attach);
+        } else if (primary.status == NodeStatus::starting) {
+            advise("Wait until the server has started; its log shows the progress.");
         } else if (primary.successor >= 0) {
             result_.value = primary.successor;
-            advise(fmt::format("Start the server, or promote node {}; \"bctl forecast\" shows what would be lost.",
+            advise(fmt::format("{}, or promote node {} now. \"bctl forecast\" shows what would be lost.",
+                               primary.fails_over ? "Wait for the automatic failover" : "Start the server",
                                primary.successor),
                    fmt::format("bctl nodes promote {}", primary.successor), WaitRemedy::promote);
         } else {
-            advise(fmt::format("Start the primary's server. No standby can be promoted: {}.", primary.obstacle));
+            const bool restarts = primary.can_restart && primary.node >= 0;
+            result_.value = primary.node;
+            advise("Start the primary's server. \"bctl forecast\" shows why no standby takes its place.",
+                   restarts ? fmt::format("bctl nodes restart {}", primary.node) : "",
+                   restarts ? WaitRemedy::restart : WaitRemedy::none);
         }
     }
 
@@ -288,11 +308,16 @@ class Explainer {
                                   : facts_.limit == QueueLimit::database_connections ? " of database " + pool_.database
                                   : facts_.limit == QueueLimit::user_connections     ? " of user " + pool_.user
                                                                                      : "";
+        std::set<int> workers;
+        std::ranges::transform(facts_.connections, std::inserter(workers, workers.end()), &HeldConnection::worker);
+        const std::string where = facts_.limit == QueueLimit::max_pool && std::ssize(workers) < facts_.workers
+                                      ? fmt::format(" in {} of {} workers", workers.size(), facts_.workers)
+                                      : "";
         const auto text = [&](std::string_view whose) {
             return count == 1 ? fmt::format("The only server connection{} is in use {}.", whose, since())
                               : fmt::format("All {} server connections{} are in use {}.", count, whose, since());
         };
-        say(text(owner), text(""));
+        say(text(owner + where), text(where));
     }
 
     // Returns false if locks are not the main cause.
@@ -348,8 +373,8 @@ class Explainer {
                     pids.push_back(holder.pid);
                 }
             }
-            advise_terminating(*facts_.servers.at(worst.node), pids, "",
-                               "The holder is no client of this pgbalancer. End it at the server, as a superuser.");
+            advise("The holder is no client of this pgbalancer. End it at the server, as a superuser.",
+                   terminating(*facts_.servers.at(worst.node), is_among(pids)));
         } else {
             const bool is_prepared = worst.pid == 0;
             say(fmt::format("{} {}{}", start,
@@ -363,14 +388,6 @@ class Explainer {
                                       : "On a standby, the lock lasts until its transaction on the primary ends.";
             waiting.empty() ? advise(lasting) : advise_stopping(waiting, lasting);
         }
-    }
-
-    void advise_terminating(const ServerActivity &at, std::vector<int32_t> pids, std::string_view condition,
-                            std::string_view advice) {
-        pids.resize(std::min(pids.size(), result_.sessions.size()));
-        advise(advice, psql_command(at, fmt::format("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid "
-                                                    "IN ({}){}",
-                                                    fmt::join(pids, ", "), condition)));
     }
 
     // If the server cannot be asked, an idle transaction that is older than all stuck statements is the likely cause.
@@ -433,8 +450,8 @@ class Explainer {
             return state.empty() || state == "idle";
         };
         if (blames_others && std::ranges::any_of(most->second, may_be_idle)) {
-            advise_terminating(server(), most->second, " AND state = 'idle'",
-                               "End that user's idle connections at the server, as a superuser.");
+            advise("End that user's idle connections at the server, as a superuser.",
+                   terminating(server(), is_among(most->second) + " AND state = 'idle'"));
         } else if (is_most(slow_.size() + pinned_.size())) {
             const HeldList &stuck = pinned_.size() > slow_.size() ? pinned_ : slow_;
             say_longest(stuck, "held by one session each");
@@ -444,9 +461,22 @@ class Explainer {
                    psql_command(server(),
                                 fmt::format("ALTER {} {} CONNECTION LIMIT -1", of_role ? "ROLE" : "DATABASE",
                                             enclosed(of_role ? pool_.user : facts_.server_database, '"', "\"\""))));
+        } else if (server().unknown.empty()) {
+            advise("Raise max_connections and restart the server, or reduce the load.");
         } else {
-            advise("End other connections to the server (see pg_stat_activity), or raise max_connections and restart "
-                   "the server.");
+            // The server has no room for the question who is connected. A superuser can still log in.
+            std::vector<int32_t> kept{0};
+            for (const HeldConnection &held : facts_.all_connections) {
+                if (held.node == facts_.node && !held.pin_reason.empty()) {
+                    kept.push_back(held.pid);
+                }
+            }
+            advise("See pg_stat_activity, as a superuser. This command ends the idle connections of all applications. "
+                   "Or raise max_connections and restart the server.",
+                   terminating(
+                       server(),
+                       fmt::format("state = 'idle' AND application_name NOT LIKE 'pgbalancer %' AND pid NOT IN ({})",
+                                   fmt::join(kept, ", "))));
         }
     }
 
@@ -526,13 +556,18 @@ class Explainer {
     bool advise_raising() {
         const auto used = static_cast<int64_t>(facts_.connections.size());
         // One connection for each worker stays free, for login checks.
-        const int64_t room = server().unknown.empty() ? server().free_connections - facts_.workers : used;
+        const int64_t room =
+            server().unknown.empty() ? server().free_connections - facts_.workers : std::max(used, kAssumedRoom);
         const int64_t more = std::min(static_cast<int64_t>(result_.queued), room);
         const bool is_max_pool = facts_.limit == QueueLimit::max_pool;
         const int64_t value = is_max_pool ? facts_.value + (more + facts_.workers - 1) / facts_.workers
                                           : std::min(facts_.value + more, int64_t{facts_.workers} * facts_.max_pool);
         if (value <= facts_.value) {
             return false;
+        }
+        if (!facts_.can_set) {
+            advise(fmt::format("Raise {} to {} in the configuration file, and reload.", facts_.parameter, value));
+            return true;
         }
         result_.parameter.set(facts_.parameter);
         result_.value = static_cast<int32_t>(value);

@@ -79,8 +79,9 @@ struct MissingPrimary {
     bool is_isolated = false;
     int node = -1; // number of the last primary; -1 = none
     NodeStatus status = NodeStatus::down;
-    int successor = -1; // number of the standby that can be promoted, or else -1 and `obstacle`
-    std::string obstacle = {};
+    int successor = -1;       // number of the standby that can be promoted; -1 = none
+    bool fails_over = false;  // pgbalancer will promote it without a request
+    bool can_restart = false; // restart_command is set
 };
 
 struct QueueFacts {
@@ -95,6 +96,7 @@ struct QueueFacts {
 
     std::string parameter = {}; // the parameter that sets the limit, and its value
     int value = 0;
+    bool can_set = true; // the REST API can change the parameter
     int workers = 1;
     int max_pool = 0;
     ServerLimit server_limit = ServerLimit::max_connections;

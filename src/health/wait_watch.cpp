@@ -1,7 +1,6 @@
 #include "health/wait_watch.h"
 
 #include "common/clock.h"
-#include "common/text.h"
 #include "failover/forecast.h"
 
 #include <algorithm>
@@ -22,92 +21,16 @@ constexpr int64_t kLastingTroubleMs = 900;
 // A limit still counts for this long after it was seen, because a connection that is replaced leaves a short gap.
 constexpr int64_t kLimitLastsMs = 1500;
 constexpr int64_t kSilentWorkerMs = 1200; // without a tick
-constexpr auto kActivityTimeout = 2s;
-constexpr auto kActivityRetry = 10s; // the server logs each error
-
-// Needs no privilege, but other users' states and addresses are NULL without pg_monitor. pg_blocking_pids() briefly
-// stops the server's lock manager, so it is called only for processes that wait.
-constexpr const char *kActivityQuery =
-    "SELECT pid, usename, datname, application_name, pg_catalog.host(client_addr), state, "
-    "(1000 * pg_catalog.date_part('epoch', pg_catalog.now() - state_change))::int8, "
-    "(1000 * pg_catalog.date_part('epoch', pg_catalog.now() - xact_start))::int8, "
-    "CASE WHEN pid IN (SELECT pid FROM pg_catalog.pg_locks WHERE NOT granted) "
-    "THEN pg_catalog.array_to_string((pg_catalog.pg_blocking_pids(pid))[1:32], ' ') END, "
-    "pg_catalog.current_setting('max_connections')::int - "
-    "pg_catalog.current_setting('superuser_reserved_connections')::int "
-    "FROM pg_catalog.pg_stat_activity";
-constexpr size_t kActivityColumns = 10;
 
 bool is_about_connections(QueueLimit limit) { return limit >= QueueLimit::max_pool; }
 
 } // namespace
 
-// ---- ActivityQuery ----
-
-ActivityQuery::ActivityQuery(EventLoop &loop, std::function<void()> on_done)
-    : on_done_(std::move(on_done)),
-      connection_(loop, "pgbalancer locks", [this](const NodeConnection::Failure &failure) {
-          fail(failure.timed_out      ? "the server did not answer in time"
-               : failure.is_refusal() ? "the server refused pgbalancer's own login"
-                                      : "the connection failed");
-      }) {}
-
-void ActivityQuery::ask(const NodeTarget &target) {
-    if (is_busy() || monotonic_now() < due_) {
-        return;
-    }
-    asked_at_ = monotonic_now();
-    if (connection_.is_idle()) {
-        send();
-    } else {
-        connection_.open(target, asked_at_ + kActivityTimeout, [this] { send(); });
-    }
-}
-
-void ActivityQuery::send() {
-    connection_.query(kActivityQuery, asked_at_ + kActivityTimeout,
-                      [this](const PGresult &result) { on_result(result); });
-}
-
-void ActivityQuery::on_result(const PGresult &result) {
-    if (PQresultStatus(&result) != PGRES_TUPLES_OK || PQnfields(&result) != kActivityColumns) {
-        fail(shortened(result_error(result), 100));
-        return;
-    }
-    activity.unknown.clear();
-    activity.processes.clear();
-    int clients = 0;
-    for (const std::vector<std::string> &row : result_rows(result)) {
-        ServerProcess &process = activity.processes[number_or_zero<int32_t>(row[0])];
-        process = {.user = row[1],
-                   .database = row[2],
-                   .application = row[3],
-                   .address = row[4],
-                   .state = row[5],
-                   .state_ms = number_or_zero<int64_t>(row[6]),
-                   .transaction_ms = row[7].empty() ? -1 : std::max<int64_t>(number_or_zero<int64_t>(row[7]), 0)};
-        for (std::string_view blockers = row[8]; !blockers.empty();) {
-            process.blockers.push_back(number_or_zero<int32_t>(take_until(blockers, ' ')));
-        }
-        clients += process.user.empty() || process.database.empty() ? 0 : 1;
-        activity.free_connections = std::max(number_or_zero<int>(row[9]), clients) - clients;
-    }
-    due_ = asked_at_ + 4 * (monotonic_now() - asked_at_); // a struggling server is asked less often
-    on_done_();
-}
-
-void ActivityQuery::fail(std::string why) {
-    activity.unknown = std::move(why);
-    activity.processes.clear();
-    due_ = monotonic_now() + kActivityRetry;
-    on_done_();
-}
-
-// ---- WaitWatch ----
-
 WaitWatch::WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config) {
     period_.arm<&WaitWatch::check>(loop_, kWaitCheckPeriod, this, true);
+    now_ms_ = monotonic_now_us() / 1000;
+    publish(); // replaces what an earlier health process has left
 }
 
 void WaitWatch::check() {
@@ -289,7 +212,10 @@ void WaitWatch::ask_servers() {
         const BackendConfig &backend = config_.backends[static_cast<size_t>(node)];
         query.activity.host = backend.hostname;
         query.activity.port = backend.port;
-        if (const auto target = addresses_.monitoring_target(node, config_)) {
+        if (NodeLogins logins; shared_.read_logins(node, logins) && !config_.cluster_admin_user.empty() &&
+                               logins.of(LoginPurpose::operations).state == LoginVerdict::accepted) {
+            query.ask(addresses_.target(node, backend, admin_login(config_))); // a superuser gets into a full server
+        } else if (const auto target = addresses_.monitoring_target(node, config_)) {
             query.ask(*target);
         } else {
             query.activity.unknown = "health_check_user is not set";
@@ -396,28 +322,33 @@ void WaitWatch::name_parameter(QueueFacts &facts) const {
     const DatabaseConfig *database = config_.find_database(pool.database);
     const UserConfig *user = config_.find_user(pool.user);
     const PoolSettings settings = config_.pool_settings(pool.database, pool.user);
+    // A pgbouncer.ini has no numbered parameters: the setting stands in the entry's line.
+    const auto of_entry = [this](const char *name, int id, const char *in_ini) {
+        return config_.as_pgbouncer ? std::string(in_ini) : fmt::format("{}{}", name, id);
+    };
     switch (facts.limit) {
     case QueueLimit::pool_size:
         facts.value = settings.pool_size;
-        facts.parameter = user != nullptr && user->pool_size ? fmt::format("user_pool_size{}", user->id)
+        facts.parameter = user != nullptr && user->pool_size ? of_entry("user_pool_size", user->id, "pool_size")
                           : database != nullptr && database->pool_size
-                              ? fmt::format("database_pool_size{}", database->id)
+                              ? of_entry("database_pool_size", database->id, "pool_size")
                               : "default_pool_size";
         break;
     case QueueLimit::database_connections:
         facts.value = settings.max_db_connections;
         facts.parameter = database != nullptr && database->max_connections != 0
-                              ? fmt::format("database_max_connections{}", database->id)
+                              ? of_entry("database_max_connections", database->id, "max_db_connections")
                               : "max_db_connections";
         break;
     case QueueLimit::user_connections:
         facts.value = settings.max_user_connections;
         facts.parameter = user != nullptr && user->max_connections != 0
-                              ? fmt::format("user_max_connections{}", user->id)
+                              ? of_entry("user_max_connections", user->id, "max_user_connections")
                               : "max_user_connections";
         break;
     default: facts.value = facts.max_pool; facts.parameter = "max_pool";
     }
+    facts.can_set = !config_.work_dir.empty() && !config_.as_pgbouncer;
 }
 
 MissingPrimary WaitWatch::missing_primary() const {
@@ -429,14 +360,19 @@ MissingPrimary WaitWatch::missing_primary() const {
                                        : (hold & kHoldSleep) != 0      ? "the servers are waking up"
                                                                        : "",
                            .is_isolated = !accepts_writes(shared_),
-                           .obstacle =
-                               forecast.succession.obstacle.empty() ? forecast.obstacle : forecast.succession.obstacle};
+                           .fails_over = forecast.succession.successor >= 0,
+                           .can_restart = !config_.restart_command.empty()};
     NodeSnapshot node;
     if (shared_.read_node(forecast.primary, node)) {
         missing.node = node.id;
         missing.status = node.status;
     }
-    if (shared_.read_node(forecast.succession.successor, node)) {
+    // The forecast names no successor if only an operator may promote, as in maintenance mode.
+    const auto best = std::ranges::min_element(forecast.succession.nodes, {}, [](const Assessment &standby) {
+        return std::pair(!standby.eligible, standby.lost_bytes);
+    });
+    if (forecast.succession.obstacle.empty() && best != forecast.succession.nodes.end() && best->eligible &&
+        shared_.read_node(best->node, node)) {
         missing.successor = node.id;
     }
     return missing;

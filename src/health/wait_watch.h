@@ -5,40 +5,17 @@
 
 #include "common/event_loop.h"
 #include "config/config.h"
+#include "health/activity_query.h"
 #include "health/address_book.h"
 #include "health/wait_policy.h"
-#include "pgclient/node_connection.h"
 #include "shm/shared_state.h"
 
 #include <cstdint>
-#include <functional>
 #include <map>
-#include <optional>
 #include <string>
 #include <vector>
 
 namespace pgbalancer {
-
-// Asks one server for its processes and for who blocks whom. The connection stays open as long as this object exists.
-class ActivityQuery {
-  public:
-    ActivityQuery(EventLoop &loop, std::function<void()> on_done);
-
-    // Does nothing while the last question is open, and for a while after a slow answer or a failure.
-    void ask(const NodeTarget &target);
-    bool is_busy() const { return connection_.is_busy(); }
-    ServerActivity activity;
-
-  private:
-    void send();
-    void on_result(const PGresult &result);
-    void fail(std::string why);
-
-    std::function<void()> on_done_;
-    std::chrono::nanoseconds asked_at_{0};
-    std::chrono::nanoseconds due_{0};
-    NodeConnection connection_;
-};
 
 class WaitWatch {
   public:

@@ -13,6 +13,10 @@ Json action_json(const WaitExplanation &why, const Json &sessions) {
     const auto action = [](const std::string &label, const char *method, const std::string &path, const Json &body) {
         return Json::object({{"label", label}, {"method", method}, {"path", path}, {"body", body}});
     };
+    const auto node_action = [&](const char *verb, const char *path) {
+        return action(fmt::format("{} node {}", verb, why.value), "POST", fmt::format("nodes/{}/{}", why.value, path),
+                      Json::object());
+    };
     const bool is_one = why.session_count == 1;
     const Json ids = Json::object({{"ids", sessions}});
     const std::string parameter(why.parameter.view());
@@ -27,14 +31,10 @@ Json action_json(const WaitExplanation &why, const Json &sessions) {
     case WaitRemedy::set_parameter:
         return action(fmt::format("Set {} to {}", parameter, why.value), "PATCH", "config",
                       Json::object({{parameter.c_str(), why.value}}));
-    case WaitRemedy::promote:
-        return action(fmt::format("Promote node {}", why.value), "POST", fmt::format("nodes/{}/promote", why.value),
-                      Json::object());
-    case WaitRemedy::attach:
-        return action(fmt::format("Attach node {}", why.value), "POST", fmt::format("nodes/{}/attach", why.value),
-                      Json::object());
+    case WaitRemedy::promote: return node_action("Promote", "promote");
+    case WaitRemedy::attach: return node_action("Attach", "attach");
+    case WaitRemedy::restart: return node_action("Restart", "restart");
     case WaitRemedy::resume: return action("Resume", "POST", "control/resume", Json::object());
-    case WaitRemedy::restart:
     case WaitRemedy::none: break;
     }
     return {};

@@ -1,0 +1,36 @@
+// activity_query.h: asks one server for its processes, and which of them waits for whose lock.
+//
+// Nothing blocks. The connection stays open as long as the object exists.
+#pragma once
+
+#include "common/event_loop.h"
+#include "health/wait_policy.h"
+#include "pgclient/node_connection.h"
+
+#include <chrono>
+#include <functional>
+#include <string>
+
+namespace pgbalancer {
+
+class ActivityQuery {
+  public:
+    ActivityQuery(EventLoop &loop, std::function<void()> on_done);
+
+    // Does nothing while the last question is open, and for a while after a slow answer or a failure.
+    void ask(const NodeTarget &target);
+    bool is_busy() const { return connection_.is_busy(); }
+    ServerActivity activity;
+
+  private:
+    void send();
+    void on_result(const PGresult &result);
+    void fail(std::string why);
+
+    std::function<void()> on_done_;
+    std::chrono::nanoseconds asked_at_{0};
+    std::chrono::nanoseconds due_{0};
+    NodeConnection connection_;
+};
+
+} // namespace pgbalancer

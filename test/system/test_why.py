@@ -1,0 +1,397 @@
+"""`bctl why` names each planted cause of waiting, and the command that it prints ends the wait."""
+
+import contextlib
+import os
+import shlex
+import signal
+import subprocess
+import time
+
+import pytest
+
+from support import frontend as fe
+from support.balancer import PgBalancer
+from support.bctl import Bctl
+from support.moving_cluster import ADMIN, MovingCluster, await_successor, end, restarting
+from support.openapi import CheckedClient
+from support.paths import postgres_bindir
+from support.postgres import USERS, PostgresCluster
+from support.raw_client import RawClient, connected
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+SLOW = "SELECT pg_sleep(600)"
+UPDATE = "UPDATE stock SET n = n + 1"
+WRITE = "SELECT txid_current()"
+
+
+class Incident:
+    """A pgbalancer with one worker, its clients, and an operator who has bctl."""
+
+    def __init__(self, session, stack, cluster, dbname):
+        self.session, self.stack, self.cluster, self.dbname = session, stack, cluster, dbname
+        self.planted = self.named = 0.0
+
+    def start(self, **settings):
+        self.balancer = PgBalancer(self.session, self.cluster, **{"num_init_children": 1, "max_pool": 4} | settings)
+        self.stack.callback(self.balancer.stop)
+        self.bctl = Bctl(self.session.make("home"), "-p", self.balancer.rest_port)
+        self.rest = CheckedClient(self.balancer.rest_port)
+
+    def own_cluster(self, cluster):
+        self.stack.callback(cluster.stop)
+        self.cluster, self.dbname = cluster, "postgres"
+
+    def clients(self, count, target=None, **parameters):
+        target = target or self.balancer
+        return [self.stack.enter_context(connected(target, self.dbname, timeout=60, **parameters)) for _ in range(count)]
+
+    def begin_login(self, user):
+        client = self.stack.enter_context(RawClient(self.balancer, timeout=60))
+        client.send(fe.startup({"user": user, "database": self.dbname}))
+        return client
+
+    def send(self, clients, sql):
+        for client in clients:
+            client.send(fe.query(sql))
+        self.planted = time.monotonic()
+        return clients
+
+    def occupy(self, clients, sql):
+        """Returns when all these clients run the statement at the server."""
+        self.send(clients, sql)
+        running = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND query = %s AND state = 'active'"
+        await_condition(lambda: self.cluster.primary.scalar(running, (self.dbname, sql)) == len(clients), 30)
+
+    def lock_a_row(self, holder):
+        holder.rows("CREATE TABLE stock AS SELECT 0 AS n")
+        holder.rows("BEGIN")
+        holder.rows(UPDATE)
+
+    def causes(self):
+        return self.rest.get("/api/v1/why").json["causes"]
+
+    def await_cause(self, name, words=""):
+        def named():
+            causes = self.causes()
+            assert [cause["cause"] for cause in causes] == [name] and words in causes[0]["sentence"], causes
+            return causes[0]
+
+        cause = await_condition(named, 30)
+        self.named = time.monotonic()
+        print(f"{name} after {self.named - self.planted:.1f} s:", cause["sentence"], cause["advice"], cause["command"])
+        return cause
+
+    def run_printed_command(self):
+        def printed():
+            text = self.bctl("why", "-F", "table").out
+            assert "\n    " in text, text
+            return text.splitlines()[-1]
+
+        command = await_condition(printed)
+        program, *arguments = shlex.split(command)
+        if program == "bctl":
+            done = self.bctl(*arguments)
+            assert done.code == 0, done
+        else:
+            login = {"PGUSER": "postgres", "PGPASSWORD": "postgres", "PATH": f"{postgres_bindir()}:{os.environ['PATH']}"}
+            subprocess.run(command, shell=True, check=True, env=os.environ | login)
+
+    def await_relief(self, waiters):
+        for client in waiters:
+            assert b"E" not in [message.kind for message in client.receive_ready()]
+        await_condition(lambda: self.causes() == [], 30)
+
+
+@pytest.fixture
+def incident(session_directory, cluster, dbname):
+    with contextlib.ExitStack() as stack:
+        yield Incident(session_directory, stack, cluster, dbname)
+
+
+# ---- The seven causes. Each function plants one, and returns the clients that wait. ----
+
+
+def lock_holder(incident):
+    incident.start()
+    (holder,) = incident.clients(1, application_name="psql")
+    victims = incident.clients(5)
+    incident.lock_a_row(holder)
+    incident.send(victims, UPDATE)
+    cause = incident.await_cause("lock_holder", "3 wait for a lock of session")
+    assert cause["sentence"].startswith(f"All 4 server connections of {incident.dbname}/app are in use since ")
+    assert " (psql, 127.0.0.1), idle in transaction for " in cause["sentence"]
+    assert cause["sentence"].endswith(" s. 2 clients are queued.")
+    assert len(cause["sessions"]) == 1
+    return victims
+
+
+def slow_statements(incident):
+    incident.start()
+    slow, waiters = incident.clients(4), incident.clients(2)
+    incident.occupy(slow, SLOW)
+    incident.send(waiters, WRITE)
+    assert incident.await_cause("slow_statements", "4 are held by slow")["action"]["path"] == "sessions/cancel"
+    return waiters
+
+
+def pinned_sessions(incident):
+    incident.start()
+    listeners, waiters = incident.clients(4), incident.clients(1)
+    for listener in listeners:
+        listener.rows("LISTEN news")
+    incident.send(waiters, WRITE)
+    assert len(incident.await_cause("pinned_sessions", "4 are pinned (listen)")["sessions"]) == 1
+    return waiters
+
+
+def greedy_user(incident):
+    incident.start(num_init_children=2, max_db_connections=3)
+    waiters, greedy = incident.clients(2), incident.clients(3, user="other")
+    incident.occupy(greedy, SLOW)
+    incident.send(waiters, WRITE)
+    incident.await_cause("greedy_user", "User other holds 3")
+    return waiters
+
+
+def pool_too_small(incident):
+    incident.start(max_pool=32, database_name0=incident.dbname, database_pool_size0=1)
+    waiters = incident.clients(1)
+    script = incident.session.make("pgbench") / "script"
+    script.write_text("SELECT pg_sleep(0.05)")
+    incident.stack.enter_context(load(incident, script, 25))
+    incident.planted = time.monotonic()
+    incident.await_cause("pool_too_small", "database_pool_size0 = 1 is too small")
+    return incident.send(waiters, WRITE)
+
+
+def fill_the_server(incident, count, **settings):
+    incident.own_cluster(PostgresCluster(incident.session, max_connections=24, superuser_reserved_connections=6))
+    incident.start(**settings, connect_timeout=60)
+    clients = incident.clients(count)
+    with pytest.raises(Exception, match="connection slots"):
+        incident.clients(20, incident.cluster.primary, user="other", application_name="leak")
+    return clients
+
+
+def server_full(incident):
+    waiters = incident.send(fill_the_server(incident, 4, **ADMIN), f"BEGIN; {WRITE}")
+    incident.await_cause("server_full", "User other (leak) has")
+    return waiters
+
+
+def no_primary(incident):
+    incident.own_cluster(MovingCluster(incident.session, standbys=1))
+    incident.start(**ADMIN, failover_hold_timeout=120)
+    waiters = incident.clients(2)
+    await_successor(incident.balancer, 1)
+    assert incident.bctl("maintenance", "on").code == 0
+    end(incident.cluster.nodes[0])
+    await_condition(lambda: incident.rest.get("/api/v1/health/primary").status == 503, 30)
+    incident.send(waiters, WRITE)
+    assert incident.await_cause("no_primary", "node 0 is down")["command"] == "bctl nodes promote 1"
+    return waiters
+
+
+@contextlib.contextmanager
+def load(incident, script, clients, **login):
+    arguments = ["-n", "-T", "600", "-c", str(clients), "-f", script, incident.balancer.conninfo(dbname=incident.dbname, **login)]
+    with subprocess.Popen([postgres_bindir() / "pgbench", *arguments]) as pgbench:
+        try:
+            yield
+            assert pgbench.poll() is None
+        finally:
+            pgbench.kill()
+
+
+SEVEN = [lock_holder, slow_statements, pinned_sessions, greedy_user, pool_too_small, server_full, no_primary]
+
+
+@pytest.mark.parametrize("plant", SEVEN)
+def test_the_cause_is_named_and_the_printed_command_ends_it(incident, plant):
+    waiters = plant(incident)
+    incident.run_printed_command()
+    incident.await_relief(waiters)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("plant", SEVEN)
+def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident, plant):
+    waiters = plant(incident)
+    assert incident.named - incident.planted < 5
+    if action := incident.causes()[0]["action"]:
+        assert incident.rest.request(action["method"], "/api/v1/" + action["path"], action["body"]).status == 200
+        incident.await_relief(waiters)
+
+
+def test_a_healthy_full_load_has_no_cause(incident):
+    incident.start()
+    script = incident.session.make("pgbench") / "script"
+    script.write_text("SELECT pg_sleep(0.002)")
+    asked = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks'"
+    with load(incident, script, 12):
+        await_condition(lambda: incident.rest.get("/api/v1/pool/stats").json["waiting_clients"] > 0, 30)
+        until = time.monotonic() + 3
+        while time.monotonic() < until:
+            assert incident.bctl("why").out == "" and incident.cluster.primary.scalar(asked) == 0
+    assert incident.bctl("why", "-F", "table").out.startswith("No client has to wait")
+    assert "clients wait" not in incident.balancer.log_text()
+
+
+# ---- Where else the sentence appears ----
+
+
+def test_log_event_and_hint(incident):
+    incident.start()
+    (holder,) = incident.clients(1, user="other", application_name="secret")
+    *victims, impatient = incident.clients(5)
+    impatient.rows("SET pgbalancer.max_wait = 200")
+    incident.cluster.primary.query("CREATE TABLE stock AS SELECT 0 AS n; GRANT ALL ON stock TO PUBLIC", dbname=incident.dbname)
+    holder.rows("BEGIN")
+    holder.rows(UPDATE)
+    incident.send(victims, UPDATE)
+    incident.await_cause("lock_holder", "(secret, ")
+
+    hint = next(message for message in impatient.query(WRITE) if message.kind == b"E").fields["H"]
+    assert "3 wait for a lock of a session that is idle in transaction" in hint
+    assert not any(name in hint for name in ("secret", "other", "127.0.0.1", incident.dbname))
+
+    def events():
+        history = incident.rest.get("/api/v1/failover/history").json["events"]
+        return [event["reason"] for event in history if event["type"] == "clients_wait"]
+
+    await_condition(lambda: any("(secret, " in reason for reason in events()))
+    assert incident.balancer.log_text().count("clients wait: All 4 server connections") == 1
+    assert incident.rest.get("/api/v1/health/ready").status == 200
+
+
+# ---- Situations ----
+
+
+def test_a_holder_outside_pgbalancer_at_the_end_of_a_chain(incident):
+    incident.start(health_check_user="other", health_check_password=USERS["other"], sr_check_user=None)
+    holder, migration = incident.clients(2, incident.cluster.primary, application_name="outside")
+    pid = holder.value("SELECT pg_backend_pid()")
+    incident.lock_a_row(holder)
+    incident.occupy([migration], "ALTER TABLE stock ADD m int")
+    waiters = incident.send(incident.clients(6), "SELECT * FROM stock")
+    assert incident.await_cause("lock_holder", f"4 wait for a lock of server process {pid} (user app")["action"] is None
+    incident.run_printed_command()
+    incident.await_relief(waiters)
+
+
+def test_a_plain_server_is_not_asked_for_locks(incident):
+    server = incident.cluster.primary
+    entry = {"database_name0": incident.dbname, "database_hostname0": server.host, "database_port0": server.port}
+    incident.start(**entry)
+    holder, *victims = incident.clients(6)
+    incident.lock_a_row(holder)
+    incident.send(victims, UPDATE)
+    assert "locks are not known" in incident.await_cause("lock_holder", "3 may be waiting for a lock of session")["sentence"]
+    incident.run_printed_command()
+    incident.await_relief(victims)
+
+
+def test_a_pause_and_a_hung_worker_blame_no_session(incident):
+    incident.start(max_pool=1, failover_hold_timeout=120)
+    slow, waiter = incident.clients(2)
+    assert incident.bctl("pause").code == 0
+    incident.send([waiter], WRITE)
+    incident.await_cause("paused")
+    incident.run_printed_command()
+    incident.await_relief([waiter])
+    assert "clients wait" not in incident.balancer.log_text()
+
+    incident.occupy([slow], SLOW)
+    incident.send([waiter], WRITE)
+    incident.await_cause("slow_statements", "The only server connection")
+    (worker,) = incident.balancer.worker_pids()
+    os.kill(worker, signal.SIGSTOP)
+    try:
+        incident.await_cause("no_answer", "worker process")
+    finally:
+        os.kill(worker, signal.SIGCONT)
+
+
+def role_limit(incident):
+    role = incident.dbname + " it's $(odd)"
+    incident.cluster.primary.query(f'CREATE ROLE "{role}" LOGIN CONNECTION LIMIT 1')
+    incident.stack.callback(incident.cluster.primary.query, f'DROP ROLE "{role}"')
+    incident.start(connect_timeout=60)
+    script = incident.session.make("pgbench") / "script"
+    script.write_text("SELECT pg_sleep(0.05)")
+    incident.stack.enter_context(load(incident, script, 20, user=role))
+    incident.await_cause("server_full", "the role's connection limit is reached")
+    assert shlex.split(incident.causes()[0]["command"])[-1] == f'ALTER ROLE "{role}" CONNECTION LIMIT -1'
+    return []
+
+
+def unasked_full_server(incident):
+    """The server refuses the health check's user, too."""
+    fill_the_server(incident, 0)
+    waiter = incident.begin_login("other")
+    incident.await_cause("server_full", "max_connections is reached")
+    return [waiter]
+
+
+def stopped_primary(incident):
+    incident.own_cluster(MovingCluster(incident.session, standbys=0))
+    incident.start(**ADMIN | restarting(incident.cluster), failover_hold_timeout=120)
+    waiters = incident.clients(2)
+    end(incident.cluster.nodes[0])
+    await_condition(lambda: incident.rest.get("/api/v1/health/primary").status == 503, 30)
+    incident.send(waiters, WRITE)
+    assert incident.await_cause("no_primary")["command"] == "bctl nodes restart 0"
+    return waiters
+
+
+def session_mode(incident):
+    incident.start(pool_mode="session", default_pool_size=2)
+    for client in incident.clients(2):
+        client.rows(WRITE)
+    waiter = incident.begin_login("app")
+    waiter.send(fe.query(WRITE))
+    assert incident.await_cause("pinned_sessions", "session mode")["command"] == "bctl config set default_pool_size 3"
+    return [waiter]
+
+
+def prepared_transaction(incident):
+    incident.start()
+    holder, *victims = incident.clients(5)
+    waiters = incident.clients(1)
+    incident.lock_a_row(holder)
+    holder.rows(f"PREPARE TRANSACTION '{incident.dbname}'")
+    incident.stack.callback(incident.cluster.primary.query, f"ROLLBACK PREPARED '{incident.dbname}'", dbname=incident.dbname)
+    incident.occupy(victims, UPDATE)
+    incident.send(waiters, WRITE)
+    incident.await_cause("lock_holder", "4 wait for a lock of a prepared transaction")
+    return waiters
+
+
+def detached_primary(incident):
+    incident.start(failover_hold_timeout=120)
+    waiters = incident.clients(1)
+    assert incident.bctl("nodes", "detach", 0, "--force").code == 0
+    incident.send(waiters, WRITE)
+    incident.await_cause("no_primary", "node 0 is detached")
+    return waiters
+
+
+def two_full_workers(incident):
+    incident.start(num_init_children=2, max_pool=32)
+    holder, *victims = incident.clients(81)
+    incident.lock_a_row(holder)
+    incident.send(victims, UPDATE)
+    incident.await_cause("lock_holder", "63 wait for a lock of session")
+    return victims
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "plant", [two_full_workers, prepared_transaction, detached_primary, role_limit, unasked_full_server, stopped_primary, session_mode]
+)
+def test_rarer_forms_of_the_causes(incident, plant):
+    waiters = plant(incident)
+    incident.run_printed_command()
+    incident.await_relief(waiters)

@@ -1,0 +1,143 @@
+// Which cause is named for which state of the connections, and what is advised.
+#include "health/wait_policy.h"
+
+#include <cstdio>
+#include <functional>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+namespace {
+
+// A pool of four connections with short transactions. Connection i has the session 10 + i and the process 100 + i.
+struct FullPool {
+    std::vector<HeldConnection> held;
+    ServerActivity server{.host = "db", .port = 5432, .free_connections = 50};
+    QueueFacts facts{.limit = QueueLimit::pool_size,
+                     .waited_ms = 48000,
+                     .pools = {{"shop", "app", 17}},
+                     .is_one_pool = true,
+                     .parameter = "default_pool_size",
+                     .value = 4,
+                     .workers = 2,
+                     .max_pool = 32};
+
+    explicit FullPool(int size = 4) {
+        for (int i = 0; i < size; i++) {
+            held.push_back(
+                {.pid = 100 + i, .database = "shop", .user = "app", .session = 10U + static_cast<uint32_t>(i)});
+            server.processes[100 + i] = {.user = "app", .database = "shop"};
+        }
+    }
+    void run_slowly() {
+        for (HeldConnection &one : held) {
+            one.is_running = true;
+            one.held_ms = one.state_ms = 48000;
+        }
+    }
+    void idle_in_transaction() {
+        held[0].is_running = false;
+        held[0].in_transaction = true;
+        held[0].held_ms = held[0].state_ms = 50000;
+    }
+    // The second connection waits for `holder`, and the later ones for the second.
+    void block(int32_t holder) {
+        run_slowly();
+        for (size_t i = 1; i < held.size(); i++) {
+            server.processes[held[i].pid].blockers = {i == 1 ? holder : 101};
+        }
+    }
+    void pin(const char *reason) {
+        for (HeldConnection &one : held) {
+            one.pin_reason = reason;
+            one.held_ms = one.state_ms = 5000 + one.pid;
+        }
+    }
+    WaitExplanation explain() {
+        facts.all_connections = held;
+        for (const HeldConnection &one : held) {
+            facts.connections.push_back(&one);
+        }
+        facts.servers[0] = &server;
+        return explain_wait(facts);
+    }
+};
+
+struct WaitCase {
+    const char *name;
+    std::function<void(FullPool &)> plant;
+    WaitCause cause;
+    std::string_view command;
+};
+
+} // namespace
+
+TEST(each_state_has_its_cause_and_command) {
+    using enum WaitCause;
+    // clang-format off
+    const WaitCase cases[] = {
+        {"short transactions", [](FullPool &) {}, pool_too_small, "bctl config set default_pool_size 21"},
+        {"little room at the server", [](FullPool &p) { p.server.free_connections = 5; }, pool_too_small, "bctl config set default_pool_size 7"},
+        {"no room at the server", [](FullPool &p) { p.server.free_connections = 0; }, pool_too_small, ""},
+        {"one idle transaction", [](FullPool &p) { p.idle_in_transaction(); }, pool_too_small, "bctl config set default_pool_size 21"},
+        {"slow statements", [](FullPool &p) { p.run_slowly(); }, slow_statements, "bctl sessions cancel 10 11 12 13"},
+        {"and an idle transaction", [](FullPool &p) { p.run_slowly(); p.idle_in_transaction(); }, slow_statements, "bctl sessions end 10 11 12 13"},
+        {"and no answer about locks", [](FullPool &p) { p.run_slowly(); p.idle_in_transaction(); p.server.unknown = "refused"; }, lock_holder, "bctl sessions end 10"},
+        {"a chain of locks", [](FullPool &p) { p.block(100); p.idle_in_transaction(); }, lock_holder, "bctl sessions end 10"},
+        {"a running holder", [](FullPool &p) { p.block(100); }, lock_holder, "bctl sessions cancel 10"},
+        {"a busy row", [](FullPool &p) { p.block(100); p.held[0].held_ms = 50; }, lock_holder, ""},
+        {"a deadlock", [](FullPool &p) { p.block(102); }, slow_statements, "bctl sessions cancel 10 11 12 13"},
+        {"a prepared transaction", [](FullPool &p) { p.block(0); }, lock_holder, "bctl sessions cancel 11 12 13"},
+        {"replay", [](FullPool &p) { p.block(7); p.server.processes[7] = {}; }, lock_holder, "bctl sessions cancel 11 12 13"},
+        {"another client", [](FullPool &p) { p.block(7); p.server.processes[7] = {.user = "etl"}; }, lock_holder,
+         R"x(psql -h "db" -p 5432 -d postgres -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid IN (7)")x"},
+        {"listeners", [](FullPool &p) { p.pin("listen"); p.facts.pools[0].queued = 2; }, pinned_sessions, "bctl sessions end 12 13"},
+        {"session mode", [](FullPool &p) { p.pin("session mode"); }, pinned_sessions, "bctl config set default_pool_size 21"},
+        {"another user waits", [](FullPool &p) { p.run_slowly(); p.facts.pools.push_back({"shop", "web", 1}); }, greedy_user, "bctl sessions cancel 10 11 12 13"},
+        {"a busy, full server", [](FullPool &p) { p.facts.limit = QueueLimit::server; }, server_full, ""},
+        {"a lock fills the server", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.block(100); }, lock_holder, "bctl sessions cancel 10"},
+        {"a name that cannot be printed", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.facts.server_limit = ServerLimit::role; p.facts.pools[0].user = "a\nb"; }, server_full, ""},
+        {"a lost primary", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.node = 0, .successor = 2}; }, no_primary, "bctl nodes promote 2"},
+        {"a starting primary", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.node = 0, .status = NodeStatus::starting, .successor = 2}; }, no_primary, ""},
+        {"a failover", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.activity = "a failover is running", .successor = 2}; }, no_primary, ""},
+        {"a pause", [](FullPool &p) { p.facts.limit = QueueLimit::pause; p.run_slowly(); }, paused, "bctl resume"},
+    };
+    // clang-format on
+    int wrong = 0;
+    for (const WaitCase &one : cases) {
+        FullPool pool;
+        one.plant(pool);
+        const WaitExplanation why = pool.explain();
+        const bool names_nothing = why.hint.view().find("shop") == std::string_view::npos &&
+                                   why.hint.view().find("session 1") == std::string_view::npos;
+        if (why.cause != one.cause || why.command.view() != one.command || !names_nothing) {
+            fprintf(stderr, "%s: %s / %s / %s\n", one.name, why.sentence.bytes, why.hint.bytes, why.command.bytes);
+            wrong++;
+        }
+    }
+    assert_int_equal(wrong, 0);
+}
+
+TEST(the_sentence_names_the_holder_and_stays_text) {
+    FullPool pool(64);
+    pool.block(100);
+    pool.idle_in_transaction();
+    pool.held[0].application = "psql\n\x1b[2J\xff";
+    pool.held[0].address = "192.0.2.7";
+    const WaitExplanation why = pool.explain();
+    assert_string_equal(why.sentence.bytes,
+                        "All 64 server connections of shop/app are in use since 48 s. 63 wait for a lock of session 10 "
+                        "(psql \\x1b[2J\\xff, 192.0.2.7), idle in transaction for 50 s. 17 clients are queued.");
+}
+
+TEST(a_command_names_at_most_a_hundred_sessions) {
+    FullPool pool(500);
+    pool.run_slowly();
+    for (HeldConnection &one : pool.held) {
+        one.session += 4000000000U;
+    }
+    const WaitExplanation why = pool.explain();
+    assert_int_equal(why.session_count, 100);
+    assert_true(why.command.view().ends_with(" 4000000109"));
+}
