@@ -27,7 +27,8 @@ CommandResult<std::string> causes_text(const Json &causes) {
         }
     }
     return text.empty() ? "No client has to wait long for a server connection.\n"
-                          "\"bctl sessions\" shows the running statements and open transactions.\n"
+                          "\"bctl sessions\" shows the running statements and open transactions, and \"bctl nodes\" "
+                          "the servers.\n"
                         : text;
 }
 

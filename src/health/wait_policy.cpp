@@ -168,7 +168,8 @@ class Explainer {
         case QueueLimit::primary: explain_missing_primary(); break;
         default: explain_full_limit();
         }
-        say(fmt::format("{} queued.", counted(result_.queued, "client is", "clients are")));
+        say(result_.queued == 0 ? "New clients are refused."
+                                : counted(result_.queued, "client is queued.", "clients are queued."));
         result_.waited_ms = facts_.waited_ms;
         result_.database.set(pool_.database);
         result_.user.set(pool_.user);
@@ -492,7 +493,8 @@ class Explainer {
         std::map<int, uint64_t> taken;
         HeldList chosen;
         std::ranges::copy_if(stuck, std::back_inserter(chosen), [&](const HeldConnection *held) {
-            return taken[facts_.limit == QueueLimit::max_pool ? held->worker : 0]++ < result_.queued;
+            return taken[facts_.limit == QueueLimit::max_pool ? held->worker : 0]++ <
+                   std::max<uint64_t>(result_.queued, 1);
         });
         return chosen;
     }

@@ -20,6 +20,7 @@ constexpr int64_t kLongWaitMs = 500;
 constexpr int64_t kLastingTroubleMs = 900;
 // A limit still counts for this long after it was seen, because a connection that is replaced leaves a short gap.
 constexpr int64_t kLimitLastsMs = 1500;
+constexpr int64_t kShutOutMs = 10000;     // see is_shut_out(); a successful login ends it sooner
 constexpr int64_t kSilentWorkerMs = 1200; // without a tick
 
 bool is_about_connections(QueueLimit limit) { return limit >= QueueLimit::max_pool; }
@@ -47,19 +48,20 @@ void WaitWatch::find_troubles() {
     for (int worker = 0; worker < shared_.worker_count(); worker++) {
         has_waiters = has_waiters || shared_.worker(worker).counters.waiting > 0;
     }
-    for (int row = 0; has_waiters && row < shared_.pool_rows(); row++) {
+    for (int row = 0; row < shared_.pool_rows(); row++) {
         int64_t since_ms = now_ms_;
-        for (int worker = 0; worker < shared_.worker_count(); worker++) {
+        for (int worker = 0; has_waiters && worker < shared_.worker_count(); worker++) {
             const PoolCountersShm &counters = shared_.pool_counters(worker, row);
             if (const auto oldest_us = static_cast<int64_t>(counters.oldest_wait_us.load());
                 oldest_us != 0 && counters.waiting > 0) {
                 since_ms = std::min(since_ms, oldest_us / 1000);
             }
         }
-        if (troubles_.contains(row) && now_ms_ - since_ms >= kLongWaitMs / 2) {
-            found[row] = troubles_[row];
-        } else if (now_ms_ - since_ms >= kLongWaitMs) {
-            found[row] = {.since_ms = since_ms, .noticed_ms = now_ms_};
+        const bool shut_out = is_shut_out(row);
+        const bool is_known = troubles_.contains(row);
+        if (shut_out || now_ms_ - since_ms >= (is_known ? kLongWaitMs / 2 : kLongWaitMs)) {
+            found[row] = is_known ? troubles_[row] : Trouble{.since_ms = since_ms, .noticed_ms = now_ms_};
+            found[row].is_shut_out = shut_out;
         }
     }
     troubles_ = std::move(found);
@@ -71,6 +73,23 @@ void WaitWatch::find_troubles() {
             trouble.limit_ms = now_ms_;
         }
     }
+}
+
+// Whether a full server has refused the pool's first connection. New clients then get an error instead of waiting.
+// CONNECTION LIMIT 0 does not count, because it is meant to keep clients out.
+bool WaitWatch::is_shut_out(int row) const {
+    const PoolWaitShm &refusal = shared_.pool_wait(row);
+    if (refusal.refused_ms == 0 || now_ms_ - refusal.refused_ms >= kShutOutMs ||
+        (refusal.refusing_node != kPlainNode && refusal.refusing_node != shared_.primary_node())) {
+        return false;
+    }
+    const auto lists = [](const NameKeysShm &keys, uint64_t wanted) {
+        return std::ranges::any_of(keys, [wanted](const auto &key) { return key == wanted; });
+    };
+    const PoolRowShm &pool = shared_.pool_row(row);
+    const bool is_closed =
+        lists(shared_.closed_roles(), pool.user_key) || lists(shared_.closed_databases(), pool.database_key);
+    return !is_closed && (shared_.places_of(row) == 0 || (troubles_.contains(row) && troubles_.at(row).is_shut_out));
 }
 
 void WaitWatch::read_connections() {
@@ -139,7 +158,8 @@ QueueLimit WaitWatch::limit_of(int row) const {
         return QueueLimit::primary;
     }
     const PoolWaitShm &refusal = shared_.pool_wait(row);
-    if (now_ms_ - refusal.refused_ms < kLimitLastsMs && refusal.refusing_node == primary) {
+    if (troubles_.at(row).is_shut_out ||
+        (now_ms_ - refusal.refused_ms < kLimitLastsMs && refusal.refusing_node == primary)) {
         return QueueLimit::server;
     }
     QueueLimit found = QueueLimit::unknown;
@@ -237,7 +257,8 @@ void WaitWatch::publish() {
     uint8_t count = 0;
     for (const Queue &queue : queues_) {
         const WaitExplanation explanation = explain(queue);
-        if (explanation.queued == 0) {
+        if (explanation.queued == 0 &&
+            (queue.limit != QueueLimit::server || !troubles_.at(queue.rows.front()).is_shut_out)) {
             continue; // the clients were served while the server was asked
         }
         waits.explanations[count].write(explanation);

@@ -23,12 +23,13 @@ class WaitWatch {
     WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config);
 
   private:
-    // A pool in which a client has waited too long.
+    // A pool in which a client has waited too long, or whose clients a full server refuses.
     struct Trouble {
         int64_t since_ms = 0;                   // when that wait began
         int64_t noticed_ms = 0;                 // when the wait was first seen to be too long
         QueueLimit limit = QueueLimit::unknown; // the last limit that was seen to be reached, and when
         int64_t limit_ms = 0;
+        bool is_shut_out = false;
     };
     struct Queue {
         QueueLimit limit = QueueLimit::unknown;
@@ -43,6 +44,7 @@ class WaitWatch {
     void check();
     void read_connections();
     void find_troubles();
+    bool is_shut_out(int row) const;
     QueueLimit limit_of(int row) const;
     void form_queues();
     bool counts_against(const Queue &queue, const HeldConnection &held) const;

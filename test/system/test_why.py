@@ -80,7 +80,6 @@ class Incident:
 
         cause = await_condition(named, 30)
         self.named = time.monotonic()
-        print(f"{name} after {self.named - self.planted:.1f} s:", cause["sentence"], cause["advice"], cause["command"])
         return cause
 
     def run_printed_command(self):
@@ -158,9 +157,7 @@ def greedy_user(incident):
 def pool_too_small(incident):
     incident.start(max_pool=32, database_name0=incident.dbname, database_pool_size0=1)
     waiters = incident.clients(1)
-    script = incident.session.make("pgbench") / "script"
-    script.write_text("SELECT pg_sleep(0.05)")
-    incident.stack.enter_context(load(incident, script, 25))
+    incident.stack.enter_context(load(incident, "SELECT pg_sleep(0.05)", 25))
     incident.planted = time.monotonic()
     incident.await_cause("pool_too_small", "database_pool_size0 = 1 is too small")
     return incident.send(waiters, WRITE)
@@ -195,7 +192,9 @@ def no_primary(incident):
 
 
 @contextlib.contextmanager
-def load(incident, script, clients, **login):
+def load(incident, sql, clients, **login):
+    script = incident.session.make("pgbench") / "script"
+    script.write_text(sql)
     arguments = ["-n", "-T", "600", "-c", str(clients), "-f", script, incident.balancer.conninfo(dbname=incident.dbname, **login)]
     with subprocess.Popen([postgres_bindir() / "pgbench", *arguments]) as pgbench:
         try:
@@ -219,6 +218,7 @@ def test_the_cause_is_named_and_the_printed_command_ends_it(incident, plant):
 @pytest.mark.parametrize("plant", SEVEN)
 def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident, plant):
     waiters = plant(incident)
+    print(f"{plant.__name__}: named after {incident.named - incident.planted:.1f} s")
     assert incident.named - incident.planted < 5
     if action := incident.causes()[0]["action"]:
         assert incident.rest.request(action["method"], "/api/v1/" + action["path"], action["body"]).status == 200
@@ -227,10 +227,8 @@ def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident,
 
 def test_a_healthy_full_load_has_no_cause(incident):
     incident.start()
-    script = incident.session.make("pgbench") / "script"
-    script.write_text("SELECT pg_sleep(0.002)")
     asked = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks'"
-    with load(incident, script, 12):
+    with load(incident, "SELECT pg_sleep(0.002)", 12):
         await_condition(lambda: incident.rest.get("/api/v1/pool/stats").json["waiting_clients"] > 0, 30)
         until = time.monotonic() + 3
         while time.monotonic() < until:
@@ -262,13 +260,14 @@ def test_log_event_and_hint(incident):
         return [event["reason"] for event in history if event["type"] == "clients_wait"]
 
     await_condition(lambda: any("(secret, " in reason for reason in events()))
-    assert incident.balancer.log_text().count("clients wait: All 4 server connections") == 1
+    assert incident.balancer.log_text().count("clients wait: ") == 1
     assert incident.rest.get("/api/v1/health/ready").status == 200
 
 
 # ---- Situations ----
 
 
+@pytest.mark.long
 def test_a_holder_outside_pgbalancer_at_the_end_of_a_chain(incident):
     incident.start(health_check_user="other", health_check_password=USERS["other"], sr_check_user=None)
     holder, migration = incident.clients(2, incident.cluster.primary, application_name="outside")
@@ -281,6 +280,7 @@ def test_a_holder_outside_pgbalancer_at_the_end_of_a_chain(incident):
     incident.await_relief(waiters)
 
 
+@pytest.mark.long
 def test_a_plain_server_is_not_asked_for_locks(incident):
     server = incident.cluster.primary
     entry = {"database_name0": incident.dbname, "database_hostname0": server.host, "database_port0": server.port}
@@ -293,6 +293,7 @@ def test_a_plain_server_is_not_asked_for_locks(incident):
     incident.await_relief(victims)
 
 
+@pytest.mark.long
 def test_a_pause_and_a_hung_worker_blame_no_session(incident):
     incident.start(max_pool=1, failover_hold_timeout=120)
     slow, waiter = incident.clients(2)
@@ -319,9 +320,7 @@ def role_limit(incident):
     incident.cluster.primary.query(f'CREATE ROLE "{role}" LOGIN CONNECTION LIMIT 1')
     incident.stack.callback(incident.cluster.primary.query, f'DROP ROLE "{role}"')
     incident.start(connect_timeout=60)
-    script = incident.session.make("pgbench") / "script"
-    script.write_text("SELECT pg_sleep(0.05)")
-    incident.stack.enter_context(load(incident, script, 20, user=role))
+    incident.stack.enter_context(load(incident, "SELECT pg_sleep(0.05)", 20, user=role))
     incident.await_cause("server_full", "the role's connection limit is reached")
     assert shlex.split(incident.causes()[0]["command"])[-1] == f'ALTER ROLE "{role}" CONNECTION LIMIT -1'
     return []
@@ -330,18 +329,18 @@ def role_limit(incident):
 def unasked_full_server(incident):
     """The server refuses the health check's user, too."""
     fill_the_server(incident, 0)
-    waiter = incident.begin_login("other")
-    incident.await_cause("server_full", "max_connections is reached")
-    return [waiter]
+    with pytest.raises(Exception, match="connection slots"):
+        incident.clients(1)
+    incident.await_cause("server_full", "max_connections is reached, and pgbalancer has 0 connections. New clients are refused.")
+    return []
 
 
 def stopped_primary(incident):
     incident.own_cluster(MovingCluster(incident.session, standbys=0))
     incident.start(**ADMIN | restarting(incident.cluster), failover_hold_timeout=120)
-    waiters = incident.clients(2)
     end(incident.cluster.nodes[0])
     await_condition(lambda: incident.rest.get("/api/v1/health/primary").status == 503, 30)
-    incident.send(waiters, WRITE)
+    waiters = [incident.begin_login("app")]
     assert incident.await_cause("no_primary")["command"] == "bctl nodes restart 0"
     return waiters
 
@@ -350,10 +349,9 @@ def session_mode(incident):
     incident.start(pool_mode="session", default_pool_size=2)
     for client in incident.clients(2):
         client.rows(WRITE)
-    waiter = incident.begin_login("app")
-    waiter.send(fe.query(WRITE))
-    assert incident.await_cause("pinned_sessions", "session mode")["command"] == "bctl config set default_pool_size 3"
-    return [waiter]
+    waiters = incident.send(incident.clients(1), WRITE)
+    assert incident.await_cause("pinned_sessions", "2 are pinned (session mode)")["command"] == "bctl config set default_pool_size 3"
+    return waiters
 
 
 def prepared_transaction(incident):

@@ -492,6 +492,7 @@ void ServerConnection::copy_input(std::string_view handled) {
 }
 
 void ServerConnection::end_lease() {
+    published_session_ = 0; // the session may be pinned when it gets this connection again
     session_ = nullptr;
     if (guard_ != nullptr) {
         guard_->end();

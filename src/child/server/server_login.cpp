@@ -526,7 +526,8 @@ void ServerConnection::login_refused(std::string_view report) {
                          ? fmt::format("server login failed: {} {}", server_error.severity, server_error.message)
                          : fmt::format("server refused the login: {}", server_error.message),
                      server_error.message);
-    if (server_error.sqlstate == "53300") {
+    // A refused login check stops no client while the pool has connections. The check's own place counts too.
+    if (server_error.sqlstate == "53300" && (!is_login_check() || worker_.shared().places_of(pool_.row()) <= 1)) {
         PoolWaitShm &published = worker_.shared().pool_wait(pool_.row());
         published.limit = server_error.routine == "InitializeSessionUserId" ? ServerLimit::role
                           : server_error.routine == "CheckMyDatabase"       ? ServerLimit::database
@@ -624,6 +625,9 @@ void ServerConnection::logged_in() {
         opening_->connector->note_encrypted();
     }
     settings_.log_in(worker_.parameters().intern(std::move(reported)));
+    if (PoolWaitShm &published = worker_.shared().pool_wait(pool_.row()); published.refusing_node == node_) {
+        published.refused_ms = 0;
+    }
     opening_.reset();
     state_ = State::idle;
     gather(worker_.batched_sends());
