@@ -156,11 +156,10 @@ def greedy_user(incident):
 
 def pool_too_small(incident):
     incident.start(max_pool=32, database_name0=incident.dbname, database_pool_size0=1)
-    waiters = incident.clients(1)
     incident.stack.enter_context(load(incident, "SELECT pg_sleep(0.05)", 25))
     incident.planted = time.monotonic()
     incident.await_cause("pool_too_small", "database_pool_size0 = 1 is too small")
-    return incident.send(waiters, WRITE)
+    return []  # pgbench has them
 
 
 def fill_the_server(incident, count, **settings):
@@ -219,7 +218,7 @@ def test_the_cause_is_named_and_the_printed_command_ends_it(incident, plant):
 def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident, plant):
     waiters = plant(incident)
     print(f"{plant.__name__}: named after {incident.named - incident.planted:.1f} s")
-    assert incident.named - incident.planted < 5
+    assert 0 < incident.named - incident.planted < 5
     if action := incident.causes()[0]["action"]:
         assert incident.rest.request(action["method"], "/api/v1/" + action["path"], action["body"]).status == 200
         incident.await_relief(waiters)
