@@ -1013,14 +1013,14 @@ constexpr Parameter kTable[] = {
      "The severities have the same order as in PostgreSQL. Messages from log_connections and similar parameters have the severity "
      "log. The values debug1 to debug5 mean debug, and panic means fatal."},
     {"log_per_node_statement", files_and_log, BoolType{&Config::log_per_node_statement}, kReload,
-     "Logs each statement with the node that receives it and the reason for that choice."},
+     "Logs each statement as it was written, with the node that receives it and the reason for that choice.",
+     "If a statement mentions a password, a secret or encryption, the log hides everything from its first string constant onward."},
     {"log_min_duration_statement", files_and_log, milliseconds(&Config::log_min_duration_statement, -1ms, kLongest), kReload,
      "Logs each statement that took at least this long, including its wait for a server connection.",
      "0 logs all statements, and -1 none. The line has the time waited, the time executed, the node and the reason for that node."},
     {"log_statement_constants", files_and_log, BoolType{&Config::log_statement_constants}, kGuardedReload,
-     "Logs statements as they were written. Otherwise each constant becomes ?, and comments are left out.",
-     "The values of bind parameters are never logged. "
-     "If a statement mentions a password, a secret or encryption, the log hides everything from its first string constant onward."},
+     "Makes log_min_duration_statement show statements as log_per_node_statement does, with their constants.",
+     "Otherwise each constant becomes ?, and comments are left out. The values of bind parameters are never logged."},
     {"notice_per_node_statement", files_and_log, BoolType{&Config::notice_per_node_statement}, kReload,
      "Sends the client a NOTICE for each statement, with the node that receives it and the reason for that choice."},
     {"log_connections", files_and_log, BoolType{&Config::log_connections}, kReload,

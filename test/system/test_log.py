@@ -81,7 +81,7 @@ def test_each_batch_of_a_pipeline_has_its_own_line(make_balancer, dbname):
 
 
 def test_constants_are_logged_only_on_request(make_balancer, dbname):
-    balancer = make_balancer(log_min_duration_statement=0, log_per_node_statement="on", log_min_messages="debug")
+    balancer = make_balancer(log_min_duration_statement=0, log_min_messages="debug")
 
     def run() -> str:
         with connected(balancer, dbname) as client:

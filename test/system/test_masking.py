@@ -55,7 +55,7 @@ def test_a_command_that_runs_is_not_logged(make_balancer):
 
 
 def test_statements_with_passwords(make_balancer, dbname):
-    balancer = make_balancer(log_per_node_statement="on", log_statement_constants="on")
+    balancer = make_balancer(log_per_node_statement="on")
     statements = [
         f"CREATE ROLE masked PASSWORD '{HIDDEN}'",
         f"alter role masked encrypted /* as always */ password E'it\\'s {HIDDEN}'",

@@ -82,7 +82,7 @@ def test_the_sessions_node_is_shown(balanced, trio):
 
 
 def test_each_statement_is_logged_with_its_node(balanced):
-    balancer = balanced(log_per_node_statement="on", log_statement_constants="on", backend_weight2=0)
+    balancer = balanced(log_per_node_statement="on", backend_weight2=0)
     word = tag()
     with connected(balancer, DATABASE) as client:
         client.query(f"SELECT n FROM t /* {word} read */")

@@ -3,6 +3,7 @@
 #include "child/console/pooler_commands.h"
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
+#include "common/passwords.h"
 
 #include <fmt/core.h>
 #include <utility>
@@ -204,14 +205,14 @@ bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size
 }
 
 // Implements log_per_node_statement and notice_per_node_statement, with pgpool's wording.
-void log_route(Session &session, const StatementRef &statement, std::string_view text) {
+void log_route(Session &session, std::string_view text) {
     constexpr size_t kLongestShown = 1024;
     NodeSnapshot node;
     (void)session.worker.shared().read_node(session.server()->node(), node);
     const std::string reason = route_reason(session);
     if (session.worker.config().log_per_node_statement) {
         log_at(LogLevel::log, "DB node id: {} backend pid: {} reason: {} statement: {}", node.id,
-               session.server()->server_pid(), reason, logged_text(session, statement, text));
+               session.server()->server_pid(), reason, masked_statement(text, kLongestShown));
     }
     // A notice cannot be inserted in the middle of a server message.
     if (session.worker.config().notice_per_node_statement && !session.server()->mid_reply()) {
@@ -317,7 +318,7 @@ NodeCountersShm &count_route(Session &session, const StatementRef &statement, st
 void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text) {
     count_statements(count_route(session, statement, text), statement->what());
     if (session.worker.config().log_per_node_statement || session.worker.config().notice_per_node_statement) {
-        log_route(session, statement, text);
+        log_route(session, text);
     }
 }
 

@@ -31,12 +31,12 @@ void append_statement(std::string &statements, const std::string &text) {
     }
 }
 
-} // namespace
-
 std::string logged_text(const Session &session, const StatementRef &statement, std::string_view text) {
     return session.worker.config().log_statement_constants ? masked_statement(text, kMaxShownStatementBytes)
                                                            : std::string(statement->shown_text());
 }
+
+} // namespace
 
 void StatementLog::note_sent(const Session &session, const StatementRef &statement, std::string_view text) {
     const uint32_t number = session.server()->batch();

@@ -16,9 +16,6 @@ namespace pgbalancer {
 
 class Session;
 
-// Returns a statement's text for the log. It has constants only if log_statement_constants is on.
-std::string logged_text(const Session &session, const StatementRef &statement, std::string_view text);
-
 class StatementLog {
   public:
     void begin_lease() {
