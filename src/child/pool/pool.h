@@ -435,7 +435,9 @@ class Pools {
     void enforce_hold();
     // Called between two turns of the loop: enforce_hold(), and the work for claims and replaced pools.
     void between_turns() {
-        enforce_hold();
+        if (!newly_held_.empty() || unpinning_due_ || confirmed_hold_ != hold_) {
+            enforce_hold();
+        }
         if (!new_claims_.empty() || has_misplaced_waiters_ ||
             (!limited_.empty() && claims_seen_ != shared_claims_.load(std::memory_order_relaxed))) {
             settle_claims();

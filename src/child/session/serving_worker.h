@@ -79,6 +79,7 @@ class ServingWorker : public Worker {
     // Queues a session that wants TLS. Handover moves it to another worker, or calls ClientLogin::begin_tls() here.
     void offer_for_tls(const Session &session) { tls_offers_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_tls_offers() { return std::exchange(tls_offers_, {}); }
+    bool has_offers() const { return !offered_.empty() || !tls_offers_.empty(); }
     void take_tls_client(UniqueFd fd, const TlsClientBody &about);
     // Takes a new client that another worker has accepted and passed on.
     void take_client(UniqueFd fd);

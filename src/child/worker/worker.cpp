@@ -92,8 +92,10 @@ bool WorkerProcess::turn() {
 // Does the work that must not happen inside a callback, and the checks that run once per turn.
 void WorkerProcess::between_turns() {
     send_all();
-    handover_.send_offered();
-    handover_.place_tls_clients();
+    if (has_offers() || pools().lacks_connections()) {
+        handover_.send_offered();
+        handover_.place_tls_clients();
+    }
     pools().reap();
     read_clocks();
     if (exit_deadline_ms_ != 0 && (pools().cancels().all_sent() || now_ms() >= exit_deadline_ms_)) {
