@@ -481,9 +481,9 @@ def test_what_an_option_asks_for_is_written_at_any_level(balancer, dbname):
     try:
         answer = balancer.command("ctl", "set", "log_min_messages=error", *(f"{name}=on" for name in options))
         assert answer.returncode == 0, answer.stderr
-        balancer.query("SELECT 1 AS asked_for", dbname=dbname)
+        balancer.query("SELECT 'asked for'", dbname=dbname)
         assert RestClient(balancer.rest_port).get("/api/v1/status").status == 200
-        wanted = [rf'client .*, database "{dbname}"', "client .* disconnected", "statement: SELECT . AS asked_for", "GET /api/v1/status 200"]
+        wanted = [rf'client .*, database "{dbname}"', "client .* disconnected", "statement: SELECT 'asked for'", "GET /api/v1/status 200"]
         await_condition(lambda: all(re.search(f"LOG: .*{text}", balancer.log_text()[size:]) for text in wanted))
     finally:
         balancer.command("ctl", "reset", "log_min_messages", *options)
