@@ -99,6 +99,10 @@ std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
     return peers;
 }
 
+bool may_raise_max_pool(const Config &running, const Config &next) {
+    return next.max_pool >= running.max_pool && next.max_pool <= running.highest_max_pool;
+}
+
 // Returns the host name of an added or removed node or peer, or an empty string if `part` is absent.
 std::string hostname_in(const std::optional<ConstConfigPart> &part) {
     return !part                      ? std::string()
@@ -145,8 +149,9 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
     for (const ParameterRef &ref : parameters_of({&running, &next})) {
         const Parameter &parameter = *ref.parameter;
         const auto from = find_part(running, ref), to = find_part(next, ref);
-        const bool reloadable = is_reloadable(parameter, running) && !is_fixed_at_start(ref, running) &&
-                                (!is_address(parameter) || nodes_may_change);
+        const bool reloadable = (is_reloadable(parameter, running) && !is_fixed_at_start(ref, running) &&
+                                 (!is_address(parameter) || nodes_may_change)) ||
+                                (parameter.name == "max_pool" && may_raise_max_pool(running, next));
         if (!from || !to) {
             if (parameter.name == kBackendHostname || parameter.name == kPeerHostname ||
                 parameter.name == kCancelPeerHostname) {
@@ -190,6 +195,7 @@ Config config_after_reload(const Config &running, const Config &next) {
     merged.users_by_name = next.users_by_name;
     merged.counts_prepared_statements = next.counts_prepared_statements;
     merged.cancel_peers = next.cancel_peers;
+    merged.max_pool = may_raise_max_pool(running, next) ? next.max_pool : running.max_pool;
     std::erase_if(merged.pgbouncer_values,
                   [](const auto &value) { return find_pgbouncer_key(value.first)->changeable; });
     for (const auto &value : next.pgbouncer_values) {

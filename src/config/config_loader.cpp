@@ -281,6 +281,8 @@ class ConfigBuilder {
             }
             config_.backend_slots =
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
+            constexpr int kSpareConnections = 256;
+            config_.highest_max_pool = config_.max_pool + (config_.as_pgbouncer ? 0 : kSpareConnections);
             load.config = std::move(config_);
         } else if (complete_ && instance_is_known_) {
             load.partial_config = std::move(config_);

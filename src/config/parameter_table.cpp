@@ -209,7 +209,8 @@ constexpr Parameter kTable[] = {
      "Unlike in pgpool-II, each worker serves many clients. 'auto' starts one worker per available CPU core."}),
     {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, kRestart,
      "Maximum number of server connections per worker, for all nodes together.",
-     "Keep num_init_children x max_pool below the servers' max_connections, and leave room for pgbalancer's health and login checks."},
+     "Keep num_init_children x max_pool below the servers' max_connections, and leave room for pgbalancer's health and login checks. "
+     "A reload is enough to raise the value, by up to 256 above its value at the start."},
     {"io_uring", pooling, choice<&Config::io_uring>(kIoUringModes), kReload,
      "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
      "With auto, workers use io_uring if the kernel allows it; many containers do not. The startup log shows whether io_uring is "

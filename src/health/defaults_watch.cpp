@@ -35,7 +35,7 @@ constexpr std::chrono::microseconds pause_after(uint64_t rows) {
 // Returns true if any worker has a server connection for this role or database.
 bool is_pooled(const SharedState &shared, const std::string &name) {
     for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+        for (uint32_t slot = 0; slot < shared.max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (shared.connection(worker, static_cast<int>(slot)).read(info, lease) &&

@@ -562,8 +562,10 @@ class Explainer {
             server().unknown.empty() ? server().free_connections - facts_.workers : std::max(used, kAssumedRoom);
         const int64_t more = std::min(static_cast<int64_t>(result_.queued), room);
         const bool is_max_pool = facts_.limit == QueueLimit::max_pool;
-        const int64_t value = is_max_pool ? facts_.value + (more + facts_.workers - 1) / facts_.workers
-                                          : std::min(facts_.value + more, int64_t{facts_.workers} * facts_.max_pool);
+        const int64_t value = is_max_pool
+                                  ? std::min<int64_t>(facts_.value + (more + facts_.workers - 1) / facts_.workers,
+                                                      facts_.highest_max_pool)
+                                  : std::min(facts_.value + more, int64_t{facts_.workers} * facts_.max_pool);
         if (value <= facts_.value) {
             return false;
         }
@@ -573,8 +575,7 @@ class Explainer {
         }
         result_.parameter.set(facts_.parameter);
         result_.value = static_cast<int32_t>(value);
-        advise(fmt::format("Raise {} to {}{}. That helps only if the server is not overloaded.", facts_.parameter,
-                           value, is_max_pool ? ", then restart pgbalancer" : ""),
+        advise(fmt::format("Raise {} to {}. That helps only if the server is not overloaded.", facts_.parameter, value),
                fmt::format("bctl config set {} {}", facts_.parameter, value), WaitRemedy::set_parameter);
         return true;
     }

@@ -99,6 +99,7 @@ struct QueueFacts {
     bool can_set = true; // the REST API can change the parameter
     int workers = 1;
     int max_pool = 0;
+    int highest_max_pool = 0; // a higher max_pool needs a restart
     ServerLimit server_limit = ServerLimit::max_connections;
     std::string server_database = {}; // the first pool's database at the server
     MissingPrimary primary = {};

@@ -98,7 +98,7 @@ void WaitWatch::read_connections() {
     for (int worker = 0; worker < shared_.worker_count() && !troubles_.empty(); worker++) {
         WorkerSlots &slots = workers_[static_cast<size_t>(worker)];
         int64_t last_tick_ms = 0;
-        for (int slot = 0; slot < static_cast<int>(shared_.sizes().max_pool); slot++) {
+        for (int slot = 0; slot < static_cast<int>(shared_.max_pool()); slot++) {
             const ConnectionSlotShm &published = shared_.connection(worker, slot);
             ConnectionInfo info;
             ConnectionLease lease;
@@ -172,11 +172,11 @@ QueueLimit WaitWatch::limit_of(int row) const {
         if (slots.is_silent) {
             return QueueLimit::silent_worker;
         }
-        found = std::max(found, lacks == PlaceLimit::pool                ? QueueLimit::pool_size
-                                : lacks == PlaceLimit::database          ? QueueLimit::database_connections
-                                : lacks == PlaceLimit::user              ? QueueLimit::user_connections
-                                : slots.open >= shared_.sizes().max_pool ? QueueLimit::max_pool
-                                                                         : QueueLimit::unknown);
+        found = std::max(found, lacks == PlaceLimit::pool          ? QueueLimit::pool_size
+                                : lacks == PlaceLimit::database    ? QueueLimit::database_connections
+                                : lacks == PlaceLimit::user        ? QueueLimit::user_connections
+                                : slots.open >= shared_.max_pool() ? QueueLimit::max_pool
+                                                                   : QueueLimit::unknown);
     }
     return found;
 }
@@ -301,7 +301,8 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
     QueueFacts facts{.limit = queue.limit,
                      .all_connections = connections_,
                      .workers = shared_.worker_count(),
-                     .max_pool = static_cast<int>(shared_.sizes().max_pool),
+                     .max_pool = static_cast<int>(shared_.max_pool()),
+                     .highest_max_pool = static_cast<int>(shared_.sizes().slot_capacity()),
                      .server_limit = shared_.pool_wait(first).limit};
     for (const int row : queue.rows) {
         const PoolName name = name_of_pool(row);

@@ -217,6 +217,7 @@ Status Supervisor::set(const std::string &change) {
 // Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
 void Supervisor::apply_configuration(ReloadResult reloaded, std::optional<EventType> event) {
     config_ = std::move(reloaded.config);
+    shared_.raise_max_pool(config_.max_pool);
     parts_.config_text = std::move(reloaded.text);
     pending_ = std::move(reloaded.pending);
     missing_.clear();

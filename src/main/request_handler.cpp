@@ -63,7 +63,7 @@ struct OldConnections {
 OldConnections old_connections(const SharedState &shared, int node, int64_t before_us) {
     OldConnections former;
     for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+        for (uint32_t slot = 0; slot < shared.max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) ||

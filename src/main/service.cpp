@@ -292,7 +292,8 @@ SharedStateSizes sizes_for(const Config &config) {
             .max_pool = static_cast<uint32_t>(config.max_pool),
             .sessions_per_worker = static_cast<uint32_t>(clients) + kSessionMargin,
             .nodes = static_cast<uint32_t>(config.backends.size()),
-            .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size())};
+            .spare_nodes = static_cast<uint32_t>(config.backend_slots - config.backends.size()),
+            .spare_slots = static_cast<uint32_t>(config.highest_max_pool - config.max_pool)};
 }
 
 // Logs what is unsafe or unusable about logins. As in pgbouncer, only faults in TLS prevent a start from its file.

@@ -32,7 +32,7 @@ NodeTotals read_totals(const NodeCountersShm &counters) {
 
 void count_connections(const SharedState &shared, std::vector<NodeReport> &nodes) {
     for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+        for (uint32_t slot = 0; slot < shared.max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) || info.node < 0 ||

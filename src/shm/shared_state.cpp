@@ -72,7 +72,7 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         construct<NodeShm>(base, layout.nodes, sizes.node_capacity());
         construct<WorkerShm>(base, layout.workers, workers);
         construct<NodeCountersShm>(base, layout.node_counters, workers * sizes.node_capacity());
-        construct<ConnectionSlotShm>(base, layout.connections, workers * sizes.max_pool);
+        construct<ConnectionSlotShm>(base, layout.connections, workers * sizes.slot_capacity());
         construct<std::atomic<uint64_t>>(base, layout.cancel_keys, workers * SegmentLayout::cancel_row(sizes));
         construct<LimitKeyShm>(base, layout.limit_keys, sizes.limit_slots());
         construct<ClientCountShm>(base, layout.client_counts, workers * sizes.limit_slots());
@@ -89,6 +89,7 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         state.segment().start_time_us = wall_now_us();
         state.segment().primary_node.store(-1, std::memory_order_relaxed);
         state.segment().node_count.store(sizes.nodes, std::memory_order_relaxed);
+        state.segment().max_pool.store(sizes.max_pool, std::memory_order_relaxed);
         return state;
     } catch (const boost::interprocess::interprocess_exception &e) {
         return make_error("could not map {} bytes of shared memory: {}", layout.total, e.what());
@@ -128,7 +129,7 @@ std::vector<Schedule> SharedState::schedules() const {
 SharedState::Leases SharedState::leases(int node) const {
     Leases leases;
     for (int worker = 0; worker < worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < sizes_.max_pool; slot++) {
+        for (uint32_t slot = 0; slot < max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (connection(worker, static_cast<int>(slot)).read(info, lease) && info.node == node) {
@@ -142,7 +143,7 @@ SharedState::Leases SharedState::leases(int node) const {
 
 bool SharedState::is_connected(int node) const {
     for (int worker = 0; worker < worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < sizes_.max_pool; slot++) {
+        for (uint32_t slot = 0; slot < max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             const bool known = connection(worker, static_cast<int>(slot)).read(info, lease);
@@ -240,7 +241,7 @@ void SharedState::clear_worker(int index) {
         keys[i].store(0, std::memory_order_relaxed);
     }
     slot.sessions_high_water.store(0, std::memory_order_release);
-    for (uint32_t i = 0; i < sizes_.max_pool; i++) {
+    for (uint32_t i = 0; i < max_pool(); i++) {
         connection(index, static_cast<int>(i)).clear();
     }
     clear_pools_of(index);

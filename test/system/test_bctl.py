@@ -170,7 +170,7 @@ def test_config(do):
 
 
 def test_what_waits_for_a_restart(do):
-    set_ = do("config", "set", "max_pool", 9)
+    set_ = do("config", "set", "max_pool", 7)
     assert set_.code == DONE and "max_pool takes effect after a restart" in set_.text + set_.err
     assert do("config", "get", "max_pool").text == "8\n"
     assert do("config", "set", "--reset", "max_pool").code == DONE

@@ -162,6 +162,23 @@ def test_a_reload_changes_the_size(make_bouncer, cluster, dbname):
         assert most_connections(sessions, where) == 1
 
 
+def test_a_reload_raises_max_pool_within_its_room(make_balancer, dbname):
+    balancer = make_balancer(num_init_children=1, max_pool=1)
+    with connected(balancer, dbname) as holder, connected(balancer, dbname) as waiter:
+        holder.query("BEGIN; SELECT 1")
+        waiter.send(fe.query("BEGIN; SELECT 2"))
+        assert "restart" not in balancer.command("ctl", "set", "max_pool=257").stdout
+        assert [message.values for message in waiter.receive_ready() if message.kind == b"D"] == [[b"2"]]
+        for value in 258, 2:
+            assert "need a restart: max_pool" in balancer.command("ctl", "set", f"max_pool={value}").stdout
+    [worker] = balancer.worker_pids()
+    os.kill(worker, signal.SIGKILL)
+    await_condition(lambda: balancer.worker_pids() not in ([], [worker]))
+    with contextlib.ExitStack() as stack:
+        for _ in range(4):
+            stack.enter_context(connected(balancer, dbname)).query("BEGIN; SELECT 1")
+
+
 def test_a_dead_workers_places_are_free_again(make_balancer, dbname):
     balancer = make_balancer(num_init_children=2, default_pool_size=1)
     with on_both_workers(balancer, dbname, each=1) as (first, second):

@@ -154,12 +154,16 @@ def greedy_user(incident):
     return waiters
 
 
-def pool_too_small(incident):
-    incident.start(max_pool=32, database_name0=incident.dbname, database_pool_size0=1)
+def pool_too_small(incident, limit="max_pool", **settings):
+    incident.start(**settings | {limit: 1})
     incident.stack.enter_context(load(incident, "SELECT pg_sleep(0.05)", 25))
     incident.planted = time.monotonic()
-    incident.await_cause("pool_too_small", "database_pool_size0 = 1 is too small")
+    incident.await_cause("pool_too_small", f"{limit} = 1 is too small")
     return []  # pgbench has them
+
+
+def pool_size_too_small(incident):
+    return pool_too_small(incident, "database_pool_size0", max_pool=32, database_name0=incident.dbname)
 
 
 def fill_the_server(incident, count, **settings):
@@ -206,7 +210,7 @@ def load(incident, sql, clients, **login):
 SEVEN = [lock_holder, slow_statements, pinned_sessions, greedy_user, pool_too_small, server_full, no_primary]
 
 
-@pytest.mark.parametrize("plant", SEVEN)
+@pytest.mark.parametrize("plant", [*SEVEN, pytest.param(pool_size_too_small, marks=pytest.mark.long)])
 def test_the_cause_is_named_and_the_printed_command_ends_it(incident, plant):
     waiters = plant(incident)
     incident.run_printed_command()

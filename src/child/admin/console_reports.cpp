@@ -147,7 +147,7 @@ void show_lists(ConsoleCall &call) {
                  {"free_clients", limit - std::min(clients, limit)},
                  {"used_clients", clients},
                  {"login_clients", shared.logging_in_total()},
-                 {"free_servers", uint64_t{shared.sizes().workers} * shared.sizes().max_pool - servers},
+                 {"free_servers", uint64_t{shared.sizes().workers} * shared.max_pool() - servers},
                  {"used_servers", servers}};
     for (const char *name : {"dns_names", "dns_zones", "dns_queries", "dns_pending"}) {
         call.rows.push_back({name, 0});

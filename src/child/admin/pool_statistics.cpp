@@ -35,7 +35,7 @@ uint64_t value_in(const PoolTotals &totals, PoolCounter counter) {
 
 void count_servers(const SharedState &shared, std::vector<PoolState> &by_row) {
     for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (int slot = 0; slot < static_cast<int>(shared.sizes().max_pool); slot++) {
+        for (int slot = 0; slot < static_cast<int>(shared.max_pool()); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (shared.connection(worker, slot).read(info, lease) && static_cast<size_t>(info.pool) < by_row.size()) {

@@ -141,7 +141,7 @@ PoolerRows process_rows(const CommandContext &context, std::string_view) {
     for (int w = 0; w < shared.worker_count(); w++) {
         const PoolerRow worker = worker_columns(shared.worker(w));
         const size_t before = rows.size();
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+        for (uint32_t slot = 0; slot < shared.max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (!shared.connection(w, static_cast<int>(slot)).read(info, lease)) {
@@ -176,7 +176,7 @@ constexpr uint64_t kMaxUnusedSlots = 10000;
 // Returns a row for every connection slot, even an unused one, so that slots can be counted as in pgpool.
 PoolerRows pool_rows(const CommandContext &context, std::string_view) {
     SharedState &shared = context.worker.shared();
-    const uint32_t slots = shared.sizes().max_pool;
+    const uint32_t slots = shared.max_pool();
     const bool show_unused = uint64_t{shared.sizes().workers} * slots <= kMaxUnusedSlots;
     PoolerRows rows;
     for (int w = 0; w < shared.worker_count(); w++) {

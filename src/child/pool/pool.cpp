@@ -63,9 +63,9 @@ void Pool::forget_defaults() {
 
 Pools::Pools(ServingWorker &worker, int slots, int wakeup)
     : worker_(worker), resolver_(worker.loop()), cancels_(worker), shutdown_check_(worker),
-      held_replies_(*this, wakeup), max_slots_(static_cast<size_t>(slots)), closing_(*this, slots),
-      slot_rows_(max_slots_), shared_claims_(worker.shared().pools().claims) {
-    slots_.reserve(max_slots_);
+      held_replies_(*this, wakeup), closing_(*this, slots), slot_rows_(static_cast<size_t>(slots)),
+      shared_claims_(worker.shared().pools().claims) {
+    slots_.reserve(slot_rows_.size());
 }
 
 Pools::~Pools() { close_all(); }
@@ -183,7 +183,7 @@ int Pools::free_slot() const {
             return static_cast<int>(i);
         }
     }
-    return slots_.size() < max_slots_ ? slot_count() : -1;
+    return slots_.size() < worker_.shared().max_pool() ? slot_count() : -1;
 }
 
 void Pools::take_back(ServerConnection &server) {

@@ -717,8 +717,7 @@ class Pools {
     CancelRequests cancels_;
     ShutdownCheck shutdown_check_;
     HeldReplies held_replies_;
-    const size_t max_slots_;
-    std::vector<std::unique_ptr<ServerConnection>> slots_; // grows up to max_slots_, and is never reallocated
+    std::vector<std::unique_ptr<ServerConnection>> slots_; // grows up to max_pool, and is never reallocated
     std::vector<std::unique_ptr<ServerConnection>> closed_;
     ClosingConnections closing_;
     // The name, the server user, and 0 or the serial number of a replaced pool.

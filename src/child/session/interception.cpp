@@ -327,7 +327,7 @@ Step check_signal(Session &session, const BackendSignal &signal, std::string_vie
     const bool may_anyway = role == session.pool()->user() || session.settings.was_reported("is_superuser", "on");
     if (session.server() == nullptr && may_anyway && !session.settings.has_role()) {
         const bool all_taken = session.worker.counters().active_connections.load(std::memory_order_relaxed) >=
-                               session.worker.shared().sizes().max_pool;
+                               session.worker.shared().max_pool();
         if (all_taken || session.pool()->is_paused() || session.worker.pools().is_held(session.primary())) {
             session.interception->checked = kAllowed;
             return retry_after(session, {});

@@ -48,7 +48,8 @@ bool is_unauthenticated(const Session &session) { return session.phase() <= Phas
 } // namespace
 
 ServingWorker::ServingWorker(WorkerContext context)
-    : Worker(std::move(context)), pools_(*this, config().max_pool, this->context().wakeup), tls_queue_(*this) {}
+    : Worker(std::move(context)),
+      pools_(*this, static_cast<int>(shared().sizes().slot_capacity()), this->context().wakeup), tls_queue_(*this) {}
 
 ServingWorker::~ServingWorker() {
     for (auto &session : sessions_) {

@@ -148,7 +148,7 @@ void Handover::plan_moves() {
         const auto read = [](const auto &value) {
             return static_cast<uint32_t>(value.load(std::memory_order_relaxed));
         };
-        const uint32_t connections = shared.sizes().max_pool;
+        const uint32_t connections = shared.max_pool();
         const auto waits_since_ms =
             static_cast<int64_t>(worker.counters.oldest_wait_us.load(std::memory_order_relaxed) / 1000);
         const uint32_t free = connections - std::min(connections, read(worker.counters.active_connections));
@@ -268,7 +268,7 @@ void Handover::place_tls_clients() {
     const int most = pool_size == 0 ? processors_ : std::clamp(pool_size / kConnectionsPerWorker, 1, processors_);
     const TlsCapacity room{.processors = most,
                            .first = std::min(first, most),
-                           .connections = worker_.shared().sizes().max_pool,
+                           .connections = worker_.shared().max_pool(),
                            .accepting = accepting_};
     for (const ServingWorker::Offer &offer : offers) {
         Session *session = worker_.session(offer.index);
@@ -306,7 +306,7 @@ std::vector<uint64_t> Handover::count_with_in_transit() {
 // Any client may pin a server connection. So from `max_pool` clients on, a smaller imbalance is enough to pass one on.
 bool Handover::pass_on(const UniqueFd &client) {
     const uint64_t clients = worker_.session_count();
-    const uint64_t most = worker_.shared().sizes().max_pool;
+    const uint64_t most = worker_.shared().max_pool();
     if (stopped_ || outboxes_.empty()) {
         return false;
     }
@@ -392,7 +392,7 @@ void AccountSharing::select_worker(int worker) {
     target_ = worker;
     served_.clear();
     SharedState &shared = worker_.shared();
-    for (int slot = 0; slot < static_cast<int>(shared.sizes().max_pool); slot++) {
+    for (int slot = 0; slot < static_cast<int>(shared.max_pool()); slot++) {
         ConnectionInfo info;
         ConnectionLease lease;
         if (shared.connection(worker, slot).read(info, lease) &&

@@ -262,6 +262,7 @@ struct Config {
     std::chrono::milliseconds child_response_timeout{10000}; // 0 = an unresponsive child is never replaced
     IoUringMode io_uring = IoUringMode::automatic;
     int max_pool = 32;                   // server connections per worker, over all nodes together
+    int highest_max_pool = 32;           // a reload can raise max_pool up to this value, which is set at the start
     int max_client_conn = 10000;         // clients, over all workers
     int max_user_client_connections = 0; // 0 = no limit
     int max_db_client_connections = 0;

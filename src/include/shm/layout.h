@@ -447,6 +447,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     // Written by the supervisor. Grows after every change of a NodeSnapshot or of primary_node.
     alignas(kCacheLineBytes) std::atomic<uint64_t> nodes_generation;
     std::atomic<uint32_t> node_count;  // entries used in the node table; grows when a reload adds nodes
+    std::atomic<uint32_t> max_pool;    // connection slots per worker; grows when a reload raises max_pool
     std::atomic<int32_t> primary_node; // index, -1 = none
     std::atomic<uint64_t> hold;        // low bits: the HoldReason flags that apply now; high bits: a change count
     // The cluster's identity and history; see main/nodes/node_policy.h. 0 or -1 = not known.
@@ -498,18 +499,22 @@ inline constexpr uint32_t kSparePoolRows = 16384; // for pools that only min_poo
 
 struct SharedStateSizes {
     uint32_t workers = 0;
-    uint32_t max_pool = 0;            // connection slots per worker
+    uint32_t max_pool = 0;            // connection slots per worker, at the start
     uint32_t sessions_per_worker = 0; // cancel table entries per worker
     uint32_t nodes = 0;
     uint32_t spare_nodes = 0; // extra entries for nodes that are added later
+    uint32_t spare_slots = 0; // extra connection slots per worker, for a reload that raises max_pool
 
     constexpr uint32_t node_capacity() const { return nodes + spare_nodes; }
+    constexpr uint32_t slot_capacity() const { return max_pool + spare_slots; }
     constexpr uint32_t children() const { return workers + kMaxOtherChildren; }
     // Two names for each client (its user and database); one worker's session table is large enough for all clients.
     constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMaxLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
     // A worker has a pool while the pool has a client or a server connection there, and until the next tick.
-    constexpr uint32_t pool_rows() const { return 2 * sessions_per_worker + workers * max_pool + kSparePoolRows; }
+    constexpr uint32_t pool_rows() const {
+        return 2 * sessions_per_worker + workers * slot_capacity() + kSparePoolRows;
+    }
 };
 
 // Where each table starts, in bytes from the beginning of the segment.
@@ -531,7 +536,7 @@ struct SegmentLayout {
         layout.nodes = place(uint64_t{sizes.node_capacity()} * sizeof(NodeShm));
         layout.workers = place(uint64_t{sizes.workers} * sizeof(WorkerShm));
         layout.node_counters = place(uint64_t{sizes.workers} * sizes.node_capacity() * sizeof(NodeCountersShm));
-        layout.connections = place(uint64_t{sizes.workers} * sizes.max_pool * sizeof(ConnectionSlotShm));
+        layout.connections = place(uint64_t{sizes.workers} * sizes.slot_capacity() * sizeof(ConnectionSlotShm));
         layout.cancel_keys = place(uint64_t{sizes.workers} * cancel_row(sizes) * sizeof(std::atomic<uint64_t>));
         layout.limit_keys = place(uint64_t{sizes.limit_slots()} * sizeof(LimitKeyShm));
         layout.client_counts = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientCountShm));

@@ -40,6 +40,11 @@ class SharedState {
     // node_capacity(). An entry keeps its index as long as the service runs.
     int node_count() const { return static_cast<int>(segment().node_count.load(std::memory_order_acquire)); }
     int node_capacity() const { return static_cast<int>(sizes_.node_capacity()); }
+    // The connection slots of each worker. Only the supervisor raises their number, up to slot_capacity().
+    uint32_t max_pool() const { return segment().max_pool.load(std::memory_order_relaxed); }
+    void raise_max_pool(int slots) {
+        segment().max_pool = std::min(static_cast<uint32_t>(slots), sizes_.slot_capacity());
+    }
     int64_t start_time_us() const { return segment().start_time_us; }
 
     // Grows whenever nodes_generation(), positions_generation() or hold() changes.
@@ -123,7 +128,7 @@ class SharedState {
     WorkerShm &worker(int index) const { return table<WorkerShm>(layout_.workers)[index]; }
     ConnectionSlotShm &connection(int worker, int slot) const {
         return table<ConnectionSlotShm>(
-            layout_.connections)[static_cast<uint64_t>(worker) * sizes_.max_pool + static_cast<uint64_t>(slot)];
+            layout_.connections)[static_cast<uint64_t>(worker) * sizes_.slot_capacity() + static_cast<uint64_t>(slot)];
     }
     NodeCountersShm &node_counters(int worker, int node) const {
         return table<NodeCountersShm>(layout_.node_counters)[static_cast<uint64_t>(worker) * sizes_.node_capacity() +

@@ -31,7 +31,7 @@ double PoolReport::hit_rate() const {
 
 PoolReport read_pool(const SharedState &shared) {
     PoolReport pool;
-    pool.capacity = uint64_t{shared.sizes().workers} * shared.sizes().max_pool;
+    pool.capacity = uint64_t{shared.sizes().workers} * shared.max_pool();
     pool.active = std::min(sum_of(shared, &WorkerCountersShm::active_connections), pool.capacity);
     pool.open = std::clamp(sum_of(shared, &WorkerCountersShm::server_connections), pool.active, pool.capacity);
     pool.waiting = sum_of(shared, &WorkerCountersShm::waiting);

@@ -115,7 +115,7 @@ Json process_json(const SharedState &shared, int index, bool &active) {
     const WorkerShm &worker = shared.worker(index);
     Json pools = Json::array();
     std::optional<Connection> last;
-    for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+    for (uint32_t slot = 0; slot < shared.max_pool(); slot++) {
         Connection connection;
         const ConnectionSlotShm &published = shared.connection(index, static_cast<int>(slot));
         if (!published.read(connection.info, connection.lease)) {
@@ -172,7 +172,7 @@ Reply get_pool_stats(ApiServer &api, ApiCall &) {
                                        {"cache_hit_rate", pool.hit_rate()},
                                        {"mode", parameter_value(api.config(), "pool_mode")},
                                        {"num_init_children", api.shared().worker_count()},
-                                       {"max_pool", api.shared().sizes().max_pool},
+                                       {"max_pool", api.shared().max_pool()},
                                        {"waiting_clients", pool.waiting},
                                        {"max_wait_ms", us_to_ms(pool.longest_wait_us)},
                                        {"clients", pool.clients}}));

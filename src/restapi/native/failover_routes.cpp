@@ -68,7 +68,7 @@ struct Affected {
 Affected find_affected(const SharedState &shared, int primary) {
     Affected affected;
     for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+        for (uint32_t slot = 0; slot < shared.max_pool(); slot++) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) || info.node != primary) {

@@ -21,7 +21,8 @@ struct FullPool {
                      .parameter = "default_pool_size",
                      .value = 4,
                      .workers = 2,
-                     .max_pool = 32};
+                     .max_pool = 32,
+                     .highest_max_pool = 288};
 
     explicit FullPool(int size = 4) {
         for (int i = 0; i < size; i++) {
