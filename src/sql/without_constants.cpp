@@ -14,21 +14,32 @@ class ConstantRemover {
   public:
     static constexpr bool kTakesNewerNumbers = true;
 
+    explicit ConstantRemover(std::string_view sql) : sql_(sql) {}
+
     void word(const char *text, size_t size) {
         const std::string_view word(text, size);
         const auto is = [word](std::string_view key) { return equals_ignoring_case(word, key); };
+        // As in 'O'Brien'. Two such mistakes pass the scanner, because the number of quotes is even.
+        const auto at = static_cast<size_t>(text - sql_.data());
+        if (sql_.substr(0, at).ends_with('\'') || sql_.substr(at + size).starts_with('\'')) {
+            has_stray_quote_ = true;
+            end_safe_part();
+        }
         const bool is_value = ((is("true") || is("false")) && !follows("is") && !follows("not")) ||
                               (is("null") && (follows("(") || follows(",") || follows("=")));
-        if (is_value || in_set_value_) {
+        if (is_value || in_value_) {
             literal(LiteralKind::string);
             return;
         }
-        in_set_ = in_set_ || (is("set") && (out_.empty() || follows(";")));
-        in_set_value_ = in_set_ && is("to");
+        takes_values_ =
+            takes_values_ || (is("set") && (out_.empty() || follows(";"))) ||
+            ((follows("alter") || follows("create")) && (is("role") || is("user") || is("database") || is("system")));
+        in_value_ = takes_values_ && (is("to") || is("password"));
         copy(word);
     }
     void quoted_word(const char *text, size_t size) {
-        if (in_set_value_ || follows("password")) { // a password in the wrong kind of quotes
+        end_safe_part();
+        if (in_value_) {
             literal(LiteralKind::string);
         } else {
             copy({text - 1, size + 2});
@@ -36,8 +47,8 @@ class ConstantRemover {
     }
     void operation(const char *text, size_t size) {
         const std::string_view operation(text, size);
-        in_set_ = in_set_ && operation != ";";
-        in_set_value_ = in_set_ && (in_set_value_ || operation == "=");
+        takes_values_ = takes_values_ && operation != ";";
+        in_value_ = takes_values_ && (in_value_ || operation == "=");
         copy(operation);
     }
     void parameter(const char *digits, const char *end) { copy({digits - 1, end}); }
@@ -45,7 +56,7 @@ class ConstantRemover {
         if (kind == LiteralKind::parameter) {
             return;
         }
-        first_constant_ = std::min(first_constant_, out_.size());
+        end_safe_part();
         // Lists of any length share a cache entry, so the text does not tell their length.
         if (out_.ends_with("?, ...,")) {
             out_.pop_back();
@@ -57,16 +68,18 @@ class ConstantRemover {
         last_ = {};
     }
 
-    // After a missing or surplus quote, the contents of strings look like words. So only the start of such a text
-    // stays.
+    // After a missing or surplus quote, the contents of strings look like names. So a doubtful text is cut before its
+    // first constant or quoted name.
     std::string take(bool is_doubtful) {
+        is_doubtful = is_doubtful || has_stray_quote_;
         if (is_doubtful) {
-            out_.resize(std::min(out_.size(), first_constant_));
+            out_.resize(std::min(out_.size(), safe_size_));
         }
         return is_doubtful || is_full_ ? out_ + (out_.empty() ? "..." : " ...") : out_;
     }
 
   private:
+    void end_safe_part() { safe_size_ = std::min(safe_size_, out_.size()); }
     bool follows(std::string_view token) const { return equals_ignoring_case(last_, token); }
     bool ends_in_word() const {
         return (token_scanner_detail::flags_of(last_.back()) & token_scanner_detail::kWordPart) != 0;
@@ -84,12 +97,14 @@ class ConstantRemover {
         }
     }
 
+    std::string_view sql_;
     std::string out_;
-    std::string_view last_;                     // the last token in the scanned text; empty after a constant
-    size_t first_constant_ = std::string::npos; // its position in `out_`
+    std::string_view last_;                // the last token in `sql_`; empty after a constant
+    size_t safe_size_ = std::string::npos; // how much of `out_` stays if the text is doubtful
+    bool has_stray_quote_ = false;
     bool is_full_ = false;
-    bool in_set_ = false;       // the statement is a SET, whose values may be written as names
-    bool in_set_value_ = false; // and its = or TO has passed
+    bool takes_values_ = false; // the statement can set a parameter or a password, whose value may be written as a name
+    bool in_value_ = false;     // its =, TO or PASSWORD has passed
 };
 
 } // namespace
@@ -99,7 +114,7 @@ std::string without_constants(std::string_view sql, LexRules rules) {
     const auto is_high = [](char c) { return static_cast<unsigned char>(c) >= 0x80; };
     const std::string_view readable(sql.begin(),
                                     rules.ascii_safe_encoding ? sql.end() : std::ranges::find_if(sql, is_high));
-    ConstantRemover remover;
+    ConstantRemover remover(readable);
     return remover.take(!scan_tokens(readable, rules, remover) || readable.size() < sql.size());
 }
 
