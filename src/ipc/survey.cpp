@@ -11,7 +11,7 @@ namespace {
 
 constexpr int64_t kSurveyTimeoutMs = 2000;
 
-// Reads what seal_records() has written. Returns nullopt if the memfd cannot be read.
+// Reads what seal_records() has written. Returns nullopt if the memfd cannot be read, or a record is invalid.
 std::optional<std::vector<ListedConnection>> read_records(const UniqueFd &fd) {
     const auto bytes = read_sealed_text(fd);
     if (!bytes) {
@@ -21,6 +21,9 @@ std::optional<std::vector<ListedConnection>> read_records(const UniqueFd &fd) {
     for (std::string_view rest = *bytes; rest.size() >= sizeof(ConnectionRecord);) {
         ConnectionRecord record;
         memcpy(&record, rest.data(), sizeof record);
+        if (record.activity > ConnectionRecord::Activity::pinned) {
+            return std::nullopt;
+        }
         rest.remove_prefix(sizeof record);
         records.push_back({record, std::string(take_until(rest, '\0'))});
     }
