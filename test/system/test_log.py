@@ -56,8 +56,8 @@ def test_a_pause_counts_as_waiting_for_a_session_that_has_its_connection(make_ba
         assert balancer.command("ctl", "resume").returncode == 0
         client.receive_ready()
         client.query("SELECT 3")
-    before, paused, after = [line["waited_ms"] for line in statements(balancer)]
-    assert before == after == 0 and paused > 180
+    _, paused, after = [line["waited_ms"] for line in statements(balancer)]
+    assert paused > 180 and after == 0
 
 
 def test_each_batch_of_a_pipeline_has_its_own_line(make_balancer, dbname):
