@@ -51,6 +51,16 @@ def test_clients_by_state(make_balancer, dbname):
         await_condition(lambda: by_label(balancer, "pool_clients", dbname) == {"idle": 6})
 
 
+def test_a_transaction_without_a_server_connection_has_the_state_of_the_sessions_list(balancer, dbname):
+    with connected(balancer, dbname) as client:
+        client.query("BEGIN")
+        (listed,) = RestClient(balancer.rest_port).get("/api/v1/sessions?database=" + dbname).json["sessions"]
+        assert (listed["state"], listed["server_pid"]) == ("idle_in_transaction", None)
+        await_condition(lambda: by_label(balancer, "pool_clients", dbname) == {"idle_in_transaction": 1})
+        client.query("COMMIT")
+        await_condition(lambda: by_label(balancer, "pool_clients", dbname) == {"idle": 1})
+
+
 def test_timeouts(make_balancer, dbname):
     balancer = make_balancer(num_init_children=1, max_pool=1)
     with connected(balancer, dbname) as holder, connected(balancer, dbname) as client:

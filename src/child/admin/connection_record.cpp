@@ -2,7 +2,9 @@
 
 #include "child/session/serving_worker.h"
 
+#include <bit>
 #include <sys/socket.h>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -41,21 +43,29 @@ std::string_view awaited_by(const Session &session) {
     return is_paused ? "end of the pause" : pools.unavailable_since_ms(node) != 0 ? "primary" : "server connection";
 }
 
+ConnectionRecord::Activity activity_of(const Session &session) {
+    using enum ConnectionRecord::Activity;
+    const ServerConnection *server = session.server();
+    if (is_kept_waiting(session)) {
+        return waiting;
+    }
+    if (server == nullptr) {
+        return session.transaction.none() ? idle : idle_in_transaction;
+    }
+    if (!server->expected().empty() || session.buffer.forwards() || session.is_replication()) {
+        return active;
+    }
+    return server->busy() ? idle_in_transaction : session.pins() != kNotPinned ? pinned : active;
+}
+
 void set_activity(ConnectionRecord &record, const Session &session) {
     using enum ConnectionRecord::Activity;
     const ServerConnection *server = session.server();
-    int64_t since_ms = session.activity_ms();
-    if (is_kept_waiting(session)) {
-        record.activity = waiting;
-        since_ms = session.waiting_since_ms();
-    } else if (server == nullptr) {
-        record.activity = session.transaction.none() ? idle : idle_in_transaction;
-    } else if (!server->expected().empty() || session.buffer.forwards()) {
-        record.activity = active;
-        since_ms = server->batch_began_ms() != 0 ? server->batch_began_ms() : since_ms;
-    } else {
-        record.activity = server->busy() ? idle_in_transaction : session.pins() != kNotPinned ? pinned : active;
-    }
+    record.activity = activity_of(session);
+    const int64_t began_ms = record.activity == waiting  ? session.waiting_since_ms()
+                             : record.activity == active ? server->batch_began_ms()
+                                                         : 0;
+    const int64_t since_ms = began_ms != 0 ? began_ms : session.activity_ms();
     record.activity_ms = std::max<int64_t>(session.worker.now_ms() - since_ms, 0);
     if (server != nullptr) {
         record.detail.set(pin_reason_text(session.pins()));
@@ -124,6 +134,31 @@ ListedConnection record_of(ServerConnection &server) {
     record.user.set(server.pool().user());
     set_application_name(record, server.reported());
     return record;
+}
+
+void SessionGauges::count(const Session &session) {
+    using enum ConnectionRecord::Activity;
+    // The pool counts the sessions in its queue, and the idle sessions are the rest.
+    const ConnectionRecord::Activity activity = activity_of(session);
+    if (activity == idle || session.waiting() || session.pool() == nullptr || !session.is_open()) {
+        return;
+    }
+    PoolMetricsShm &metrics = session.worker.shared().pool_metrics(session.worker.index(), session.pool()->row());
+    counts_[activity == waiting  ? &metrics.held
+            : activity == active ? &metrics.active
+            : activity == pinned ? &metrics.idle_and_pinned
+                                 : &metrics.idle_in_transaction]++;
+    if (session.server() != nullptr && session.pins() != kNotPinned) {
+        counts_[&metrics.pinned[static_cast<size_t>(std::countr_zero(session.pins()))]]++;
+    }
+}
+
+void SessionGauges::publish() {
+    for (auto entry = counts_.begin(); entry != counts_.end();) {
+        const uint64_t count = std::exchange(entry->second, 0);
+        entry->first->store(count, std::memory_order_relaxed);
+        entry = count == 0 ? counts_.erase(entry) : std::next(entry);
+    }
 }
 
 } // namespace pgbalancer

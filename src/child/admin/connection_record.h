@@ -1,7 +1,11 @@
-// connection_record.h: describes a worker's own clients and server connections for a survey (ipc/survey.h).
+// connection_record.h: describes a worker's own clients and server connections for a survey (ipc/survey.h), and
+// counts the clients in the same states for the metrics.
 #pragma once
 
 #include "ipc/survey.h"
+
+#include <cstdint>
+#include <map>
 
 namespace pgbalancer {
 
@@ -10,5 +14,15 @@ class Session;
 
 ListedConnection record_of(const Session &session);
 ListedConnection record_of(ServerConnection &server);
+
+// Writes the gauges of PoolMetricsShm. In each tick, call count() for every session, and then publish().
+class SessionGauges {
+  public:
+    void count(const Session &session);
+    void publish();
+
+  private:
+    std::map<CounterShm *, uint64_t> counts_; // a gauge stays here until 0 has been written to it
+};
 
 } // namespace pgbalancer

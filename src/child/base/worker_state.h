@@ -72,7 +72,7 @@ class Worker {
     // Monotonic milliseconds, read between two turns of the loop. Accurate to one kernel tick (1 to 10 ms).
     int64_t now_ms() const { return now_ms_; }
     // Like now_ms(), but read at the first call within the current turn. Use it to measure durations.
-    // It advances now_ms() too, which is then never the earlier of the two.
+    // It also advances now_ms(), so that now_ms() is never earlier.
     int64_t turn_ms() {
         if (turn_ms_ == 0) {
             now_ms_ = turn_ms_ = std::chrono::duration_cast<std::chrono::milliseconds>(coarse_monotonic_now()).count();

@@ -12,7 +12,6 @@
 #include "common/text.h"
 
 #include <algorithm>
-#include <bit>
 #include <cerrno>
 #include <cstring>
 #include <linux/sockios.h>
@@ -49,10 +48,7 @@ ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
     inspection_.connect_query_due = !pool.target().connect_query.empty();
 }
 
-ServerConnection::~ServerConnection() {
-    count_in_gauges(nullptr);
-    worker_.to_servers().forget(*this);
-}
+ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
 void ServerConnection::on_io(short what) {
     if (state_ == State::closed ||
@@ -654,29 +650,7 @@ void ServerConnection::note_temp_schema() {
     pool_.mark_not_uniform();
 }
 
-// Moves the connection to the gauges for the state of `session`, or out of all gauges if that is null.
-void ServerConnection::count_in_gauges(const Session *session) {
-    const auto move = [](CounterShm *&gauge, CounterShm *next) {
-        if (gauge != next && gauge != nullptr) {
-            drop(*gauge);
-        }
-        if (gauge != next && next != nullptr) {
-            bump(*next);
-        }
-        gauge = next;
-    };
-    const uint16_t pins = session != nullptr ? session->pins() : uint16_t{kNotPinned};
-    move(pin_gauge_, pins != kNotPinned ? &metrics_.pinned[static_cast<size_t>(std::countr_zero(pins))] : nullptr);
-    move(state_gauge_, session == nullptr || session->waiting()     ? nullptr
-                       : session->buffer.is_waiting_for(Wait::hold) ? &metrics_.held
-                       : !quiet() || pass_through_                  ? &metrics_.active
-                       : transaction_status() != 'I'                ? &metrics_.idle_in_transaction
-                       : pins != kNotPinned                         ? &metrics_.idle_and_pinned
-                                                                    : &metrics_.active);
-}
-
 void ServerConnection::publish_session() {
-    count_in_gauges(session_);
     if (session_ != nullptr && session_->logged_in() && published_session_ != session_->identity()) {
         publish_info(pin_reason_text(session_->pins()));
     }

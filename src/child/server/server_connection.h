@@ -151,7 +151,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // -- The lease.
     void lease_to(Session &session);
-    // Counts the wait of the session that ends now: for this connection, or for a hold on it to end.
+    // Counts how long the session has waited for this connection, or for the end of a hold. Call when the wait ends.
     void count_wait();
     // Ends the lease and makes the connection idle. The caller must then give it back to the pools.
     void end_lease();
@@ -264,7 +264,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void publish_info(std::string_view pinned_reason);
     // Publishes the lease state. Called whenever that state changes.
     void publish_lease();
-    // Called periodically. Publishes the leasing session's state, and its details if the session has changed.
+    // Called periodically. Publishes the leasing session's details if the session has changed.
     void publish_session();
 
     // Resumes reading from the server, once the client can take bytes again.
@@ -318,7 +318,6 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void change_interest(short what);
     void read_more_soon();
     void on_unread();
-    void count_in_gauges(const Session *session);
 
     // Connecting and logging in (server_login.cpp)
     void begin_opening(const NodeSnapshot &node, std::string startup_packet, std::string_view pinned_reason);
@@ -454,8 +453,6 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::unique_ptr<ConnectionSlotShm> unlisted_; // private stand-in for a connection that has no slot
     ConnectionSlotShm &published_;
     PoolMetricsShm &metrics_;
-    CounterShm *state_gauge_ = nullptr; // the gauges of metrics_ that count this connection, if any
-    CounterShm *pin_gauge_ = nullptr;
     const int64_t created_us_;
     const uint32_t number_;
     uint64_t published_session_ = 0; // identity of the session that publish_info() last saw, or 0

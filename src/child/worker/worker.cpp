@@ -143,7 +143,9 @@ void WorkerProcess::on_tick() {
             session.login.admit_administrator(session);
         }
         check_limits(session, now_ms());
+        gauges_.count(session);
     });
+    gauges_.publish();
     last_tick_ms_ = now_ms();
     if (index() == 0) {
         watch_certificate();

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "child/admin/admin_console.h"
+#include "child/admin/connection_record.h"
 #include "child/session/serving_worker.h"
 #include "child/worker/handover.h"
 #include "child/worker/workload_policy.h"
@@ -110,6 +111,7 @@ class WorkerProcess final : public ServingWorker, private ControlLoop {
     Handover handover_;
     Acceptor acceptor_;
     AdminConsole console_;
+    SessionGauges gauges_;
     std::optional<ShutDownMode> waiting_shutdown_; // wait_for_clients or wait_for_servers, while it lasts
     bool reported_drained_ = false;
 };
