@@ -187,7 +187,10 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
         use.leased_ms = read(last) && last.session == use.session ? last.leased_ms : use.seen_ms;
         use_.write(use);
     }
-    void clear() { publish(ConnectionLease{}); }
+    void clear() {
+        publish(ConnectionLease{});
+        use_.write({}); // the next connection counts its leases from 1 again
+    }
 
     // Any process may call this. Returns false if the slot is unused or is being written.
     [[nodiscard]] bool read(ConnectionInfo &info, ConnectionLease &lease) const {

@@ -551,3 +551,15 @@ TEST(renewals_are_read_while_they_are_written) {
     assert_int_equal(failed, 0);
     assert_int_equal(wrong, 0);
 }
+
+TEST(a_new_connection_in_a_slot_does_not_show_the_session_of_the_old_one) {
+    ConnectionSlotShm slot;
+    const ConnectionLease first_lease{.state = ConnectionState::active, .uses = 1};
+    ConnectionUse use;
+    slot.publish(first_lease);
+    slot.publish(ConnectionUse{.session = 17});
+    assert_true(slot.read(use));
+    slot.clear();
+    slot.publish(first_lease);
+    assert_false(slot.read(use));
+}
