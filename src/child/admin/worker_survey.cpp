@@ -141,7 +141,7 @@ bool WorkerSurvey::answer_questions() {
     for (bool has_listed = false; !questions_.empty() && !has_listed;) {
         SurveyMessage &message = questions_.front().message;
         const SurveyKind kind = message.question.kind;
-        // A late cancel request would hit another statement.
+        // Drop a late question: a late cancel request would hit another statement. Sessions are still ended.
         if (worker_.now_ms() > message.deadline_ms && kind != SurveyKind::end_sessions &&
             kind != SurveyKind::end_session) {
             questions_.pop_front();

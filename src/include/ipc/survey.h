@@ -41,8 +41,8 @@ struct ConnectionRecord {
     uint32_t linked_number = 0;       // of the other connection of a lease; 0 = none
     uint32_t remote_pid = 0;          // the server process, or a client's process on a Unix-domain socket; else 0
     uint32_t prepared_statements = 0; // named ones
-    int64_t connected_us = 0;         // wall clock, like the next
-    int64_t request_us = 0;           // the last traffic
+    int64_t connected_us = 0;         // wall clock
+    int64_t request_us = 0;           // wall clock; the last traffic
     int64_t wait_us = 0;              // how long a waiting client has waited
     PeerSocket remote;
     PeerSocket local;
@@ -75,8 +75,8 @@ struct SurveyQuestion {
         count_workers,
         count_admitting, // the workers that still let clients log in
         end_sessions,    // of paused databases
-        end_session,     // of `clients`; lists the sessions as they were before, like the next
-        cancel_session,
+        end_session,     // ends the sessions in `clients`, and lists them as they were before
+        cancel_session,  // cancels their statements, and lists them likewise
     };
     static constexpr size_t kMaxClients = 1000;
 
@@ -102,7 +102,7 @@ struct SurveyMessage {
     int asker = 0;
     int answerer = 0;
     // An inbox outlives its worker, so a replacement can find messages that were meant for its predecessor. The REST
-    // API process gives its process ID.
+    // API process uses its process ID as its generation.
     uint32_t asker_generation = 0;
     uint32_t answerer_generation = 0;
     int64_t deadline_ms = 0; // monotonic; the asker waits no longer

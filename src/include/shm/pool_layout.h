@@ -25,7 +25,7 @@ struct PoolRowShm {
     std::atomic<uint64_t> user_key{0};
     std::atomic<bool> listed{false};    // false after pool_idle_timeout; the totals still count
     std::atomic<int64_t> claimed_ms{0}; // monotonic time of the last claim for a place; any worker, without the lock
-    std::atomic<uint32_t> next_host{0}; // the turn in a list of hosts; any worker, without the lock
+    std::atomic<uint32_t> next_host{0}; // rotates through a list of hosts; any worker, without the lock
     SeqlockShm<PoolName> name;
     // The sums of kPoolTotals when the last two periods of stats_period began. Written by the worker that ends a
     // period.
@@ -81,7 +81,7 @@ struct alignas(kCacheLineBytes) PoolMetricsShm {
     DurationsShm waited;   // by each lease
     DurationsShm executed; // by each Query or batch
     std::array<CounterShm, kTimeoutNames.size()> timeouts{};
-    // Gauges, as of the last tick: the sessions that have a server connection. Each is in one of these four states.
+    // Gauges, as of the last tick: the sessions that are neither idle nor in the pool's queue, by state.
     CounterShm active{0};
     CounterShm idle_in_transaction{0};
     CounterShm idle_and_pinned{0};
