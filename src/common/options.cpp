@@ -20,7 +20,8 @@ bool spells_option(const std::string &word, const OptionSpec &spec) {
 } // namespace
 
 Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::span<const OptionSpec> options) {
-    std::string letters = ":";
+    // With "-", getopt returns the operands in their order. The digits make it accept negative numbers.
+    std::string letters = "-:0::1::2::3::4::5::6::7::8::9::";
     std::vector<option> long_options;
     for (const OptionSpec &spec : options) {
         const bool has_value = spec.value != OptionValue::none;
@@ -31,7 +32,7 @@ Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::
         }
     }
     long_options.emplace_back();
-    // getopt reorders its array and keeps its position in globals, so give it an array of its own and reset them.
+    // getopt wants a writable array, and keeps its position in globals, which are reset here.
     std::vector<char *> argv;
     for (const char *argument : arguments) {
         argv.push_back(const_cast<char *>(argument));
@@ -42,6 +43,10 @@ Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::
     opterr = 0;
     ParsedOptions parsed;
     for (int c = 0; (c = getopt_long(argc, argv.data(), letters.c_str(), long_options.data(), nullptr)) != -1;) {
+        if (c == 1 || (c >= '0' && c <= '9')) {
+            parsed.operands.emplace_back(argv[static_cast<size_t>(optind) - 1]);
+            continue;
+        }
         if (c == ':' || c == '?') {
             const char *word = argv[static_cast<size_t>(optind) - 1];
             return c == ':' ? make_error("option {} needs a value", word) : make_error("unknown option {}", word);
@@ -56,7 +61,7 @@ Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::
             return parsed;
         }
     }
-    parsed.operands.assign(argv.begin() + optind, argv.begin() + argc);
+    parsed.operands.insert(parsed.operands.end(), argv.begin() + optind, argv.begin() + argc); // those after "--"
     return parsed;
 }
 

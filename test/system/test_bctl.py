@@ -169,6 +169,11 @@ def test_config(do):
     assert do("config", "get", "query_wait_timeout").text == former
 
 
+def test_a_negative_value_is_no_option(do):
+    assert do("config", "set", "log_min_duration_statement", "-1").code == DONE
+    assert do("config", "set", "--reset", "log_min_duration_statement").code == DONE
+
+
 def test_what_waits_for_a_restart(do):
     set_ = do("config", "set", "max_pool", 7)
     assert set_.code == DONE and "max_pool takes effect after a restart" in set_.text + set_.err
