@@ -14,8 +14,12 @@ namespace {
 bool is_control(char c) { return static_cast<unsigned char>(c) < 0x20 || c == 0x7f; }
 
 bool is_terminal_control(std::string_view character) {
-    return is_control(character[0]) ||
-           (character[0] == '\xc2' && static_cast<unsigned char>(character[1]) < 0xa0); // U+0080 .. U+009F
+    const auto is_within = [character](std::string_view first, std::string_view last) {
+        return character >= first && character <= last;
+    };
+    return is_control(character[0]) || is_within("\xc2\x80", "\xc2\x9f") ||
+           is_within("\xe2\x80\xaa", "\xe2\x80\xae") || // U+202A .. U+202E, which change the writing direction
+           is_within("\xe2\x81\xa6", "\xe2\x81\xa9");   // U+2066 .. U+2069, likewise
 }
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }

@@ -1,6 +1,7 @@
 // dom.mjs: making and changing elements. What comes from the API becomes text, never markup.
 
 const SVG = 'http://www.w3.org/2000/svg'
+const DIRECTION_MARKS = /[\u202a-\u202e\u2066-\u2069]/g // in a name, they would reverse the text around it
 
 export const byId = (id) => document.getElementById(id)
 
@@ -20,7 +21,8 @@ export const svg = (name, attributes = {}, ...children) => build(document.create
 
 // Leaves an element alone that says so already: selections stay, and screen readers hear only what is new.
 export function setText(node, text) {
-  if (node.textContent !== text) node.textContent = text
+  const shown = String(text ?? '').replace(DIRECTION_MARKS, (mark) => `\\u${mark.charCodeAt(0).toString(16)}`)
+  if (node.textContent !== shown) node.textContent = shown
 }
 
 // As toggling an attribute, but with a value.

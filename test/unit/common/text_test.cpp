@@ -35,6 +35,7 @@ TEST(control_characters_are_escaped) {
         {"\xe5\x90", "\\xe5\\x90"}, // cut
         {"\xc0\x9b", "\\xc0\\x9b"},
         {"\xffx", "\\xffx"},
+        {"\xe2\x80\xaex\xe2\x80\xac", "\\xe2\\x80\\xaex\\xe2\\x80\\xac"}, // right-to-left override, and its end
     };
     for (const auto &[text, shown] : cases) {
         assert_string_equal(visible(text).c_str(), shown);
