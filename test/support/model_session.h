@@ -61,12 +61,16 @@ class ModelSession {
         }
         return words;
     }
+    // pgbalancer sends its own queries without a leading newline.
+    static bool begins_like(std::string_view text, std::string_view query) {
+        return text.starts_with(query.substr(query.starts_with('\n') ? 1 : 0));
+    }
     // The catalog facts, or a function check.
-    static bool is_catalog_query(std::string_view text) { return text.starts_with(function_digest_query()); }
+    static bool is_catalog_query(std::string_view text) { return begins_like(text, function_digest_query()); }
     static bool is_probe(std::string_view text) {
         static const std::vector<std::string> none;
         static const std::string plain = probe_query({.custom_settings = none});
-        return text.starts_with(plain);
+        return begins_like(text, plain);
     }
     static bool leaves_transaction(std::string_view text) {
         const StatementKind kind = classify(text)->what().kind;
