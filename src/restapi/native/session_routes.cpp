@@ -169,7 +169,7 @@ HttpResponse action_response(const SessionAction &action, const std::vector<int>
     }
     const bool found_any = !parts.empty();
     if (!action.missing.empty()) {
-        parts.push_back(sessions_text(action.missing) + " not found");
+        parts.push_back(sessions_text(action.missing) + (silent_workers.empty() ? " not found" : " not reached"));
     }
     if (!action.missing.empty() && !silent_workers.empty()) {
         return error_response(504, "timeout",

@@ -2,7 +2,7 @@
 
 import { byId, setLines, setText } from './dom.mjs'
 
-const OUTCOME_MS = 15000 // how long the result stays on the page
+const OUTCOME_MS = 6000 // how long the result stays on the page
 
 export class Confirmation {
   #api

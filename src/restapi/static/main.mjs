@@ -49,7 +49,7 @@ function showHealth(health, clientsWait) {
   const state = status === 'ok' && clientsWait ? 'waiting' : status
   setAttribute(byId('health'), 'data-state', state)
   const hasOnlyPlainServers = all === 0 && status === 'ok'
-  const servers = hasOnlyPlainServers ? '' : `: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up`
+  const servers = hasOnlyPlainServers ? '' : `${state === 'waiting' ? ';' : ':'} ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up`
   setText(byId('health'), `${HEALTH[state] ?? state}${servers}${maintenance ? ', maintenance mode is on' : ''}`)
   setText(byId('uptime'), `${health.version}, up for ${duration(health.uptime_seconds)}`)
 }
