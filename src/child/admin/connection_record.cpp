@@ -79,6 +79,15 @@ void set_activity(ConnectionRecord &record, const Session &session) {
 
 } // namespace
 
+bool login_awaits_node(const Session &session) {
+    if (session.phase() != Phase::authenticating || !session.buffer.is_waiting_for(Wait::own_query) ||
+        session.worker.topology().has_primary() || session.worker.topology().any_standby()) {
+        return false;
+    }
+    const auto plan = plan_auth_query(session.worker.config(), std::string(session.database_name()));
+    return plan && plan->server.hostnames.empty();
+}
+
 ListedConnection record_of(const Session &session) {
     using enum ConnectionRecord::State;
     ListedConnection record = record_of_socket(session, &session);
@@ -108,6 +117,10 @@ ListedConnection record_of(const Session &session) {
     }
     if (session.pool() != nullptr) {
         set_activity(record, session);
+    } else if (login_awaits_node(session)) {
+        record.activity = ConnectionRecord::Activity::waiting;
+        record.activity_ms = session.worker.now_ms() - session.login.connected_ms();
+        record.detail.set("primary");
     }
     if (session.last_statement()) {
         record.statement = session.last_statement()->shown_text();
@@ -138,6 +151,9 @@ ListedConnection record_of(ServerConnection &server) {
 
 void SessionGauges::count(const Session &session) {
     using enum ConnectionRecord::Activity;
+    if (login_awaits_node(session)) {
+        counts_[&session.worker.counters().waiting_logins]++;
+    }
     // The pool counts the sessions in its queue, and the idle sessions are the rest.
     const ConnectionRecord::Activity activity = activity_of(session);
     if (activity == idle || session.waiting() || session.pool() == nullptr || !session.is_open()) {

@@ -15,7 +15,11 @@ class Session;
 ListedConnection record_of(const Session &session);
 ListedConnection record_of(ServerConnection &server);
 
-// Writes the gauges of PoolMetricsShm. In each tick, call count() for every session, and then publish().
+// Whether the client cannot authenticate yet, because no node is up that could answer auth_query.
+bool login_awaits_node(const Session &session);
+
+// Writes the gauges of PoolMetricsShm, and `waiting_logins`. In each tick, call count() for every session, and then
+// publish().
 class SessionGauges {
   public:
     void count(const Session &session);

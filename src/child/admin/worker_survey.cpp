@@ -27,7 +27,8 @@ bool is_still_paused(ServingWorker &worker, const Pool &pool) {
 
 void answer_about_client(const SurveyQuestion &question, Session &session, SurveyResult &answer) {
     const Pool *pool = session.pool();
-    if (question.kind == SurveyKind::list_sockets || (question.kind == SurveyKind::list_clients && pool != nullptr)) {
+    if (question.kind == SurveyKind::list_sockets ||
+        (question.kind == SurveyKind::list_clients && (pool != nullptr || login_awaits_node(session)))) {
         answer.records.push_back(record_of(session));
     } else if (std::binary_search(question.clients.begin(), question.clients.begin() + question.client_count,
                                   session.number())) {

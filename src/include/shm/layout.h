@@ -44,6 +44,7 @@ struct alignas(kCacheLineBytes) WorkerCountersShm {
     CounterShm sockets{0};             // client sockets, including clients that have not logged in
     CounterShm tls_clients{0};         // of these, sockets that use TLS or are starting it
     CounterShm logging_in{0};          // of `sockets`, clients that have not authenticated yet
+    CounterShm waiting_logins{0};      // of these, clients whose auth_query waits because no node is up
     CounterShm certificate_expires{0}; // expiry of the certificate shown to clients, in Unix seconds; 0 = none
     // Totals since the start of the service
     CounterShm connections{0};    // clients accepted
@@ -74,6 +75,7 @@ inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::sockets,
     &WorkerCountersShm::tls_clients,
     &WorkerCountersShm::logging_in,
+    &WorkerCountersShm::waiting_logins,
     &WorkerCountersShm::certificate_expires,
 };
 

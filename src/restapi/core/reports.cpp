@@ -34,7 +34,7 @@ PoolReport read_pool(const SharedState &shared) {
     pool.capacity = uint64_t{shared.sizes().workers} * shared.max_pool();
     pool.active = std::min(sum_of(shared, &WorkerCountersShm::active_connections), pool.capacity);
     pool.open = std::clamp(sum_of(shared, &WorkerCountersShm::server_connections), pool.active, pool.capacity);
-    pool.waiting = sum_of(shared, &WorkerCountersShm::waiting);
+    pool.waiting = sum_of(shared, &WorkerCountersShm::waiting) + sum_of(shared, &WorkerCountersShm::waiting_logins);
     pool.clients = shared.clients_total();
     pool.hits = sum_of(shared, &WorkerCountersShm::reuses);
     pool.misses = sum_of(shared, &WorkerCountersShm::openings);
