@@ -273,17 +273,32 @@ void Pools::take_from_pinned(const Claimant &claimant) {
     }
 }
 
-// Closes connections after a reload has lowered the pool's size.
+// Closes connections after a reload has lowered the pool's size or the user's limit.
 void Pools::close_excess(Pool &pool) {
-    const int64_t most = int64_t{pool.limits().pool} + pool.settings().reserve_pool_size;
-    int64_t all = 0;
-    for (int worker = 0; worker < worker_.shared().worker_count(); worker++) {
-        all += worker_.shared().pool_places(worker, pool.row()).taken;
-    }
-    if (pool.limits().pool == 0 || all <= most || closing_.count() > 0) {
+    if (pool.places().taken == 0 || closing_.count() > 0) {
         return;
     }
-    int64_t excess = ((all - most) * pool.places().taken + all - 1) / all; // this worker's share
+    SharedState &shared = worker_.shared();
+    const auto taken_in = [&shared](int row) {
+        int64_t taken = 0;
+        for (int worker = 0; worker < shared.worker_count(); worker++) {
+            taken += shared.pool_places(worker, row).taken;
+        }
+        return taken;
+    };
+    const auto own_share = [&pool](int64_t all, int64_t most) -> int64_t {
+        return all <= most ? 0 : ((all - most) * pool.places().taken + all - 1) / all;
+    };
+    int64_t of_user = 0;
+    for (int row = 0; pool.limits().user != 0 && row < shared.pool_rows(); row++) {
+        of_user += shared.shares_limit(pool.row(), row, PlaceLimit::user) ? taken_in(row) : 0;
+    }
+    const int64_t size = int64_t{pool.limits().pool} + pool.settings().reserve_pool_size;
+    int64_t excess = std::max(pool.limits().pool == 0 ? 0 : own_share(taken_in(pool.row()), size),
+                              own_share(of_user, pool.limits().user));
+    if (excess == 0) {
+        return;
+    }
     const auto is_own = [&pool](const ServerConnection &server) { return &server.pool() == &pool; };
     for_each_connection([&](ServerConnection &server) { excess -= is_own(server) && server.stale() ? 1 : 0; });
     for (const bool only_free : {true, false}) {
