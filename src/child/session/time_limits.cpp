@@ -56,11 +56,14 @@ std::string hint_after_waiting(const Session &session) {
 void publish_use(const Session &session, int64_t now_ms) {
     const ServerConnection &server = *session.server();
     const bool is_running = server.batch_began_ms() != 0;
+    // The server reports a BEGIN only at the end of its batch.
+    const bool in_transaction = server.transaction_status() != 'I' ||
+                                (is_running && session.this_lease.traces.has_sent(sent_kind(StatementKind::begin)));
     session.worker.shared()
         .connection(session.worker.index(), server.slot())
         .publish(ConnectionUse{.session = session.number(),
                                .is_running = is_running,
-                               .in_transaction = server.transaction_status() != 'I',
+                               .in_transaction = in_transaction,
                                .since_ms = is_running ? server.batch_began_ms() : session.activity_ms(),
                                .seen_ms = now_ms});
 }
