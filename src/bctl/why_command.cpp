@@ -10,6 +10,8 @@ constexpr Field kCauseFields[] = {
     {"Cause", "cause"},       {"Database", "database"}, {"User", "user"},      {"Since", "seconds", Kind::seconds},
     {"Sentence", "sentence"}, {"Advice", "advice"},     {"Command", "command"}};
 
+constexpr const char *kNoCause = "No client has to wait long for a server connection or a lock.\n";
+
 // People get a paragraph for each cause, with the command on a line of its own so that they can copy it.
 CommandResult<std::string> causes_text(const Json &causes) {
     std::string text;
@@ -26,10 +28,11 @@ CommandResult<std::string> causes_text(const Json &causes) {
             text += fmt::format("    {}\n", terminal_safe(*command.string()));
         }
     }
-    return text.empty() ? "No client has to wait long for a server connection.\n"
-                          "\"bctl sessions\" shows the running statements and open transactions, and \"bctl nodes\" "
-                          "the servers.\n"
-                        : text;
+    return text.empty()
+               ? std::string(kNoCause) +
+                     "\"bctl sessions\" shows the running statements and open transactions, and \"bctl nodes\" "
+                     "the servers.\n"
+               : text;
 }
 
 } // namespace
@@ -38,6 +41,10 @@ ExitCode show_why(Session &session, const CommandLine &) {
     const auto response = session.api().get("why");
     if (!response || !response->member("causes").is_array() || session.prints_json() ||
         session.style().audience == Audience::program) {
+        if (response && response->member("causes").is_array() && response->member("causes").size() == 0 &&
+            !session.prints_json()) {
+            fprintf(stderr, "bctl: %s", kNoCause); // for a log; a script gets an empty list
+        }
         return session.show_rows(response, "causes", kCauseFields);
     }
     return session.print(causes_text(response->member("causes")));
