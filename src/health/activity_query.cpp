@@ -34,7 +34,8 @@ ActivityQuery::ActivityQuery(EventLoop &loop, std::function<void()> on_done)
       connection_(loop, "pgbalancer locks", [this](const NodeConnection::Failure &failure) {
           fail(failure.timed_out      ? "the server did not answer in time"
                : failure.is_refusal() ? "the server refused pgbalancer's own login"
-                                      : "the connection failed");
+                                      : "the connection failed",
+               failure.timed_out);
       }) {}
 
 void ActivityQuery::ask(const NodeTarget &target) {
@@ -60,6 +61,7 @@ void ActivityQuery::on_result(const PGresult &result) {
         return;
     }
     activity.unknown.clear();
+    activity.is_silent = false;
     activity.processes.clear();
     int clients = 0;
     for (const std::vector<std::string> &row : result_rows(result)) {
@@ -81,10 +83,11 @@ void ActivityQuery::on_result(const PGresult &result) {
     on_done_();
 }
 
-void ActivityQuery::fail(std::string why) {
+void ActivityQuery::fail(std::string why, bool timed_out) {
+    activity.is_silent = timed_out;
     activity.unknown = std::move(why);
     activity.processes.clear();
-    due_ = monotonic_now() + kActivityRetry;
+    due_ = monotonic_now() + (timed_out ? kActivityTimeout : kActivityRetry);
     on_done_();
 }
 

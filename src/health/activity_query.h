@@ -25,7 +25,7 @@ class ActivityQuery {
   private:
     void send();
     void on_result(const PGresult &result);
-    void fail(std::string why);
+    void fail(std::string why, bool timed_out = false);
 
     std::function<void()> on_done_;
     std::chrono::nanoseconds asked_at_{0};

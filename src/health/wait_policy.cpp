@@ -56,7 +56,8 @@ std::string shell_quoted(std::string_view word) {
 }
 
 std::string psql_command(const ServerActivity &server, std::string_view sql) {
-    return fmt::format("psql -h {} -p {} -d postgres -c {}", shell_quoted(server.host), server.port, shell_quoted(sql));
+    return fmt::format("psql -h {} -p {} -U postgres -d postgres -c {}", shell_quoted(server.host), server.port,
+                       shell_quoted(sql));
 }
 
 std::string terminating(const ServerActivity &server, std::string_view condition) {
@@ -140,6 +141,14 @@ std::vector<LockHolder> find_lock_holders(const QueueFacts &facts) {
     return holders;
 }
 
+size_t count_blocked(const std::vector<LockHolder> &holders) {
+    std::set<const HeldConnection *> all;
+    for (const LockHolder &holder : holders) {
+        all.insert(holder.blocked.begin(), holder.blocked.end());
+    }
+    return all.size();
+}
+
 // ---- The explanation ----
 
 class Explainer {
@@ -166,10 +175,17 @@ class Explainer {
         case QueueLimit::pause:
         case QueueLimit::database_pause: explain_pause(); break;
         case QueueLimit::primary: explain_missing_primary(); break;
+        case QueueLimit::none:
+            if (!explain_blocked_statements()) {
+                return {};
+            }
+            break;
         default: explain_full_limit();
         }
-        say(result_.queued == 0 ? "New clients are refused."
-                                : counted(result_.queued, "client is queued.", "clients are queued."));
+        if (facts_.limit != QueueLimit::none) {
+            say(result_.queued == 0 ? "New clients are refused."
+                                    : counted(result_.queued, "client is queued.", "clients are queued."));
+        }
         result_.waited_ms = facts_.waited_ms;
         result_.database.set(pool_.database);
         result_.user.set(pool_.user);
@@ -187,10 +203,14 @@ class Explainer {
     }
 
     // A command that would have to be changed for display is left out, because it would do something else.
+    bool can_print(const std::string &command) const {
+        return visible(command) == command && command.find('\\') == std::string::npos &&
+               command.size() <= result_.command.kMaxBytes;
+    }
+
     void advise(std::string_view advice, const std::string &command = {}, WaitRemedy remedy = WaitRemedy::none) {
         set_visible(result_.advice, advice);
-        const bool is_printable = visible(command) == command && command.find('\\') == std::string::npos;
-        result_.command.set(is_printable && command.size() <= result_.command.kMaxBytes ? command : "");
+        result_.command.set(can_print(command) ? command : "");
         result_.remedy = remedy;
     }
 
@@ -223,12 +243,49 @@ class Explainer {
         if (facts_.limit == QueueLimit::silent_worker) {
             say("A worker process of pgbalancer does not respond.");
             advise("Check the machine's load. pgbalancer replaces the worker after child_response_timeout.");
-        } else {
+        } else if (!explain_silent_node()) {
             say(fmt::format("No limit is reached, but new server connections of {}/{} do not open {}.", pool_.database,
                             pool_.user, since()),
                 fmt::format("New server connections do not open {}.", since()));
             advise("Check that the server runs and accepts logins. pgbalancer's log has the errors.");
         }
+    }
+
+    // Returns false if all nodes that matter answer. Without a limit, clients may be waiting for any node.
+    bool explain_silent_node() {
+        for (const auto &[node, server] : facts_.servers) {
+            const auto held =
+                static_cast<uint64_t>(std::ranges::count(facts_.connections, node, &HeldConnection::node));
+            if (server->is_silent && (held > 0 || facts_.limit == QueueLimit::unknown)) {
+                result_.cause = WaitCause::no_answer;
+                const std::string holds = held == 0 ? "" : ", and holds " + counted(held, "connection", "connections");
+                say(fmt::format("Node {} ({}, port {}) does not answer{}.", server->id, server->host, server->port,
+                                holds),
+                    fmt::format("A server does not answer{}.", holds));
+                advise("Check that server, its load and the network. \"bctl nodes\" shows whether the health checks "
+                       "have given it up.");
+                return true;
+            }
+        }
+        return false;
+    }
+
+    // Returns false if the statements are merely long.
+    bool explain_blocked_statements() {
+        say(fmt::format("Statements of {}/{} are blocked {}.", pool_.database, pool_.user, since()), "");
+        if (explain_silent_node()) {
+            return true;
+        }
+        std::vector<LockHolder> holders = find_lock_holders(facts_);
+        // A younger session may have got the holder's connection after the server's answer.
+        std::erase_if(holders, [](const LockHolder &holder) {
+            return holder.own != nullptr ? holder.own->held_ms < kBlockedMs : !holder.has_lasted();
+        });
+        if (!holders.empty()) {
+            result_.cause = WaitCause::lock_holder;
+            explain_lock_holders(holders, count_blocked(holders));
+        }
+        return !holders.empty();
     }
 
     void explain_pause() {
@@ -251,7 +308,7 @@ class Explainer {
             : primary.is_isolated     ? "this pgbalancer has no contact with a leader of the watchdog cluster"
             : primary.node < 0        ? "no node has answered as a primary"
                                       : fmt::format("node {} is {}", primary.node, name_of(primary.status));
-        say(fmt::format("No primary is available {}: {}.", since(), why));
+        say(fmt::format("No primary is available since {}: {}.", span_text(primary.missing_ms), why));
         if (!primary.activity.empty()) {
             result_.is_planned = true;
             advise("Wait; the clients continue afterwards.");
@@ -279,7 +336,7 @@ class Explainer {
 
     void explain_full_limit() {
         say_what_is_full();
-        if (explain_locks()) {
+        if (explain_silent_node() || explain_locks()) {
             return;
         }
         if (facts_.limit == QueueLimit::server) {
@@ -324,16 +381,9 @@ class Explainer {
     // Returns false if locks are not the main cause.
     bool explain_locks() {
         std::vector<LockHolder> holders = find_lock_holders(facts_);
-        const auto count_blocked = [&holders] {
-            std::set<const HeldConnection *> all;
-            for (const LockHolder &holder : holders) {
-                all.insert(holder.blocked.begin(), holder.blocked.end());
-            }
-            return all.size();
-        };
-        const size_t contending = count_blocked();
+        const size_t contending = count_blocked(holders);
         std::erase_if(holders, [](const LockHolder &holder) { return !holder.has_lasted(); });
-        const size_t blocked = count_blocked();
+        const size_t blocked = count_blocked(holders);
         // A lock outranks other reasons for stuck connections, unless those together hold twice as many.
         const size_t stuck = slow_.size() + pinned_.size();
         if (blocked > 0 && is_most(stuck) && 3 * blocked >= stuck) {
@@ -358,8 +408,9 @@ class Explainer {
             HeldList own;
             std::ranges::transform(holders, std::back_inserter(own), &LockHolder::own);
             std::erase(own, nullptr);
-            advise_stopping(own, worst.own->is_running ? "The locks are released."
-                                                       : "idle_transaction_timeout limits idle transactions.");
+            advise_stopping(own, worst.own->is_running       ? "The locks are released."
+                                 : worst.own->in_transaction ? "idle_transaction_timeout limits idle transactions."
+                                                             : "The application has not released an advisory lock.");
         } else if (worst.is_other_client()) {
             const ServerProcess &process = *worst.process;
             say(fmt::format(
@@ -493,10 +544,13 @@ class Explainer {
         std::map<int, uint64_t> taken;
         HeldList chosen;
         std::ranges::copy_if(stuck, std::back_inserter(chosen), [&](const HeldConnection *held) {
-            return taken[facts_.limit == QueueLimit::max_pool ? held->worker : 0]++ <
-                   std::max<uint64_t>(result_.queued, 1);
+            if (facts_.limit != QueueLimit::max_pool) {
+                return taken[0]++ < result_.queued;
+            }
+            const auto queued = facts_.queued_by_worker.find(held->worker);
+            return queued != facts_.queued_by_worker.end() && taken[held->worker]++ < queued->second;
         });
-        return chosen;
+        return chosen.empty() ? HeldList{stuck.front()} : chosen;
     }
 
     void explain_pins() {
@@ -523,13 +577,14 @@ class Explainer {
         const auto most = std::ranges::max_element(by_user, {}, [](const auto &one) { return one.second.size(); });
         const std::string &user = most->first;
         const auto other = std::ranges::find_if(facts_.pools, [&user](const auto &pool) { return pool.user != user; });
-        if (other != facts_.pools.end() && 2 * most->second.size() > facts_.connections.size()) {
+        const bool holds_most = 2 * most->second.size() > facts_.connections.size();
+        if (other != facts_.pools.end() && holds_most) {
             result_.cause = WaitCause::greedy_user;
             const std::string holds =
                 fmt::format("holds {} for up to {}", most->second.size(), span_text(most->second.front()->held_ms));
             say(fmt::format("User {} {}, while user {} waits.", user, holds, other->user),
                 fmt::format("One user {}.", holds));
-            advise_stopping(most->second, "user_max_connectionsN or max_user_connections limits a user's share.");
+            advise_limiting(user, most->second);
         } else {
             result_.cause = WaitCause::slow_statements;
             const auto is_statement = [](const HeldConnection *held) {
@@ -537,11 +592,50 @@ class Explainer {
             };
             const bool are_statements = 2 * std::ranges::count_if(slow_, is_statement) >= std::ssize(slow_);
             say_longest(slow_, are_statements ? "held by slow statements" : "held by long transactions");
+            if (holds_most && !facts_.is_one_pool && facts_.limit != QueueLimit::user_connections) {
+                say(fmt::format("User {} holds {} of them.", user, most->second.size()), "");
+            }
+            const auto is_idle = [](const HeldConnection *held) {
+                return !held->is_running && held->state_ms >= kStuckMs / 2;
+            };
+            const bool are_idle = 2 * std::ranges::count_if(slow_, is_idle) >= std::ssize(slow_);
             advise_stopping(slow_, are_statements ? "query_timeout limits statements."
+                                   : are_idle     ? "idle_transaction_timeout limits idle transactions."
                                                   : "transaction_timeout limits transactions.");
         }
         if (slow_.front()->is_running) {
             say_if_locks_unknown(slow_.front()->node);
+        }
+    }
+
+    // A client that retries takes its connection again at once, so the user is first limited to half of them.
+    void advise_limiting(const std::string &user, const HeldList &held) {
+        const int limit = std::max(static_cast<int>(facts_.connections.size() / 2), 1);
+        const auto entry = std::ranges::find(facts_.users, user, &UserLimit::user);
+        const bool is_new = entry == facts_.users.end();
+        if (!is_new && entry->max_connections != 0 && entry->max_connections <= limit) {
+            advise_stopping(held, "The user's limit applies afterwards.");
+            return;
+        }
+        if (!facts_.can_set) {
+            advise_stopping(held, fmt::format("If they come back, limit the user to {} in the configuration file "
+                                              "(user_max_connectionsN, or max_user_connections in [users]).",
+                                              limit));
+            return;
+        }
+        const int id = !is_new ? entry->id : facts_.users.empty() ? 0 : facts_.users.back().id + 1;
+        advise_stopping(held, fmt::format("So that they cannot come back, the command first limits the user: "
+                                          "user_name{0} with user_max_connections{0} = {1}.",
+                                          id, limit));
+        const std::string naming =
+            is_new ? fmt::format("bctl config set user_name{} {} && ", id, shell_quoted(user)) : "";
+        const std::string command =
+            fmt::format("{}bctl config set user_max_connections{} {} && {}", naming, id, limit, result_.command.view());
+        if (can_print(command) && !user.starts_with('-')) {
+            result_.command.set(command);
+        } else {
+            advise_stopping(held, fmt::format("If they come back, set user_name{0}, and user_max_connections{0} = {1}.",
+                                              id, limit));
         }
     }
 

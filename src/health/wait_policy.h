@@ -16,6 +16,8 @@
 namespace pgbalancer {
 
 inline constexpr int64_t kStuckMs = 1000;
+// A statement that has run for so long may be blocked. Its server is then asked this often, even if nobody is queued.
+inline constexpr int64_t kBlockedMs = 2000;
 
 // One of pgbalancer's server connections.
 struct HeldConnection {
@@ -48,9 +50,11 @@ struct ServerProcess {
 };
 
 struct ServerActivity {
+    int id = 0; // the node's number
     std::string host = {};
     uint16_t port = 0;
     std::string unknown = {}; // why the rest is not known; empty if the server has answered
+    bool is_silent = false;   // the question or the health check has got no answer
     int free_connections = 0;
     std::map<int32_t, ServerProcess> processes = {};
 };
@@ -67,6 +71,7 @@ enum class QueueLimit : uint8_t {
     pause,
     database_pause,
     primary,
+    none, // no client is queued, but statements have run for kBlockedMs
     max_pool,
     pool_size,
     database_connections,
@@ -75,6 +80,7 @@ enum class QueueLimit : uint8_t {
 };
 
 struct MissingPrimary {
+    int64_t missing_ms = 0;
     std::string activity = {}; // what will bring a primary back, such as "a failover is running"
     bool is_isolated = false;
     int node = -1; // number of the last primary; -1 = none
@@ -82,6 +88,13 @@ struct MissingPrimary {
     int successor = -1;       // number of the standby that can be promoted; -1 = none
     bool fails_over = false;  // pgbalancer will promote it without a request
     bool can_restart = false; // restart_command is set
+};
+
+// The parameters user_nameN and user_max_connectionsN.
+struct UserLimit {
+    std::string user;
+    int id = 0;
+    int max_connections = 0;
 };
 
 struct QueueFacts {
@@ -96,8 +109,10 @@ struct QueueFacts {
 
     std::string parameter = {}; // the parameter that sets the limit, and its value
     int value = 0;
-    bool can_set = true; // the REST API can change the parameter
+    bool can_set = true;               // the REST API can change the parameter
+    std::vector<UserLimit> users = {}; // in ascending id
     int workers = 1;
+    std::map<int, uint64_t> queued_by_worker = {};
     int max_pool = 0;
     int highest_max_pool = 0; // a higher max_pool needs a restart
     ServerLimit server_limit = ServerLimit::max_connections;
@@ -105,6 +120,7 @@ struct QueueFacts {
     MissingPrimary primary = {};
 };
 
+// The sentence is empty if there is no cause, which happens only with QueueLimit::none.
 WaitExplanation explain_wait(const QueueFacts &facts);
 
 } // namespace pgbalancer

@@ -25,6 +25,11 @@ constexpr int64_t kSilentWorkerMs = 1200; // without a tick
 
 bool is_about_connections(QueueLimit limit) { return limit >= QueueLimit::max_pool; }
 
+bool runs_long(const HeldConnection &held) {
+    return held.is_running && held.state_ms >= kBlockedMs && held.node != kPlainNode &&
+           held.pin_reason != "replication";
+}
+
 } // namespace
 
 WaitWatch::WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config)
@@ -36,10 +41,36 @@ WaitWatch::WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &ad
 
 void WaitWatch::check() {
     now_ms_ = monotonic_now_us() / 1000;
+    watch_primary();
     find_troubles();
     form_queues();
+    add_long_statements();
     ask_servers();
     publish();
+}
+
+bool WaitWatch::lacks_primary() const {
+    NodeSnapshot node;
+    return (shared_.hold() & kHoldReasons & ~uint64_t{kHoldPause}) != 0 || !accepts_writes(shared_) ||
+           !shared_.read_node(shared_.primary_node(), node) || !node.is_used();
+}
+
+// Notes when the primary was lost: at its first failed health check, if it has failed any. Sleep is no loss.
+void WaitWatch::watch_primary() {
+    if (!lacks_primary() || (shared_.hold() & kHoldSleep) != 0) {
+        primary_lost_ms_ = 0;
+    } else if (primary_lost_ms_ == 0) {
+        NodeObservation seen;
+        const int node = forecast_failover(shared_, config_).primary;
+        const bool has_failed =
+            node >= 0 && shared_.read_observation(node, seen) && seen.silent_since_monotonic_us != 0;
+        primary_lost_ms_ = has_failed ? seen.silent_since_monotonic_us / 1000 : now_ms_;
+    }
+    waiting_logins_ = 0;
+    for (int worker = 0; worker < shared_.worker_count() && primary_lost_ms_ != 0; worker++) {
+        waiting_logins_ += shared_.worker(worker).counters.waiting_logins;
+    }
+    logins_wait_ms_ = waiting_logins_ == 0 ? 0 : logins_wait_ms_ != 0 ? logins_wait_ms_ : now_ms_;
 }
 
 void WaitWatch::find_troubles() {
@@ -95,7 +126,10 @@ bool WaitWatch::is_shut_out(int row) const {
 void WaitWatch::read_connections() {
     connections_.clear();
     workers_.assign(static_cast<size_t>(shared_.worker_count()), {});
-    for (int worker = 0; worker < shared_.worker_count() && !troubles_.empty(); worker++) {
+    for (int worker = 0; worker < shared_.worker_count(); worker++) {
+        if (troubles_.empty() && shared_.worker(worker).counters.active_connections == 0) {
+            continue;
+        }
         WorkerSlots &slots = workers_[static_cast<size_t>(worker)];
         int64_t last_tick_ms = 0;
         for (int slot = 0; slot < static_cast<int>(shared_.max_pool()); slot++) {
@@ -116,6 +150,7 @@ void WaitWatch::read_connections() {
             const bool is_leased = lease.state == ConnectionState::active || lease.state == ConnectionState::pinned;
             if (ConnectionUse use; is_leased && published.read(use)) {
                 last_tick_ms = std::max(last_tick_ms, use.seen_ms);
+                slots.leased++;
                 held.session = use.session;
                 held.application = info.application_name.view();
                 held.address = info.client_address.view();
@@ -153,8 +188,7 @@ QueueLimit WaitWatch::limit_of(int row) const {
         0) {
         return QueueLimit::database_pause;
     }
-    if (NodeSnapshot node; primary != kPlainNode && (hold != 0 || !accepts_writes(shared_) ||
-                                                     !shared_.read_node(primary, node) || !node.is_used())) {
+    if (primary != kPlainNode && lacks_primary()) {
         return QueueLimit::primary;
     }
     const PoolWaitShm &refusal = shared_.pool_wait(row);
@@ -215,21 +249,45 @@ void WaitWatch::form_queues() {
     queues_.resize(std::min(queues_.size(), shared_.waits().explanations.size()));
 }
 
+// Adds an empty queue for each pool with long statements that no other queue explains. They may wait for a lock.
+void WaitWatch::add_long_statements() {
+    std::set<int> rows;
+    for (const HeldConnection &held : connections_) {
+        if (runs_long(held) && !troubles_.contains(held.row) &&
+            std::ranges::none_of(queues_, [&](const Queue &queue) { return counts_against(queue, held); })) {
+            rows.insert(held.row);
+        }
+    }
+    for (const int row : rows) {
+        queues_.push_back({.limit = QueueLimit::none, .rows = {row}});
+    }
+}
+
 void WaitWatch::ask_servers() {
+    const bool has_queue = std::ranges::any_of(queues_, [](const Queue &queue) {
+        return is_about_connections(queue.limit) || queue.limit == QueueLimit::unknown;
+    });
     std::set<int> nodes;
-    if (std::ranges::any_of(queues_, is_about_connections, &Queue::limit)) {
+    if (has_queue) {
         nodes.insert(shared_.primary_node());
-        for (const HeldConnection &held : connections_) {
+    }
+    for (const HeldConnection &held : connections_) {
+        if (has_queue || runs_long(held)) {
             nodes.insert(held.node);
         }
     }
     // A node that a reload has added may not be in this process's configuration yet.
     std::erase_if(nodes, [this](int node) { return node < 0 || node >= std::ssize(config_.backends); });
     std::erase_if(servers_, [&nodes](const auto &server) { return !nodes.contains(server.first); });
+    if (nodes.empty() || (!has_queue && now_ms_ - asked_ms_ < kBlockedMs)) {
+        return;
+    }
+    asked_ms_ = now_ms_;
     for (const int node : nodes) {
         const auto on_done = [this] { answered_.arm<&WaitWatch::publish>(loop_, 0ms, this); };
         ActivityQuery &query = servers_.try_emplace(node, loop_, on_done).first->second;
         const BackendConfig &backend = config_.backends[static_cast<size_t>(node)];
+        query.activity.id = backend.id;
         query.activity.host = backend.hostname;
         query.activity.port = backend.port;
         if (NodeLogins logins; shared_.read_logins(node, logins) && !config_.cluster_admin_user.empty() &&
@@ -238,14 +296,22 @@ void WaitWatch::ask_servers() {
         } else if (const auto target = addresses_.monitoring_target(node, config_)) {
             query.ask(*target);
         } else {
+            query.activity.is_silent = false;
             query.activity.unknown = "health_check_user is not set";
+        }
+        if (NodeObservation seen; !query.activity.unknown.empty() && shared_.read_observation(node, seen) &&
+                                  seen.silent_since_monotonic_us != 0) {
+            query.activity.is_silent = true;
         }
     }
 }
 
-// Waits for the servers' answers, so that they and the connections are of the same moment.
+// Waits for the servers' answers, so that they and the connections are of the same moment. A silent server is not
+// awaited.
 void WaitWatch::publish() {
-    if (std::ranges::any_of(servers_, [](const auto &server) { return server.second.is_busy(); })) {
+    if (std::ranges::any_of(servers_, [](const auto &server) {
+            return server.second.is_busy() && !server.second.activity.is_silent;
+        })) {
         return;
     }
     if (!servers_.empty()) {
@@ -255,8 +321,19 @@ void WaitWatch::publish() {
     WaitsShm &waits = shared_.waits();
     std::vector<int> rows;
     uint8_t count = 0;
+    if (logins_wait_ms_ != 0 && now_ms_ - logins_wait_ms_ >= kLastingTroubleMs &&
+        std::ranges::count(queues_, QueueLimit::primary, &Queue::limit) == 0) {
+        waits.explanations[count++].write(explain_logins());
+    }
     for (const Queue &queue : queues_) {
         const WaitExplanation explanation = explain(queue);
+        if (explanation.sentence.view().empty() || count == waits.explanations.size()) {
+            continue;
+        }
+        if (queue.limit == QueueLimit::none) {
+            waits.explanations[count++].write(explanation); // no queued client needs it as a hint
+            continue;
+        }
         if (explanation.queued == 0 &&
             (queue.limit != QueueLimit::server || !troubles_.at(queue.rows.front()).is_shut_out)) {
             continue; // the clients were served while the server was asked
@@ -283,8 +360,11 @@ bool WaitWatch::counts_against(const Queue &queue, const HeldConnection &held) c
     const PoolWaitShm &refusal = shared_.pool_wait(row);
     const auto shares = [&](PlaceLimit limit) { return shared_.shares_limit(row, held.row, limit); };
     switch (queue.limit) {
+    case QueueLimit::none: return held.row == row && runs_long(held);
     case QueueLimit::max_pool:
-        return std::ranges::any_of(queue.rows,
+        return std::ranges::all_of(workers_,
+                                   [this](const WorkerSlots &slots) { return slots.leased >= shared_.max_pool(); }) ||
+               std::ranges::any_of(queue.rows,
                                    [&](int each) { return shared_.pool_counters(held.worker, each).waiting > 0; });
     case QueueLimit::pool_size: return shares(PlaceLimit::pool);
     case QueueLimit::database_connections: return shares(PlaceLimit::database);
@@ -307,7 +387,12 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
     for (const int row : queue.rows) {
         const PoolName name = name_of_pool(row);
         facts.pools.push_back({std::string(name.database.view()), std::string(name.user.view()), waiting_in(row)});
-        facts.waited_ms = std::max(facts.waited_ms, now_ms_ - troubles_.at(row).since_ms);
+        if (troubles_.contains(row)) {
+            facts.waited_ms = std::max(facts.waited_ms, now_ms_ - troubles_.at(row).since_ms);
+        }
+        for (int worker = 0; worker < shared_.worker_count(); worker++) {
+            facts.queued_by_worker[worker] += shared_.pool_counters(worker, row).waiting;
+        }
     }
     const std::string &database = facts.pools.front().database;
     const DatabaseConfig *entry = config_.find_database(database);
@@ -327,15 +412,29 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
         if (counts_against(queue, held)) {
             facts.connections.push_back(&held);
             add_server(held.node);
+            if (queue.limit == QueueLimit::none) {
+                facts.waited_ms = std::max(facts.waited_ms, held.state_ms);
+            }
+        } else if (queue.limit == QueueLimit::unknown && facts.node != kPlainNode) {
+            add_server(held.node);
         }
     }
     facts.is_one_pool =
         std::ranges::all_of(facts.connections, [first](const auto *held) { return held->row == first; });
     name_parameter(facts);
     if (queue.limit == QueueLimit::primary) {
-        facts.primary = missing_primary();
+        facts.primary = missing_primary(facts.waited_ms);
+        facts.pools.front().queued += waiting_logins_;
     }
     return explain_wait(facts);
+}
+
+// These clients have no pool, because they have not authenticated.
+WaitExplanation WaitWatch::explain_logins() const {
+    return explain_wait({.limit = QueueLimit::primary,
+                         .waited_ms = now_ms_ - logins_wait_ms_,
+                         .pools = {{"", "", waiting_logins_}},
+                         .primary = missing_primary(now_ms_ - logins_wait_ms_)});
 }
 
 // Finds the parameter whose value is in force, as Config::pool_settings() does.
@@ -371,12 +470,16 @@ void WaitWatch::name_parameter(QueueFacts &facts) const {
     default: facts.value = facts.max_pool; facts.parameter = "max_pool";
     }
     facts.can_set = !config_.work_dir.empty() && !config_.as_pgbouncer;
+    for (size_t i = 0; is_about_connections(facts.limit) && i < config_.users.size(); i++) {
+        facts.users.push_back({config_.users[i].name, config_.users[i].id, config_.users[i].max_connections});
+    }
 }
 
-MissingPrimary WaitWatch::missing_primary() const {
+MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
     const uint64_t hold = shared_.hold();
     const Forecast forecast = forecast_failover(shared_, config_);
-    MissingPrimary missing{.activity = (hold & kHoldFailover) != 0     ? "a failover is running"
+    MissingPrimary missing{.missing_ms = primary_lost_ms_ != 0 ? now_ms_ - primary_lost_ms_ : waited_ms,
+                           .activity = (hold & kHoldFailover) != 0     ? "a failover is running"
                                        : (hold & kHoldSwitchover) != 0 ? "a switchover is running"
                                        : (hold & kHoldRestart) != 0    ? "the primary is being restarted"
                                        : (hold & kHoldSleep) != 0      ? "the servers are waking up"

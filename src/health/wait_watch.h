@@ -1,6 +1,7 @@
 // wait_watch.h: notices that clients wait, collects the facts for wait_policy.h, and publishes the explanations.
 //
-// Runs in the health process. The facts come from shared memory, and from the servers only while clients wait.
+// Runs in the health process. The facts come from shared memory, and from the servers only while clients are
+// queued or statements run long.
 #pragma once
 
 #include "common/event_loop.h"
@@ -38,21 +39,26 @@ class WaitWatch {
     };
     struct WorkerSlots {
         uint32_t open = 0;
+        uint32_t leased = 0;
         bool is_silent = false;
     };
 
     void check();
+    bool lacks_primary() const;
+    void watch_primary();
     void read_connections();
     void find_troubles();
     bool is_shut_out(int row) const;
     QueueLimit limit_of(int row) const;
     void form_queues();
+    void add_long_statements();
     bool counts_against(const Queue &queue, const HeldConnection &held) const;
     void ask_servers();
     void publish();
     WaitExplanation explain(const Queue &queue) const;
+    WaitExplanation explain_logins() const;
     void name_parameter(QueueFacts &facts) const;
-    MissingPrimary missing_primary() const;
+    MissingPrimary missing_primary(int64_t waited_ms) const;
     PoolName name_of_pool(int row) const;
     bool is_plain(const std::string &database) const;
     uint64_t waiting_in(int row) const { return shared_.pool_total(row, &PoolCountersShm::waiting); }
@@ -62,6 +68,10 @@ class WaitWatch {
     const AddressBook &addresses_;
     const Config &config_;
     int64_t now_ms_ = 0;
+    int64_t primary_lost_ms_ = 0; // 0 = there is a primary
+    int64_t logins_wait_ms_ = 0;  // since when logins wait for a node; 0 = none does
+    uint64_t waiting_logins_ = 0;
+    int64_t asked_ms_ = 0;            // when the servers were last asked
     std::map<int, Trouble> troubles_; // by row
     std::vector<Queue> queues_;
     std::vector<HeldConnection> connections_;

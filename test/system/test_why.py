@@ -2,10 +2,13 @@
 
 import contextlib
 import os
+import re
 import shlex
 import signal
 import subprocess
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -89,12 +92,12 @@ class Incident:
             return text.splitlines()[-1]
 
         command = await_condition(printed)
-        program, *arguments = shlex.split(command)
-        if program == "bctl":
-            done = self.bctl(*arguments)
-            assert done.code == 0, done
+        if command.split()[0] == "bctl":
+            for part in command.split(" && "):
+                done = self.bctl(*shlex.split(part)[1:])
+                assert done.code == 0, done
         else:
-            login = {"PGUSER": "postgres", "PGPASSWORD": "postgres", "PATH": f"{postgres_bindir()}:{os.environ['PATH']}"}
+            login = {"PGUSER": "nobody", "PGPASSWORD": "postgres", "PATH": f"{postgres_bindir()}:{os.environ['PATH']}"}
             subprocess.run(command, shell=True, check=True, env=os.environ | login)
 
     def await_relief(self, waiters):
@@ -231,13 +234,35 @@ def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident,
 def test_a_healthy_full_load_has_no_cause(incident):
     incident.start()
     asked = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks'"
-    with load(incident, "SELECT pg_sleep(0.002)", 12):
-        await_condition(lambda: incident.rest.get("/api/v1/pool/stats").json["waiting_clients"] > 0, 30)
-        until = time.monotonic() + 3
-        while time.monotonic() < until:
-            assert incident.bctl("why").out == "" and incident.cluster.primary.scalar(asked) == 0
+    stalled = [0.0]  # when a statement of the load last ended after a long wait
+    stop = threading.Event()
+
+    def run(client):
+        while not stop.is_set():
+            began = time.monotonic()
+            client.rows("SELECT pg_sleep(0.002)")
+            if time.monotonic() - began > 0.4:
+                stalled[0] = time.monotonic()
+
+    # A stall of the machine is a real wait, so a finding counts only if no statement was slow around it.
+    findings = []
+    with ThreadPoolExecutor(12) as threads:
+        runs = [threads.submit(run, client) for client in incident.clients(12)]
+        try:
+            await_condition(lambda: incident.rest.get("/api/v1/pool/stats").json["waiting_clients"] > 0, 30)
+            until = time.monotonic() + 3
+            while (now := time.monotonic()) < until:
+                if found := incident.causes() or incident.cluster.primary.scalar(asked):
+                    findings.append((now, found))
+        finally:
+            stop.set()
+    assert [each.result() for each in runs] == [None] * 12
+    assert [found for at, found in findings if at > stalled[0] + 3] == []
+    assert stalled[0] or "clients wait" not in incident.balancer.log_text()
+    await_condition(lambda: incident.causes() == [], 30)
+    piped = incident.bctl("why")
+    assert piped.out == "" and "No client has to wait" in piped.err
     assert incident.bctl("why", "-F", "table").out.startswith("No client has to wait")
-    assert "clients wait" not in incident.balancer.log_text()
 
 
 # ---- Where else the sentence appears ----
@@ -322,7 +347,7 @@ def role_limit(incident):
     role = incident.dbname + " it's $(odd)"
     incident.cluster.primary.query(f'CREATE ROLE "{role}" LOGIN CONNECTION LIMIT 1')
     incident.stack.callback(incident.cluster.primary.query, f'DROP ROLE "{role}"')
-    incident.start(connect_timeout=60)
+    incident.start(connect_timeout=60, max_pool=20)  # so that nobody waits without the role's limit
     incident.stack.enter_context(load(incident, "SELECT pg_sleep(0.05)", 20, user=role))
     incident.await_cause("server_full", "the role's connection limit is reached")
     assert shlex.split(incident.causes()[0]["command"])[-1] == f'ALTER ROLE "{role}" CONNECTION LIMIT -1'
@@ -396,3 +421,120 @@ def test_rarer_forms_of_the_causes(incident, plant):
     waiters = plant(incident)
     incident.run_printed_command()
     incident.await_relief(waiters)
+
+
+@pytest.mark.long
+def test_logins_that_wait_for_auth_query_while_every_server_is_down(incident):
+    incident.own_cluster(MovingCluster(incident.session, standbys=0))
+    asking = {"client_auth_method": "scram-sha-256", "pool_passwd": None, "auth_user": "postgres", "auth_password": "postgres"}
+    incident.start(**asking, failover_hold_timeout=120)
+    end(incident.cluster.nodes[0])
+    await_condition(lambda: incident.rest.get("/api/v1/health/primary").status == 503, 30)
+    logins = [incident.begin_login("app") for _ in range(3)]
+    incident.await_cause("no_primary", "3 clients are queued")
+    sessions = incident.rest.get("/api/v1/sessions").json["sessions"]
+    assert [(one["user"], one["state"], one["detail"]) for one in sessions] == [("app", "waiting", "primary")] * 3
+    assert incident.rest.get("/api/v1/pool/stats").json["waiting_clients"] == 3
+    assert incident.bctl("sessions", "end", sessions[0]["id"]).code == 0
+    incident.await_cause("no_primary", "2 clients are queued")
+    for login in logins:
+        login.close()
+    incident.await_relief([])
+
+
+@pytest.mark.long
+def test_the_time_without_a_primary_is_that_of_the_outage(incident):
+    incident.own_cluster(MovingCluster(incident.session, standbys=0))
+    incident.start(failover_hold_timeout=120)
+    waiters = incident.clients(1)
+    stopped = time.monotonic()
+    end(incident.cluster.nodes[0])
+    await_condition(lambda: incident.rest.get("/api/v1/health/primary").status == 503, 30)
+    noticed = time.monotonic()
+    assert waiters[0].is_silent(5)
+    asked = time.monotonic()
+    incident.send(waiters, WRITE)
+    seconds = int(re.search(r"since (\d+) s", incident.await_cause("no_primary")["sentence"])[1])
+    assert asked - noticed - 2 <= seconds <= time.monotonic() - stopped
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("node", [0, 1])
+def test_a_hung_server_is_named(incident, node):
+    incident.own_cluster(MovingCluster(incident.session, standbys=node))
+    incident.start(health_check_timeout=120, connect_timeout=120, **{"backend_weight0": 0} if node else {})
+    clients = incident.clients(6)
+    sql = "SELECT pg_is_in_recovery()" if node == 0 else "SELECT count(*) FROM pg_catalog.generate_series(1, 300000)"
+    server = incident.cluster.nodes[node]
+
+    def has_all_connections():
+        for client in incident.send(clients, sql):
+            client.receive_ready()
+        assert server.scalar("SELECT count(*) FROM pg_stat_activity WHERE query = %s", (sql,)) == 4
+        return True
+
+    await_condition(has_all_connections, 30)
+    server.freeze()
+    try:
+        incident.send(clients, sql)
+        cause = incident.await_cause("no_answer", f"Node {node} (")
+        assert cause["command"] is None and cause["sessions"] == []
+    finally:
+        server.thaw()
+    incident.await_relief(clients)
+
+
+@pytest.mark.long
+def test_a_greedy_user_that_retries_stays_limited(incident):
+    incident.start()
+    waiters, greedy = incident.clients(1), incident.clients(4, user="other")
+    incident.occupy(greedy, SLOW)
+    incident.send(waiters, WRITE)
+    incident.await_cause("greedy_user")
+    incident.run_printed_command()
+    for client in greedy + waiters:
+        client.receive_ready()
+    held = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND usename = 'other'"
+    await_condition(lambda: incident.cluster.primary.scalar(held, (incident.dbname,)) <= 2, 30)
+    incident.send(greedy, SLOW)
+    incident.await_cause("slow_statements", "All 2 server connections")
+    waiters[0].rows(WRITE)
+
+
+@pytest.mark.long
+def test_a_lock_that_does_not_fill_the_pool(incident):
+    incident.start(max_pool=8)
+    holder, slow, *victims = incident.clients(5)
+    incident.occupy([slow], SLOW)
+    asked = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks' AND state = 'idle' AND query <> ''"
+    await_condition(lambda: incident.cluster.primary.scalar(asked) > 0, 30)
+    assert slow.is_silent(1) and incident.causes() == []
+    incident.lock_a_row(holder)
+    incident.send(victims, UPDATE)
+    assert incident.await_cause("lock_holder", "3 wait for a lock of session")["queued"] == 0
+    incident.run_printed_command()
+    incident.await_relief(victims)
+
+
+@pytest.mark.long
+def test_all_connections_of_two_workers_are_pinned(incident):
+    incident.start(num_init_children=2, max_pool=2)
+    *listeners, waiter = incident.clients(5)
+    for listener in listeners:
+        listener.rows("LISTEN news")
+    incident.send([waiter], WRITE)
+    assert len(incident.await_cause("pinned_sessions", f"All 4 server connections of {incident.dbname}/app are")["sessions"]) == 1
+    incident.run_printed_command()
+    incident.await_relief([waiter])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("batch", [["BEGIN", f"{SLOW}, txid_current()"], [f"BEGIN; {SLOW}"]], ids=["apart", "together"])
+def test_a_slow_statement_in_a_transaction_block_is_ended(incident, batch):
+    incident.start(max_pool=1)
+    slow, waiter = incident.clients(2)
+    slow.send(*map(fe.query, batch))
+    running = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event = 'PgSleep'"
+    await_condition(lambda: incident.cluster.primary.scalar(running, (incident.dbname,)) == 1, 30)
+    incident.send([waiter], WRITE)
+    assert incident.await_cause("slow_statements")["action"]["path"] == "sessions/end"

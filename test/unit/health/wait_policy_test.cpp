@@ -37,6 +37,10 @@ struct FullPool {
             one.held_ms = one.state_ms = 48000;
         }
     }
+    void starve() {
+        run_slowly();
+        facts.pools.push_back({"shop", "web", 1});
+    }
     void idle_in_transaction() {
         held[0].is_running = false;
         held[0].in_transaction = true;
@@ -70,6 +74,7 @@ struct WaitCase {
     std::function<void(FullPool &)> plant;
     WaitCause cause;
     std::string_view command;
+    std::string_view words = {}; // of the sentence or the advice
 };
 
 } // namespace
@@ -92,10 +97,22 @@ TEST(each_state_has_its_cause_and_command) {
         {"a prepared transaction", [](FullPool &p) { p.block(0); }, lock_holder, "bctl sessions cancel 11 12 13"},
         {"replay", [](FullPool &p) { p.block(7); p.server.processes[7] = {}; }, lock_holder, "bctl sessions cancel 11 12 13"},
         {"another client", [](FullPool &p) { p.block(7); p.server.processes[7] = {.user = "etl"}; }, lock_holder,
-         R"x(psql -h "db" -p 5432 -d postgres -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid IN (7)")x"},
+         R"x(psql -h "db" -p 5432 -U postgres -d postgres -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid IN (7)")x"},
         {"listeners", [](FullPool &p) { p.pin("listen"); p.facts.pools[0].queued = 2; }, pinned_sessions, "bctl sessions end 12 13"},
         {"session mode", [](FullPool &p) { p.pin("session mode"); }, pinned_sessions, "bctl config set default_pool_size 21"},
-        {"another user waits", [](FullPool &p) { p.run_slowly(); p.facts.pools.push_back({"shop", "web", 1}); }, greedy_user, "bctl sessions cancel 10 11 12 13"},
+        {"another user waits", [](FullPool &p) { p.starve(); }, greedy_user,
+         R"(bctl config set user_name0 "app" && bctl config set user_max_connections0 2 && bctl sessions cancel 10 11 12 13)"},
+        {"and the user has an entry", [](FullPool &p) { p.starve(); p.facts.users = {{"app", 3}}; }, greedy_user, "bctl config set user_max_connections3 2 && bctl sessions cancel 10 11 12 13"},
+        {"and is limited", [](FullPool &p) { p.starve(); p.facts.users = {{"app", 3, 1}}; }, greedy_user, "bctl sessions cancel 10 11 12 13"},
+        {"and only the file can be changed", [](FullPool &p) { p.starve(); p.facts.can_set = false; }, greedy_user, "bctl sessions cancel 10 11 12 13", "limit the user to 2"},
+        {"one user is slow", [](FullPool &p) { p.run_slowly(); p.facts.is_one_pool = false; }, slow_statements, "bctl sessions cancel 10 11 12 13", "User app holds 4 of them."},
+        {"idle transactions", [](FullPool &p) { p.pin(""); }, slow_statements, "bctl sessions end 10 11 12 13", "idle_transaction_timeout"},
+        {"an advisory lock", [](FullPool &p) { p.block(100); p.held[0].is_running = false; }, lock_holder, "bctl sessions end 10", "advisory lock"},
+        {"listeners in two workers", [](FullPool &p) { p.pin("listen"); p.held[3].worker = 1; p.facts.limit = QueueLimit::max_pool; p.facts.queued_by_worker = {{0, 1}}; }, pinned_sessions, "bctl sessions end 12"},
+        {"a hung server", [](FullPool &p) { p.run_slowly(); p.server.is_silent = true; }, no_answer, "", "Node 0 (db, port 5432) does not answer"},
+        {"a server that has just hung", [](FullPool &p) { p.server.is_silent = true; }, no_answer, "", "does not answer"},
+        {"a lock without a queue", [](FullPool &p) { p.facts.limit = QueueLimit::none; p.block(100); p.idle_in_transaction(); }, lock_holder, "bctl sessions end 10", "3 wait for a lock"},
+        {"an outage that is older than the wait", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.missing_ms = 70000}; }, no_primary, "", "since 70 s"},
         {"a busy, full server", [](FullPool &p) { p.facts.limit = QueueLimit::server; }, server_full, ""},
         {"a lock fills the server", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.block(100); }, lock_holder, "bctl sessions cancel 10"},
         {"a name that cannot be printed", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.facts.server_limit = ServerLimit::role; p.facts.pools[0].user = "a\nb"; }, server_full, ""},
@@ -112,12 +129,21 @@ TEST(each_state_has_its_cause_and_command) {
         const WaitExplanation why = pool.explain();
         const bool names_nothing = why.hint.view().find("shop") == std::string_view::npos &&
                                    why.hint.view().find("session 1") == std::string_view::npos;
-        if (why.cause != one.cause || why.command.view() != one.command || !names_nothing) {
+        const std::string text = std::string(why.sentence.view()).append(why.advice.view());
+        if (text.find(one.words) == std::string::npos || why.cause != one.cause || why.command.view() != one.command ||
+            !names_nothing) {
             fprintf(stderr, "%s: %s / %s / %s\n", one.name, why.sentence.bytes, why.hint.bytes, why.command.bytes);
             wrong++;
         }
     }
     assert_int_equal(wrong, 0);
+}
+
+TEST(long_statements_without_a_queue_have_no_cause) {
+    FullPool pool;
+    pool.run_slowly();
+    pool.facts.limit = QueueLimit::none;
+    assert_true(pool.explain().sentence.view().empty());
 }
 
 TEST(the_sentence_names_the_holder_and_stays_text) {
