@@ -43,8 +43,10 @@ bool Pools::take_place(Subpool &subpool, int64_t since_ms) {
         if (subpool.lacks == PlaceLimit::pool && pool.settings().reserve_pool_size > 0 && reserve_after_ms > 0 &&
             worker_.now_ms() - since_ms >= reserve_after_ms) {
             limits.pool += static_cast<uint32_t>(pool.settings().reserve_pool_size);
+            const bool has_moved =
+                may_use_grant && pool.places().granted; // from another worker, so the pool does not grow
             subpool.lacks = worker_.shared().take_place(worker_.index(), pool.row(), limits, may_use_grant);
-            if (subpool.lacks == PlaceLimit::none) {
+            if (subpool.lacks == PlaceLimit::none && !has_moved) {
                 log_at(LogLevel::warning, "database {}, user {}: taking connection from reserve_pool", pool.name(),
                        pool.user());
             }
