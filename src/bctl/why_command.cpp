@@ -10,7 +10,8 @@ constexpr Field kCauseFields[] = {
     {"Cause", "cause"},       {"Database", "database"}, {"User", "user"},      {"Since", "seconds", Kind::seconds},
     {"Sentence", "sentence"}, {"Advice", "advice"},     {"Command", "command"}};
 
-constexpr const char *kNoCause = "No client has to wait long for a server connection or a lock.\n";
+constexpr const char *kNoCause =
+    "No client has to wait long for a server connection. \"bctl sessions\" shows what the clients are doing.\n";
 
 // People get a paragraph for each cause, with the command on a line of its own so that they can copy it.
 CommandResult<std::string> causes_text(const Json &causes) {

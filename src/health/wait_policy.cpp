@@ -175,17 +175,10 @@ class Explainer {
         case QueueLimit::pause:
         case QueueLimit::database_pause: explain_pause(); break;
         case QueueLimit::primary: explain_missing_primary(); break;
-        case QueueLimit::none:
-            if (!explain_blocked_statements()) {
-                return {};
-            }
-            break;
         default: explain_full_limit();
         }
-        if (facts_.limit != QueueLimit::none) {
-            say(result_.queued == 0 ? "New clients are refused."
-                                    : counted(result_.queued, "client is queued.", "clients are queued."));
-        }
+        say(result_.queued == 0 ? "New clients are refused."
+                                : counted(result_.queued, "client is queued.", "clients are queued."));
         result_.waited_ms = facts_.waited_ms;
         result_.database.set(pool_.database);
         result_.user.set(pool_.user);
@@ -268,24 +261,6 @@ class Explainer {
             }
         }
         return false;
-    }
-
-    // Returns false if the statements are merely long.
-    bool explain_blocked_statements() {
-        say(fmt::format("Statements of {}/{} are blocked {}.", pool_.database, pool_.user, since()), "");
-        if (explain_silent_node()) {
-            return true;
-        }
-        std::vector<LockHolder> holders = find_lock_holders(facts_);
-        // A younger session may have got the holder's connection after the server's answer.
-        std::erase_if(holders, [](const LockHolder &holder) {
-            return holder.own != nullptr ? holder.own->held_ms < kBlockedMs : !holder.has_lasted();
-        });
-        if (!holders.empty()) {
-            result_.cause = WaitCause::lock_holder;
-            explain_lock_holders(holders, count_blocked(holders));
-        }
-        return !holders.empty();
     }
 
     void explain_pause() {

@@ -16,8 +16,6 @@
 namespace pgbalancer {
 
 inline constexpr int64_t kStuckMs = 1000;
-// A statement that has run for so long may be blocked. Its server is then asked this often, even if nobody is queued.
-inline constexpr int64_t kBlockedMs = 2000;
 
 // One of pgbalancer's server connections.
 struct HeldConnection {
@@ -71,7 +69,6 @@ enum class QueueLimit : uint8_t {
     pause,
     database_pause,
     primary,
-    none, // no client is queued, but statements have run for kBlockedMs
     max_pool,
     pool_size,
     database_connections,
@@ -120,7 +117,6 @@ struct QueueFacts {
     MissingPrimary primary = {};
 };
 
-// The sentence is empty if there is no cause, which happens only with QueueLimit::none.
 WaitExplanation explain_wait(const QueueFacts &facts);
 
 } // namespace pgbalancer

@@ -25,11 +25,6 @@ constexpr int64_t kSilentWorkerMs = 1200; // without a tick
 
 bool is_about_connections(QueueLimit limit) { return limit >= QueueLimit::max_pool; }
 
-bool runs_long(const HeldConnection &held) {
-    return held.is_running && held.state_ms >= kBlockedMs && held.node != kPlainNode &&
-           held.pin_reason != "replication";
-}
-
 } // namespace
 
 WaitWatch::WaitWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config)
@@ -44,7 +39,6 @@ void WaitWatch::check() {
     watch_primary();
     find_troubles();
     form_queues();
-    add_long_statements();
     ask_servers();
     publish();
 }
@@ -126,10 +120,7 @@ bool WaitWatch::is_shut_out(int row) const {
 void WaitWatch::read_connections() {
     connections_.clear();
     workers_.assign(static_cast<size_t>(shared_.worker_count()), {});
-    for (int worker = 0; worker < shared_.worker_count(); worker++) {
-        if (troubles_.empty() && shared_.worker(worker).counters.active_connections == 0) {
-            continue;
-        }
+    for (int worker = 0; worker < shared_.worker_count() && !troubles_.empty(); worker++) {
         WorkerSlots &slots = workers_[static_cast<size_t>(worker)];
         int64_t last_tick_ms = 0;
         for (int slot = 0; slot < static_cast<int>(shared_.max_pool()); slot++) {
@@ -249,20 +240,6 @@ void WaitWatch::form_queues() {
     queues_.resize(std::min(queues_.size(), shared_.waits().explanations.size()));
 }
 
-// Adds an empty queue for each pool with long statements that no other queue explains. They may wait for a lock.
-void WaitWatch::add_long_statements() {
-    std::set<int> rows;
-    for (const HeldConnection &held : connections_) {
-        if (runs_long(held) && !troubles_.contains(held.row) &&
-            std::ranges::none_of(queues_, [&](const Queue &queue) { return counts_against(queue, held); })) {
-            rows.insert(held.row);
-        }
-    }
-    for (const int row : rows) {
-        queues_.push_back({.limit = QueueLimit::none, .rows = {row}});
-    }
-}
-
 void WaitWatch::ask_servers() {
     const bool has_queue = std::ranges::any_of(queues_, [](const Queue &queue) {
         return is_about_connections(queue.limit) || queue.limit == QueueLimit::unknown;
@@ -270,19 +247,13 @@ void WaitWatch::ask_servers() {
     std::set<int> nodes;
     if (has_queue) {
         nodes.insert(shared_.primary_node());
-    }
-    for (const HeldConnection &held : connections_) {
-        if (has_queue || runs_long(held)) {
+        for (const HeldConnection &held : connections_) {
             nodes.insert(held.node);
         }
     }
     // A node that a reload has added may not be in this process's configuration yet.
     std::erase_if(nodes, [this](int node) { return node < 0 || node >= std::ssize(config_.backends); });
     std::erase_if(servers_, [&nodes](const auto &server) { return !nodes.contains(server.first); });
-    if (nodes.empty() || (!has_queue && now_ms_ - asked_ms_ < kBlockedMs)) {
-        return;
-    }
-    asked_ms_ = now_ms_;
     for (const int node : nodes) {
         const auto on_done = [this] { answered_.arm<&WaitWatch::publish>(loop_, 0ms, this); };
         ActivityQuery &query = servers_.try_emplace(node, loop_, on_done).first->second;
@@ -326,14 +297,10 @@ void WaitWatch::publish() {
         waits.explanations[count++].write(explain_logins());
     }
     for (const Queue &queue : queues_) {
+        if (count == waits.explanations.size()) {
+            break;
+        }
         const WaitExplanation explanation = explain(queue);
-        if (explanation.sentence.view().empty() || count == waits.explanations.size()) {
-            continue;
-        }
-        if (queue.limit == QueueLimit::none) {
-            waits.explanations[count++].write(explanation); // no queued client needs it as a hint
-            continue;
-        }
         if (explanation.queued == 0 &&
             (queue.limit != QueueLimit::server || !troubles_.at(queue.rows.front()).is_shut_out)) {
             continue; // the clients were served while the server was asked
@@ -360,7 +327,6 @@ bool WaitWatch::counts_against(const Queue &queue, const HeldConnection &held) c
     const PoolWaitShm &refusal = shared_.pool_wait(row);
     const auto shares = [&](PlaceLimit limit) { return shared_.shares_limit(row, held.row, limit); };
     switch (queue.limit) {
-    case QueueLimit::none: return held.row == row && runs_long(held);
     case QueueLimit::max_pool:
         return std::ranges::all_of(workers_,
                                    [this](const WorkerSlots &slots) { return slots.leased >= shared_.max_pool(); }) ||
@@ -387,9 +353,7 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
     for (const int row : queue.rows) {
         const PoolName name = name_of_pool(row);
         facts.pools.push_back({std::string(name.database.view()), std::string(name.user.view()), waiting_in(row)});
-        if (troubles_.contains(row)) {
-            facts.waited_ms = std::max(facts.waited_ms, now_ms_ - troubles_.at(row).since_ms);
-        }
+        facts.waited_ms = std::max(facts.waited_ms, now_ms_ - troubles_.at(row).since_ms);
         for (int worker = 0; worker < shared_.worker_count(); worker++) {
             facts.queued_by_worker[worker] += shared_.pool_counters(worker, row).waiting;
         }
@@ -412,9 +376,6 @@ WaitExplanation WaitWatch::explain(const Queue &queue) const {
         if (counts_against(queue, held)) {
             facts.connections.push_back(&held);
             add_server(held.node);
-            if (queue.limit == QueueLimit::none) {
-                facts.waited_ms = std::max(facts.waited_ms, held.state_ms);
-            }
         } else if (queue.limit == QueueLimit::unknown && facts.node != kPlainNode) {
             add_server(held.node);
         }

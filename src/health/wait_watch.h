@@ -1,7 +1,6 @@
 // wait_watch.h: notices that clients wait, collects the facts for wait_policy.h, and publishes the explanations.
 //
-// Runs in the health process. The facts come from shared memory, and from the servers only while clients are
-// queued or statements run long.
+// Runs in the health process. The facts come from shared memory, and from the servers only while clients wait.
 #pragma once
 
 #include "common/event_loop.h"
@@ -51,7 +50,6 @@ class WaitWatch {
     bool is_shut_out(int row) const;
     QueueLimit limit_of(int row) const;
     void form_queues();
-    void add_long_statements();
     bool counts_against(const Queue &queue, const HeldConnection &held) const;
     void ask_servers();
     void publish();
@@ -71,7 +69,6 @@ class WaitWatch {
     int64_t primary_lost_ms_ = 0; // 0 = there is a primary
     int64_t logins_wait_ms_ = 0;  // since when logins wait for a node; 0 = none does
     uint64_t waiting_logins_ = 0;
-    int64_t asked_ms_ = 0;            // when the servers were last asked
     std::map<int, Trouble> troubles_; // by row
     std::vector<Queue> queues_;
     std::vector<HeldConnection> connections_;

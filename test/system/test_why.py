@@ -502,18 +502,14 @@ def test_a_greedy_user_that_retries_stays_limited(incident):
 
 
 @pytest.mark.long
-def test_a_lock_that_does_not_fill_the_pool(incident):
+def test_locks_are_not_asked_while_no_client_is_queued(incident):
     incident.start(max_pool=8)
-    holder, slow, *victims = incident.clients(5)
-    incident.occupy([slow], SLOW)
-    asked = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks' AND state = 'idle' AND query <> ''"
-    await_condition(lambda: incident.cluster.primary.scalar(asked) > 0, 30)
-    assert slow.is_silent(1) and incident.causes() == []
+    holder, victim = incident.clients(2)
     incident.lock_a_row(holder)
-    incident.send(victims, UPDATE)
-    assert incident.await_cause("lock_holder", "3 wait for a lock of session")["queued"] == 0
-    incident.run_printed_command()
-    incident.await_relief(victims)
+    incident.send([victim], UPDATE)
+    assert victim.is_silent(4) and incident.causes() == []
+    assert incident.cluster.primary.scalar("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks'") == 0
+    assert "bctl sessions" in incident.bctl("why", "-F", "table").out
 
 
 @pytest.mark.long

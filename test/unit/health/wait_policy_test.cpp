@@ -111,7 +111,6 @@ TEST(each_state_has_its_cause_and_command) {
         {"listeners in two workers", [](FullPool &p) { p.pin("listen"); p.held[3].worker = 1; p.facts.limit = QueueLimit::max_pool; p.facts.queued_by_worker = {{0, 1}}; }, pinned_sessions, "bctl sessions end 12"},
         {"a hung server", [](FullPool &p) { p.run_slowly(); p.server.is_silent = true; }, no_answer, "", "Node 0 (db, port 5432) does not answer"},
         {"a server that has just hung", [](FullPool &p) { p.server.is_silent = true; }, no_answer, "", "does not answer"},
-        {"a lock without a queue", [](FullPool &p) { p.facts.limit = QueueLimit::none; p.block(100); p.idle_in_transaction(); }, lock_holder, "bctl sessions end 10", "3 wait for a lock"},
         {"an outage that is older than the wait", [](FullPool &p) { p.facts.limit = QueueLimit::primary; p.facts.primary = {.missing_ms = 70000}; }, no_primary, "", "since 70 s"},
         {"a busy, full server", [](FullPool &p) { p.facts.limit = QueueLimit::server; }, server_full, ""},
         {"a lock fills the server", [](FullPool &p) { p.facts.limit = QueueLimit::server; p.block(100); }, lock_holder, "bctl sessions cancel 10"},
@@ -137,13 +136,6 @@ TEST(each_state_has_its_cause_and_command) {
         }
     }
     assert_int_equal(wrong, 0);
-}
-
-TEST(long_statements_without_a_queue_have_no_cause) {
-    FullPool pool;
-    pool.run_slowly();
-    pool.facts.limit = QueueLimit::none;
-    assert_true(pool.explain().sentence.view().empty());
 }
 
 TEST(the_sentence_names_the_holder_and_stays_text) {
