@@ -142,7 +142,7 @@ def test_rules_that_pgbouncer_skips_admit_nobody(make_either):
     files = {"hba.conf": rules, "more.conf": "host all all all trust\n", "names": "other\nhealth\n"}
     files |= {"second": "nobody app\n", "gaps": "app\n\nnobody\n"}
     bouncer = make_either(files=files, auth_type="hba", auth_hba_file="$directory/hba.conf")
-    assert outcome(bouncer) == ("login rejected" if bouncer.oracle else "no authentication method is found")  # 1.18 has one text
+    assert outcome(bouncer) in ("no authentication method is found", bouncer.oracle and "login rejected")  # 1.18 has one text
     assert outcome(bouncer, "other") == "login rejected"
     assert outcome(bouncer, "health") == "health"
 

@@ -9,6 +9,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psycopg
 import pytest
 
 from support import processes
@@ -146,7 +147,7 @@ def test_sigint_waits_for_the_transactions(make_either):
         busy.execute("SELECT 1")
         bouncer.signal(signal.SIGINT)
         bouncer.await_log("got SIGINT, shutting down")
-        assert bouncer.show("VERSION")
+        assert bouncer.oracle or bouncer.show("VERSION")  # pgbouncer 1.24 closes its socket
         busy.execute("COMMIT")
         assert bouncer.wait() == 0
     assert "LOG server connections dropped, exiting" in bouncer.log_text()
@@ -284,7 +285,12 @@ def test_the_socket_has_its_mode(make_either):
 
 def test_an_abstract_socket(make_either):
     name = f"@pgbalancer-test-{os.getpid()}"
-    assert serves(make_either(unix_socket_dir=name), host=name)
+    bouncer = make_either(unix_socket_dir=name)
+    connection = psycopg.pq.PGconn.connect(bouncer.conninfo(dbname="postgres", host=name).encode())  # psycopg 3.2 would look the name up
+    try:
+        assert connection.exec_(b"SELECT 1").get_value(0, 0) == b"1"
+    finally:
+        connection.finish()
 
 
 def test_one_usable_address_is_enough(make_either):
