@@ -69,6 +69,23 @@ def test_a_list_of_hosts_passes_over_one_that_is_down(make_either, cluster):
     assert bouncer.query("SELECT 1", dbname="shop") == [(1,)]
 
 
+def test_all_workers_stay_with_the_host_that_answers(make_bouncer, cluster):
+    entry = f"shop = host=$directory/none,{cluster.primary.host} port=$server_port dbname=postgres load_balance_hosts=disable"
+    bouncer = make_bouncer(entry, workers=4)
+    with concurrent.futures.ThreadPoolExecutor(16) as threads:
+        assert list(threads.map(lambda _: bouncer.query("SELECT 1 FROM pg_sleep(0.2)", dbname="shop"), range(16))) == [[(1,)]] * 16
+    assert bouncer.log_text().count("closing because: connect failed") == 1
+
+
+def test_a_changed_list_of_hosts_begins_at_its_first_host(make_bouncer, cluster):
+    entry = "shop = host={} port=$server_port dbname=postgres load_balance_hosts=disable"
+    bouncer = make_bouncer(entry.format("$directory/none,$host"))
+    assert bouncer.query("SELECT 1", dbname="shop") == [(1,)]
+    bouncer.reload(databases=entry.format("$host,$directory/none"))
+    assert bouncer.query("SELECT 1", dbname="shop") == [(1,)]
+    assert bouncer.log_text().count("closing because: connect failed") == 1
+
+
 def test_a_server_that_is_down_gives_an_error_and_delays_no_other(make_balancer, dbname):
     entries = {"database_name0": "gone", "database_hostname0": "127.0.0.1", "database_port0": free_port(), "database_name1": "*"}
     balancer = make_balancer(connect_timeout="500ms", **entries)

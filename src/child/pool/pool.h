@@ -287,8 +287,11 @@ class Pool {
     }
     bool unused() const;
     void configure(const Config &config);
+    uint64_t host_mark(size_t index) const;
+    size_t working_host(const SharedState &shared) const;
     const std::string &next_host(SharedState &shared);
-    void note_host_failed(const std::string &host);
+    void note_host_failed(SharedState &shared, const std::string &host);
+    bool seeks_first_host(const SharedState &shared) const; // without rotation, until a server has answered
 
     struct Reported {
         ParameterSetRef startup;
@@ -309,8 +312,7 @@ class Pool {
     bool has_forced_user_ = false;
     bool rotates_hosts_ = true;
     bool counts_prepared_ = true;
-    uint32_t flags_ = 0;      // DatabaseFlag
-    size_t working_host_ = 0; // without rotation, this index advances after a failure
+    uint32_t flags_ = 0; // DatabaseFlag
     PoolSettings settings_{};
     PlaceLimits limits_;
     int64_t announced_ms_ = 0;     // when this worker last announced a claim for a place

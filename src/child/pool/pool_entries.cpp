@@ -65,12 +65,31 @@ void Pool::configure(const Config &config) {
     rotates_hosts_ = entry == nullptr || entry->load_balance_hosts == HostOrder::round_robin;
 }
 
-const std::string &Pool::next_host(SharedState &shared) {
-    return target_.hosts[(rotates_hosts_ ? shared.pool_row(row_).next_host++ : working_host_) % target_.hosts.size()];
+// Without rotation, all workers use the same host until it fails. The mark in shared memory includes the host's name,
+// so that a changed list begins at its first host.
+uint64_t Pool::host_mark(size_t index) const { return SharedState::name_key(target_.hosts[index]) + index; }
+
+size_t Pool::working_host(const SharedState &shared) const {
+    size_t index = target_.hosts.size() - 1;
+    while (index > 0 && host_mark(index) != shared.pool_row(row_).working_host) {
+        index--;
+    }
+    return index;
 }
 
-void Pool::note_host_failed(const std::string &host) {
-    working_host_ += !rotates_hosts_ && host == target_.hosts[working_host_ % target_.hosts.size()] ? 1 : 0;
+const std::string &Pool::next_host(SharedState &shared) {
+    return target_
+        .hosts[rotates_hosts_ ? shared.pool_row(row_).next_host++ % target_.hosts.size() : working_host(shared)];
+}
+
+void Pool::note_host_failed(SharedState &shared, const std::string &host) {
+    if (const size_t index = working_host(shared); !rotates_hosts_ && !is_replaced_ && host == target_.hosts[index]) {
+        shared.pool_row(row_).working_host = host_mark((index + 1) % target_.hosts.size());
+    }
+}
+
+bool Pool::seeks_first_host(const SharedState &shared) const {
+    return !rotates_hosts_ && target_.hosts.size() > 1 && shared.pool_total(row_, &PoolCountersShm::server_bytes) == 0;
 }
 
 Pool &Pools::find_or_make(const std::string &name, const std::string &user) {

@@ -375,7 +375,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     subpool.opening--;
     subpool.failed_ms = worker_.now_ms();
     if (unreachable && subpool.pool->is_plain()) {
-        subpool.pool->note_host_failed(server.host());
+        subpool.pool->note_host_failed(worker_.shared(), server.host());
     }
     server.close_unopened();
     // The error is temporary if the server is starting, shutting down or full. Any other error from the server (no such

@@ -35,6 +35,7 @@ bool Pools::take_place(Subpool &subpool, int64_t since_ms) {
         pool.places().taken++;
         return true;
     }
+    limits.pool = pool.seeks_first_host(worker_.shared()) ? 1 : limits.pool; // one worker tries the hosts for all
     const bool has_claim = pool.places().node.load(kRelaxed) == subpool.node;
     const bool may_use_grant = has_claim || pool.places().lacks.load(kRelaxed) == PlaceLimit::none;
     if (worker_.now_ms() >= subpool.place_retry_ms) {

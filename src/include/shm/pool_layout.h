@@ -23,9 +23,10 @@ struct PoolName {
 struct PoolRowShm {
     std::atomic<uint64_t> database_key{0}; // SharedState::name_key() of each name
     std::atomic<uint64_t> user_key{0};
-    std::atomic<bool> listed{false};    // false after pool_idle_timeout; the totals still count
-    std::atomic<int64_t> claimed_ms{0}; // monotonic time of the last claim for a place; any worker, without the lock
-    std::atomic<uint32_t> next_host{0}; // rotates through a list of hosts; any worker, without the lock
+    std::atomic<bool> listed{false};       // false after pool_idle_timeout; the totals still count
+    std::atomic<int64_t> claimed_ms{0};    // monotonic time of the last claim for a place; any worker, without the lock
+    std::atomic<uint32_t> next_host{0};    // rotates through a list of hosts; any worker, without the lock
+    std::atomic<uint64_t> working_host{0}; // likewise, for a list without rotation; see Pool::host_mark()
     SeqlockShm<PoolName> name;
     // The sums of kPoolTotals when the last two periods of stats_period began. Written by the worker that ends a
     // period.
