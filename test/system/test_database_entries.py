@@ -329,8 +329,7 @@ def test_what_postgresql_refuses_is_refused(make_bouncer, cluster, dbname, messa
     answers = []
     for target in cluster.primary, make_bouncer(pool_mode="transaction"):
         with connected(target, dbname) as session:
-            session.send(*messages)
-            session.send(fe.query("SELECT 1"), fe.terminate())
+            session.send(*messages, fe.query("SELECT 1"), fe.terminate())
             answers.append([message.values for message in session.receive_to_end() if message.kind == b"D"])
     assert answers[0] == answers[1] and len(answers[0]) < 2
 

@@ -394,9 +394,6 @@ void Pools::reap() {
 }
 
 void Pools::tick(int64_t now_ms) {
-    if (!is_configured_) {
-        on_reload();
-    }
     held_replies().resume();
     closing_.tick(now_ms);
     lose_undelivered();

@@ -357,7 +357,7 @@ class Pools {
 
     // -- Entries of databases (pool_entries.cpp). `name` is the database name that the client gave.
     Pool &find_or_make(const std::string &name, const std::string &user);
-    void on_reload();
+    void apply_configuration(); // at the start, and after a reload
     bool has_pool_of(const std::string &user) const;
 
     // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
@@ -749,7 +749,6 @@ class Pools {
     std::vector<Session *> newly_held_;   // sessions that began to wait for an unavailable node in this turn
     TimerEvent reconnect_timer_;
 
-    bool is_configured_ = false;         // on_reload() has run
     bool has_misplaced_waiters_ = false; // a session waits in a replaced pool
     uint64_t replaced_pools_ = 0;
     uint64_t database_states_generation_ = 0;

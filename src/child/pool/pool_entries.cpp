@@ -142,9 +142,8 @@ void Pools::forget_unused() {
     std::erase_if(databases_, [&used](const auto &item) { return !used.contains(item.second.get()); });
 }
 
-void Pools::on_reload() {
+void Pools::apply_configuration() {
     const Config &config = worker_.config();
-    is_configured_ = true;
     check_after_ms_ = config.server_check_query ? config.server_check_delay.count() : INT64_MAX;
     std::vector<PoolKey> changed;
     limited_.clear();

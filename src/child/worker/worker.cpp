@@ -59,6 +59,7 @@ void WorkerProcess::start() {
     control_event_.arm<&WorkerProcess::on_control>(loop(), control().fd(), EV_READ, this);
     tick_.arm<&WorkerProcess::on_tick>(loop(), kTick, this);
     start_serving();
+    pools().apply_configuration();
     configure_io_uring();
     apply_tcp_timeouts();
     renewals_ = shared().renewals();
@@ -255,7 +256,7 @@ void WorkerProcess::on_reload(ConfigLoad load) {
         log_at(LogLevel::error, "reload: could not open the log destination");
     }
     (void)load_credentials(); // logs its own errors
-    pools().on_reload();
+    pools().apply_configuration();
     configure_io_uring();
     refresh_nodes();
     (void)control().send(ControlType::reload_done);
