@@ -192,16 +192,16 @@ class _Clients:
 
     # What must hold
 
-    def check_promises(self, until: float) -> None:
+    def check_promises(self, until: float, errors: int = 1) -> None:
         """One server was lost once, and nothing that began after `until` was on it: nobody was disconnected, each client
-        saw one error at most, of the designed kinds, and none without a transaction under way then.
+        saw `errors` at most, of the designed kinds, and none without a transaction under way then.
         """
         for failure in self.failures:
             assert not failure.disconnected, failure
             assert failure.sqlstate in (ROLLED_BACK, UNKNOWN), failure
             assert failure.began <= until, failure
         counts = Counter(failure.client for failure in self.failures)
-        assert max(counts.values(), default=0) <= 1, self.failures
+        assert max(counts.values(), default=0) <= errors, self.failures
 
 
 class Readers(_Clients):

@@ -34,6 +34,7 @@ class Provider:
         self.first.query("ALTER SYSTEM SET synchronous_standby_names = '*'")
         self.first.reload()
         self._session, self._stack = session, stack
+        self.kind = kind
         self._endpoints = []
         if kind == "names":
             self._names = NameServer(**{"rw.test": self.first.host, "ro.test": self.second.host})
@@ -124,6 +125,12 @@ def fail_over_under_load(servers: Provider, balancer, loss: str) -> float:
         servers.lead(servers.second, servers.first)
         writers.await_done()
         resumed = min(at for client in writers.clients for _, at in client.done if at > changed)
+        promises = {"until": resumed}
+        if servers.kind == "proxies":
+            # Writes can reach the new primary before pgbalancer notices the move. It then ends the open transactions again.
+            await_condition(lambda: "now leads to another primary" in balancer.log_text(), 20)
+            writers.await_done(each=1)
+            promises = {"until": time.monotonic(), "errors": 2}
         if loss == "stops":
             servers.restart_first_as_standby()
             await_states(balancer, "up, primary", "up, standby")
@@ -131,11 +138,11 @@ def fail_over_under_load(servers: Provider, balancer, loss: str) -> float:
         await_condition(lambda: primary_of(balancer) == 0, 20)
         writers.await_done()
         readers.await_done()
-    writers.check_promises(resumed)
+    writers.check_promises(**promises)
     writers.check_books(servers.second)
     # A server that stops sends what it has of an answer, and then the read cannot be repeated.
     assert loss == "stops" or readers.failures == []
-    readers.check_promises(resumed)
+    readers.check_promises(**promises)
     assert "SPLIT BRAIN" not in balancer.log_text()
     return resumed - changed
 
