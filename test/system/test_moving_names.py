@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import signal
 import threading
 import time
@@ -9,10 +10,12 @@ import time
 import psycopg
 import pytest
 
+from support import frontend as fe
 from support.balancer import PgBalancer
 from support.endpoints import Endpoint, give_own_addresses
 from support.moving_cluster import MovingCluster, await_writes, end, primary_of, states, writes
 from support.name_server import NameServer, may_mount
+from support.raw_client import connected
 from support.rest_client import RestClient
 from support.waiting import await_condition
 from support.writers import SCHEMA, Readers, Writers
@@ -254,6 +257,26 @@ def test_error_25006_causes_a_check_at_once(provider):
 
         await_condition(inserts)
     assert servers.second.scalar("SELECT max(n) FROM written") == 2
+
+
+def test_a_shutdown_behind_a_proxy_that_tries_again_is_not_taken_for_pg_terminate_backend(provider):
+    """HAProxy repeats a refused connection after a second. By then the login that tests the server reaches another one."""
+    servers = provider("proxies")
+    balancer = servers.start_balancer(num_init_children=1)
+    [worker] = balancer.worker_pids()
+    with connected(balancer, "postgres") as session:
+        session.query("BEGIN; INSERT INTO written VALUES (1)")
+        session.send(fe.query("SELECT pg_sleep(60)"))
+        await_condition(lambda: servers.first.scalar("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+        os.kill(worker, signal.SIGSTOP)
+        try:
+            end(servers.first, signal.SIGINT)
+        finally:
+            os.kill(worker, signal.SIGCONT)
+        await_condition(lambda: "is exiting: terminating connection" in balancer.log_text())
+        session.is_silent(0.6)  # meanwhile HAProxy tries the stopped server
+        servers.lead(servers.second, servers.second)
+        assert [message.sqlstate for message in session.receive_ready() if message.kind == b"E"] == ["40001"]
 
 
 def test_a_hanging_primary_behind_the_only_address_is_left(provider):

@@ -404,6 +404,7 @@ void ShutdownCheck::Attempt::close() {
 
 void ShutdownCheck::finish(Attempt &attempt, bool is_running) {
     attempt.close();
+    is_running = is_running && worker_.now_ms() < attempt.deadline_ms;
     if (!is_running) {
         attempt.waiting.insert(attempt.waiting.end(), attempt.late.begin(), attempt.late.end());
         attempt.late.clear();

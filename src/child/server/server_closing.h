@@ -159,7 +159,8 @@ class ShutdownCheck {
     void reap();
 
   private:
-    static constexpr int64_t kTimeoutMs = 1000;
+    // Below the second after which a proxy repeats a refused connection, perhaps to another server.
+    static constexpr int64_t kTimeoutMs = 900;
 
     struct Attempt {
         ShutdownCheck *check;
