@@ -210,10 +210,9 @@ def test_a_command_that_hangs_is_not_the_servers_fault(make_balancer, printer, c
         health_check_period="200ms",
     )
     await_condition(lambda: balancer.show("POOL_NODES")[0]["role"] == "primary", 10, "the primary is known")
-    printer.does("sleep 60")
-    runs = printer.runs
+    printer.does(f"touch {printer.directory}/hanging; sleep 60")
     cluster.primary.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'health'")
-    await_condition(lambda: printer.runs > runs, 10, "it is run")
+    await_condition((printer.directory / "hanging").exists, 10, "it is run")
     hangs = time.monotonic()
     await_condition(lambda: time.monotonic() - hangs > 2, 5, "checks have waited for it")
     assert balancer.query("SELECT 1", dbname="postgres") == [(1,)]
