@@ -99,8 +99,11 @@ def test_a_standby_that_is_behind_serves_nobody_with_the_old_settings(pair, shar
 
 def test_changes_that_concern_nobody_here_leave_connections_alone(shared, pair):
     with pair.database("steady") as dbname, connected(shared, dbname) as client:
-        pair.primary.query(f"ALTER ROLE app IN DATABASE {dbname} SET work_mem = '6MB'")
-        await_condition(lambda: client.value("SELECT current_setting('work_mem')") == "6MB", 10, "noticed")
+        began = len(shared.log_text())
+        pair.primary.query(f"ALTER ROLE app IN DATABASE {dbname} SET work_mem = '6MB'; ALTER ROLE other SET work_mem = '3MB'")
+        # A new connection shows the value before pgbalancer has noticed the change, and is replaced afterwards.
+        await_condition(lambda: "role or database other: " in shared.log_text()[began:], 10, "noticed")
+        await_condition(lambda: client.value("SELECT current_setting('work_mem')") == "6MB", 10, "in force")
         server = int(client.value("SELECT pg_backend_pid()"))
         noticed = len(shared.log_text())
         for number in range(40):

@@ -433,8 +433,12 @@ def test_through_a_failover(serve, session_directory):
 @pytest.mark.parametrize("settings", [NO_USER, {"sr_check_period": 0}], ids=["no_user", "no_period"])
 def test_without_positions_the_own_writes_count(serve, settings):
     service = serve(**settings)
-    for session in service.reader, service.writer:
-        await_standby(session, READ)
+
+    def new_sessions_read_on_standby():  # a read counts as a write for good while its worker has not read the catalog
+        service.connect()
+        return all([read(session, fe.query(READ)).role == "standby" for session in (service.reader, service.writer)])
+
+    await_condition(new_sessions_read_on_standby, 20)
     pause_replay(service.standby)
     service.writer.rows(WRITE)
     service.assert_fresh(service.writer)

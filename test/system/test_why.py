@@ -37,10 +37,16 @@ class Incident:
         self.planted = self.named = 0.0
 
     def start(self, **settings):
+        self.started = time.time()
         self.balancer = PgBalancer(self.session, self.cluster, **{"num_init_children": 1, "max_pool": 4} | settings)
         self.stack.callback(self.balancer.stop)
         self.bctl = Bctl(self.session.make("home"), "-p", self.balancer.rest_port)
         self.rest = CheckedClient(self.balancer.rest_port)
+
+    def asks_for_locks(self):
+        """The pgbalancers of other tests use the same server."""
+        asking = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks' AND backend_start > to_timestamp(%s)"
+        return self.cluster.primary.scalar(asking, (self.started,))
 
     def own_cluster(self, cluster):
         self.stack.callback(cluster.stop)
@@ -233,7 +239,6 @@ def test_the_cause_is_named_within_five_seconds_and_the_action_ends_it(incident,
 
 def test_a_healthy_full_load_has_no_cause(incident):
     incident.start()
-    asked = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks'"
     stalled = [0.0]  # when a statement of the load last ended after a long wait
     stop = threading.Event()
 
@@ -252,7 +257,7 @@ def test_a_healthy_full_load_has_no_cause(incident):
             await_condition(lambda: incident.rest.get("/api/v1/pool/stats").json["waiting_clients"] > 0, 30)
             until = time.monotonic() + 3
             while (now := time.monotonic()) < until:
-                if found := incident.causes() or incident.cluster.primary.scalar(asked):
+                if found := incident.causes() or incident.asks_for_locks():
                     findings.append((now, found))
         finally:
             stop.set()
@@ -508,7 +513,7 @@ def test_locks_are_not_asked_while_no_client_is_queued(incident):
     incident.lock_a_row(holder)
     incident.send([victim], UPDATE)
     assert victim.is_silent(4) and incident.causes() == []
-    assert incident.cluster.primary.scalar("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbalancer locks'") == 0
+    assert not incident.asks_for_locks()
     assert "bctl sessions" in incident.bctl("why", "-F", "table").out
 
 
