@@ -202,10 +202,15 @@ Result<UniqueFd> connect_private_socket(const std::string &path) {
     return fd;
 }
 
-bool is_peer_same_user_or_root(int fd) {
+std::optional<ucred> peer_credentials(int socket) {
     ucred peer{};
     socklen_t size = sizeof peer;
-    return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && (peer.uid == 0 || peer.uid == geteuid());
+    return getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 ? std::optional(peer) : std::nullopt;
+}
+
+bool is_peer_same_user_or_root(int fd) {
+    const auto peer = peer_credentials(fd);
+    return peer && (peer->uid == 0 || peer->uid == geteuid());
 }
 
 UniqueFd accept_private_socket(int listener, bool &refused) {

@@ -1,6 +1,7 @@
 #include "child/admin/connection_record.h"
 
 #include "child/session/serving_worker.h"
+#include "common/descriptors.h"
 
 #include <bit>
 #include <sys/socket.h>
@@ -102,11 +103,8 @@ ListedConnection record_of(const Session &session) {
     record.request_us = std::max(wall_time_of(session.worker, session.activity_ms()), record.connected_us);
     record.wait_us = record.state == waiting ? (session.worker.now_ms() - session.waiting_since_ms()) * 1000 : 0;
     record.remote = session.client_socket().value_or(PeerSocket());
-    ucred peer{};
-    socklen_t size = sizeof peer;
-    if (record.remote.address.is_local_socket() &&
-        getsockopt(session.descriptor(), SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0) {
-        record.remote_pid = static_cast<uint32_t>(peer.pid);
+    if (record.remote.address.is_local_socket()) {
+        record.remote_pid = static_cast<uint32_t>(peer_credentials(session.descriptor()).value_or(ucred{}).pid);
     }
     record.database.set(session.database_name());
     record.user.set(session.user_name());

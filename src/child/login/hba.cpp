@@ -1,5 +1,6 @@
 #include "child/login/hba.h"
 
+#include "common/descriptors.h"
 #include "common/unique_fd.h"
 
 #include <algorithm>
@@ -10,7 +11,6 @@
 #include <ifaddrs.h>
 #include <pwd.h>
 #include <strings.h>
-#include <sys/socket.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -294,9 +294,8 @@ IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const R
 }
 
 Result<std::string> peer_os_user(int socket) {
-    ucred peer{};
-    socklen_t size = sizeof peer;
-    if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {
+    const auto peer = peer_credentials(socket);
+    if (!peer) {
         return make_error("could not get peer credentials: {}", strerror(errno));
     }
     const CHandle<FILE, fclose> accounts(fopen("/etc/passwd", "re"));
@@ -307,11 +306,11 @@ Result<std::string> peer_os_user(int socket) {
     passwd entry{};
     passwd *found = nullptr;
     while (fgetpwent_r(accounts.get(), &entry, room.data(), room.size(), &found) == 0) {
-        if (entry.pw_uid == peer.uid) {
+        if (entry.pw_uid == peer->uid) {
             return std::string(entry.pw_name);
         }
     }
-    return make_error("/etc/passwd has no user with ID {}", peer.uid);
+    return make_error("/etc/passwd has no user with ID {}", peer->uid);
 }
 
 } // namespace pgbalancer

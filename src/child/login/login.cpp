@@ -1,10 +1,10 @@
 #include "child/login/login.h"
 
 #include "child/protocol/wire.h"
+#include "common/descriptors.h"
 #include "common/passwords.h"
 
 #include <algorithm>
-#include <sys/socket.h>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -93,9 +93,8 @@ bool is_mapped_only_by_all(const Config &config, const StartupMessage &startup) 
 }
 
 bool has_own_account(int socket) {
-    ucred peer{};
-    socklen_t size = sizeof peer;
-    return getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.uid == getuid();
+    const auto peer = peer_credentials(socket);
+    return peer && peer->uid == getuid();
 }
 
 // pgbouncer's error for a client that a method without a password refuses.

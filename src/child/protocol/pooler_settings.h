@@ -46,8 +46,6 @@ uint64_t required_lsn(const WalTicket &ticket, uint32_t present, const TimelineH
 
 // ---- The settings ----
 
-inline constexpr std::string_view kPoolerSettingPrefix = "pgbalancer.";
-
 // The values of a session's pgbalancer.* settings.
 struct ClientOptions {
     bool report_route = false;           // pgbalancer.report_route: report where each statement runs

@@ -13,6 +13,7 @@
 #include <string>
 #include <string_view>
 #include <sys/eventfd.h>
+#include <sys/socket.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -35,6 +36,9 @@ struct Pipe {
 // Passes all available input of a non-blocking descriptor to `consume`, and wipes its buffer afterwards. Returns false
 // at end of file or on an error.
 bool read_available(int fd, const std::function<void(std::string_view)> &consume);
+
+// Returns the process and the account at the other end of a Unix-domain socket. Sets errno on failure.
+std::optional<ucred> peer_credentials(int socket);
 
 // ---- Packets with a descriptor, on a Unix-domain socket (SOCK_SEQPACKET) ----
 

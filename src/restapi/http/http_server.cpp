@@ -2,6 +2,7 @@
 #include "restapi/http/http_server.h"
 
 #include "common/clock.h"
+#include "common/descriptors.h"
 #include "common/log.h"
 #include "common/unique_fd.h"
 
@@ -119,10 +120,8 @@ std::optional<HttpPeer> peer_of(const UniqueFd &fd, const sockaddr *address, soc
     if (!found || !found->is_local_socket()) {
         return found ? std::optional<HttpPeer>(*found) : std::nullopt;
     }
-    ucred credentials{};
-    socklen_t length = sizeof credentials;
-    const bool known = getsockopt(fd.get(), SOL_SOCKET, SO_PEERCRED, &credentials, &length) == 0;
-    return known ? std::optional<HttpPeer>({*found, credentials.uid}) : std::nullopt;
+    const auto credentials = peer_credentials(fd.get());
+    return credentials ? std::optional<HttpPeer>({*found, credentials->uid}) : std::nullopt;
 }
 
 } // namespace
