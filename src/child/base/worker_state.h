@@ -6,6 +6,7 @@
 // a lower layer call a higher one without including it.
 #pragma once
 
+#include "child/base/auth_query.h"
 #include "child/base/login_services.h"
 #include "child/base/write_lease.h"
 #include "child/login/hba.h"

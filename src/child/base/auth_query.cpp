@@ -1,0 +1,448 @@
+#include "child/base/auth_query.h"
+
+#include "child/base/worker_state.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <chrono>
+#include <fmt/core.h>
+#include <tuple>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// These settings override the defaults of the role, the database and the server. The query must qualify its names with
+// schemas, and the client's user name is compared byte by byte.
+constexpr const char *kFixedSettings = "-c search_path=pg_catalog,pg_temp -c client_encoding=SQL_ASCII "
+                                       "-c statement_timeout=3s -c default_transaction_isolation=read\\ committed";
+constexpr std::chrono::milliseconds kNodeTimeout = 2s;
+constexpr std::chrono::milliseconds kPauseBetweenRounds = 200ms;
+constexpr std::chrono::milliseconds kIdleTime = 10s;
+// How often a query that is still waiting looks at its node's address.
+constexpr std::chrono::milliseconds kAddressWatchTime = 250ms;
+constexpr std::chrono::milliseconds kConsoleWatchTime = 50ms;
+constexpr std::chrono::milliseconds kHeldRetryTime = 20ms; // while a query must not begin
+constexpr int kMaxAuthConnections = 16; // per worker
+constexpr int64_t kAvoidMs = 10'000;
+constexpr int64_t kRefusalMs = 1000;
+
+std::string key_of_request(const AuthConnection::Request &request) { return request.user + '\0' + request.scope; }
+
+} // namespace
+
+bool AuthQuery::is_on() const {
+    const Config &config = worker_.config();
+    return !config.auth_user.empty() ||
+           std::ranges::any_of(config.databases, [](const DatabaseConfig &entry) { return !entry.auth_user.empty(); });
+}
+
+std::string_view AuthQuery::scope(std::string_view database) const {
+    return worker_.config().auth_database.empty() || !worker_.config().databases.empty() ? database : "";
+}
+
+void AuthQuery::apply_configuration(const Config &before) {
+    const Config &now = worker_.config();
+    const auto parameters = [](const Config &config) {
+        return std::tie(config.auth_user, config.auth_password, config.auth_database, config.auth_query,
+                        config.pgbouncer_auth, config.databases);
+    };
+    if (parameters(now) == parameters(before)) {
+        return;
+    }
+    AuthConnection::Requests open;
+    for (AuthConnection &connection : connections_) {
+        open.splice(open.end(), connection.take_requests());
+    }
+    connections_.clear();
+    const bool same_scope =
+        now.auth_user.empty() == before.auth_user.empty() && now.auth_database.empty() == before.auth_database.empty();
+    if (same_scope || !now.databases.empty()) {
+        secrets_.reset_rate_limits();
+    } else {
+        secrets_.clear();
+    }
+    for (const AuthConnection::Request &request : open) {
+        for (const auto &[session, identity] : request.sessions) {
+            if (const FetchedSecret *known = fetch(request.database, request.user, session, identity)) {
+                worker_.on_secret_fetched(session, identity, *known);
+            }
+        }
+    }
+}
+
+const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::string &user, uint32_t session,
+                                      uint64_t identity) {
+    auto plan = plan_auth_query(worker_.config(), database);
+    if (!plan) {
+        refusal_ = {.why_not = plan.error().message, .failure = std::string(kBouncerConfigError)};
+        return &refusal_;
+    }
+    if (plan->is_named && (worker_.shared().database_flags(plan->server.entry) & kDatabaseDisabled) != 0) {
+        const std::string why = fmt::format("authentication database \"{}\" is disabled", plan->server.entry);
+        refusal_ = {.why_not = why, .failure = why};
+        return &refusal_;
+    }
+    if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, worker_.now_ms())) {
+        return known;
+    }
+    if (!watch_.pending()) {
+        renewals_ = worker_.shared().renewals();
+        watch_.arm<&AuthQuery::watch>(worker_.loop(), kConsoleWatchTime, this);
+    }
+    auto connection = std::ranges::find(connections_, plan->server, &AuthConnection::server);
+    if (connection == connections_.end()) {
+        connection = connections_.emplace(connection, worker_, secrets_, plan->server);
+    }
+    return connection->add({.database = database,
+                            .user = user,
+                            .scope = std::string(scope(database)),
+                            .query = std::move(plan->query),
+                            .since_ms = worker_.now_ms(),
+                            .sessions = {{session, identity}}});
+}
+
+bool AuthQuery::make_room() {
+    if (std::ranges::count_if(connections_, &AuthConnection::is_open) < kMaxAuthConnections) {
+        return true;
+    }
+    const auto idle = std::ranges::find_if(
+        connections_, [](const AuthConnection &one) { return one.is_open() && !one.has_requests(); });
+    if (idle != connections_.end()) {
+        idle->close();
+    }
+    return idle != connections_.end();
+}
+
+// Closes the connections to databases for which the console has ordered PAUSE, KILL or RECONNECT.
+void AuthQuery::watch() {
+    const uint64_t before = std::exchange(renewals_, worker_.shared().renewals());
+    const auto renewed = worker_.shared().renewed(before, renewals_);
+    for (AuthConnection &connection : connections_) {
+        const auto concerns_it = [&connection](const auto &renewal) {
+            return renewal.why == Renewal::database &&
+                   (renewal.whose == SharedState::kAllNames ||
+                    renewal.whose == SharedState::name_key(connection.server().entry));
+        };
+        if (connection.is_open() && (connection.is_paused() || std::ranges::any_of(renewed, concerns_it))) {
+            connection.close();
+        }
+    }
+    connections_.remove_if([](const AuthConnection &connection) { return connection.is_unused(); });
+    if (!connections_.empty()) {
+        watch_.arm<&AuthQuery::watch>(worker_.loop(), kConsoleWatchTime, this);
+    }
+}
+
+// pgbouncer sends no settings, so its queries may rely on the role's search_path.
+AuthConnection::AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServer server)
+    : worker_(worker), loop_(worker.loop()), secrets_(secrets), server_(std::move(server)),
+      connection_(
+          loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
+          worker.config().pgbouncer_auth || is_plain() ? "" : kFixedSettings),
+      dns_(loop_) {}
+
+bool AuthConnection::is_unused() const {
+    return !is_open() && !has_requests() && worker_.now_ms() >= refused_until_ms_;
+}
+
+bool AuthConnection::is_paused() const {
+    const SharedState &shared = worker_.shared();
+    return ((shared.database_flags({}) | shared.database_flags(server_.entry)) &
+            (kDatabasePaused | kDatabaseSuspended)) != 0;
+}
+
+void AuthConnection::close() {
+    limit_.disarm();
+    resolving_.cancel();
+    is_resolving_ = false;
+    connection_.close();
+    schedule();
+}
+
+const FetchedSecret *AuthConnection::add(Request request) {
+    if (worker_.now_ms() < refused_until_ms_) {
+        return &refusal_;
+    }
+    const auto [place, is_new] = not_sent_.try_emplace(key_of_request(request));
+    if (!is_new) {
+        place->second->sessions.push_back(request.sessions.front());
+        return nullptr;
+    }
+    place->second = requests_.insert(requests_.end(), std::move(request));
+    if (!next_.pending()) {
+        schedule();
+    }
+    return nullptr;
+}
+
+// -- Choosing a node.
+
+void AuthConnection::resume() {
+    if (connection_.is_busy() || is_resolving_) {
+        return;
+    }
+    if (requests_.empty()) {
+        limit_.arm<&AuthConnection::on_timeout>(loop_, kIdleTime, this);
+        return;
+    }
+    if (is_paused() || (!is_plain() && worker_.need_servers()) || (!is_open() && !worker_.auth_query().make_room())) {
+        waited_until_ms_ = worker_.now_ms();
+        if (const int64_t limit_ms = worker_.config().authentication_timeout.count(); limit_ms != 0) {
+            answer_matching([&](const Request &request) { return waited_until_ms_ - request.since_ms > 2 * limit_ms; },
+                            {.why_not = "auth_query could not begin in time"}); // their clients have gone
+        }
+        next_.arm<&AuthConnection::resume>(loop_, kHeldRetryTime, this);
+        return;
+    }
+    const std::vector<LookupNode> nodes = candidates();
+    const int chosen = choose_lookup_node(nodes);
+    if (chosen < 0) {
+        end_round(!nodes.empty());
+        return;
+    }
+    open(chosen, std::ranges::count(nodes, false, &LookupNode::tried) > 1);
+}
+
+std::vector<LookupNode> AuthConnection::candidates() {
+    std::vector<LookupNode> nodes;
+    NodeSnapshot node;
+    const int count = is_plain() ? static_cast<int>(server_.hostnames.size()) : worker_.shared().node_count();
+    for (int i = 0; i < count; i++) {
+        if (is_plain() || (worker_.shared().read_node(i, node) && node.is_used())) {
+            nodes.push_back({.index = i,
+                             .primary = node.role == NodeRole::primary,
+                             .tried = std::ranges::find(tried_, i) != tried_.end(),
+                             .unreliable = node.refuses_logins || avoided_until_ms_[i] > worker_.now_ms()});
+        }
+    }
+    return nodes;
+}
+
+NodeTarget AuthConnection::target_of(int node) const {
+    const Config &config = worker_.config();
+    NodeTarget target{.host = {},
+                      .port = server_.port,
+                      .user = server_.user,
+                      .password = server_.user == config.auth_user ? config.auth_password : "",
+                      .database = server_.database};
+    if (is_plain()) {
+        target.host = server_.hostnames[static_cast<size_t>(node)];
+        target.tls = plain_server_tls(config);
+        target.tcp = config.tcp_timeouts();
+    } else {
+        NodeSnapshot snapshot;
+        (void)worker_.shared().read_node(node, snapshot);
+        const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
+        target.host = snapshot.hostname.view();
+        target.port = snapshot.port;
+        target.tls = server_tls_of(backend);
+        target.tcp = backend.tcp;
+        if (server_.user == config.auth_user) {
+            target.password_socket = login_for(LoginPurpose::passwords, config, backend).password_socket;
+            target.password_timeout = {kNodeTimeout / 2};
+        }
+        if (!snapshot.address.view().empty()) { // otherwise the host is already an address
+            target.lookup = NodeTarget::Lookup::done;
+            target.addresses = snapshot.address.view();
+        }
+    }
+    const auto *listed = std::get_if<PlainSecret>(worker_.passwords().find(server_.user));
+    if (target.password.empty() && listed != nullptr && (config.pgbouncer_auth || !config.databases.empty())) {
+        target.password = listed->password.view();
+    }
+    return target;
+}
+
+void AuthConnection::open(int node, bool others) {
+    NodeTarget target = target_of(node);
+    const int64_t left_ms = std::max(requests_.front().since_ms, waited_until_ms_) +
+                            lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
+    const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
+    const bool kept = connection_.is_idle() && target == target_;
+    limit_.arm<&AuthConnection::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
+    if (!is_plain()) {
+        address_watch_.arm<&AuthConnection::watch_address>(loop_, kAddressWatchTime, this);
+    }
+    if (kept) {
+        send();
+        return;
+    }
+    connection_.close();
+    node_ = node;
+    target_ = std::move(target);
+    has_answered_ = false;
+    // libpq would block while it looks a name up.
+    is_resolving_ = is_plain() && !target_.host.starts_with('/') && !target_.host.starts_with('@');
+    if (!is_resolving_) {
+        connect(target_);
+    } else if (!dns_.resolve(
+                   target_.host, 0, AF_UNSPEC, [this](const auto &found) { on_addresses(found); }, &resolving_)) {
+        on_addresses(Error{"out of memory"});
+    }
+}
+
+void AuthConnection::on_addresses(const DnsClient::Addresses &found) {
+    is_resolving_ = false;
+    NodeTarget target = target_;
+    target.lookup = NodeTarget::Lookup::done;
+    for (size_t i = 0; found && i < found->size(); i++) {
+        target.addresses += (i == 0 ? "" : ",") + (*found)[i].host().text();
+    }
+    connect(target); // fails if there is no address
+}
+
+void AuthConnection::connect(const NodeTarget &target) {
+    connection_.open(target, NodeConnection::kNoDeadline, [this] { on_connected(); });
+}
+
+void AuthConnection::on_connected() {
+    if (server_.connect_query.empty()) {
+        send();
+        return;
+    }
+    connection_.query(server_.connect_query, NodeConnection::kNoDeadline, [this](const PGresult &result) {
+        if (PQresultStatus(&result) == PGRES_FATAL_ERROR) {
+            log_at(LogLevel::warning, "connect_query failed before auth_query: {}",
+                   tidy_message(PQresultErrorMessage(&result)));
+        }
+        if (connection_.is_idle()) {
+            send();
+        } else {
+            attempt_failed("connect_query has left the connection unusable", "25001");
+        }
+    });
+}
+
+// Starts over when the health process has found that another address of the node's host name answers.
+void AuthConnection::watch_address() {
+    NodeSnapshot snapshot;
+    if (!connection_.is_busy() || !worker_.shared().read_node(node_, snapshot)) {
+        return;
+    }
+    if (snapshot.address.view() == target_.addresses) {
+        address_watch_.arm<&AuthConnection::watch_address>(loop_, kAddressWatchTime, this);
+    } else {
+        connection_.close();
+        resume();
+    }
+}
+
+void AuthConnection::stop_sharing(Requests::iterator request) {
+    const auto found = not_sent_.find(key_of_request(*request));
+    if (found != not_sent_.end() && found->second == request) {
+        not_sent_.erase(found);
+    }
+}
+
+void AuthConnection::send() {
+    stop_sharing(requests_.begin()); // a later login may follow a password change that this answer misses
+    connection_.query(requests_.front().query, NodeConnection::kNoDeadline,
+                      [this](const PGresult &result) { on_connection_answer(result); }, {&requests_.front().user, 1});
+}
+
+// -- Answers and failures.
+
+void AuthConnection::on_connection_answer(const PGresult &answer) {
+    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
+    if (sqlstate != nullptr && is_transient_error(sqlstate)) {
+        attempt_failed(tidy_message(PQresultErrorMessage(&answer)), sqlstate);
+        return;
+    }
+    has_answered_ = true;
+    tried_.clear();
+    may_be_transient_ = false;
+    Requests answered;
+    answered.splice(answered.end(), requests_, requests_.begin());
+    const Request &request = answered.front();
+    const FetchedSecret fetched =
+        secrets_.take(request.scope, request.user,
+                      read_auth_query_answer(answer, request.user, worker_.config().pgbouncer_auth), worker_.now_ms());
+    notify(answered, fetched);
+    resume();
+}
+
+void AuthConnection::on_connection_failed(const NodeConnection::Failure &failure) {
+    limit_.disarm();
+    // The end of an idle or previously working connection is not an error. A new connection shows the cause.
+    const bool is_harmless = failure.during == NodeConnection::Stage::idle || has_answered_;
+    if (is_harmless) {
+        schedule();
+        return;
+    }
+    attempt_failed(tidy_message(failure.message),
+                   failure.needs_password ? std::string_view("28P01") : find_sqlstate(failure.message));
+}
+
+void AuthConnection::on_timeout() {
+    const bool was_busy = connection_.is_busy() || std::exchange(is_resolving_, false);
+    resolving_.cancel();
+    connection_.close();
+    if (was_busy) {
+        attempt_failed("the server did not respond in time", {});
+    }
+}
+
+void AuthConnection::attempt_failed(const std::string &why, std::string_view sqlstate) {
+    limit_.disarm();
+    why_ = is_plain() ? fmt::format("{}:{}: {}", target_.host, target_.port, why)
+                      : fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
+    may_be_transient_ = may_be_transient_ || is_transient_error(sqlstate);
+    tried_.push_back(node_);
+    if (sqlstate.empty()) {
+        avoided_until_ms_[node_] = worker_.now_ms() + kAvoidMs;
+        if (!is_plain()) {
+            worker_.report_suspect(node_);
+        }
+    }
+    schedule();
+}
+
+// Called when no node has answered. Tries again if the failures may be temporary, and otherwise refuses the logins.
+void AuthConnection::end_round(bool any_node) {
+    const int64_t now_ms = worker_.now_ms();
+    const bool again = std::exchange(may_be_transient_, false) || !any_node;
+    tried_.clear();
+    const FetchedSecret refusal{.secret = {},
+                                .why_not = fmt::format("could not run auth_query: {}", why_),
+                                .may_log_in = true,
+                                .no_server = !any_node,
+                                .failure = again ? "server login has been failing, try again later" : ""};
+    if (again) {
+        const int64_t before_ms = now_ms - lookup_timeout_ms(worker_.config(), any_node);
+        answer_matching(
+            [&](const Request &request) { return std::max(request.since_ms, waited_until_ms_) <= before_ms; }, refusal);
+        next_.arm<&AuthConnection::resume>(loop_, kPauseBetweenRounds, this);
+        return;
+    }
+    refusal_ = refusal;
+    refused_until_ms_ = now_ms + kRefusalMs;
+    answer_matching([](const Request &) { return true; }, refusal);
+    schedule();
+}
+
+void AuthConnection::answer_matching(const std::function<bool(const Request &)> &matches, const FetchedSecret &answer) {
+    Requests answered;
+    for (auto next = requests_.begin(); next != requests_.end();) {
+        const auto request = next++;
+        if (matches(*request)) {
+            stop_sharing(request);
+            answered.splice(answered.end(), requests_, request);
+        }
+    }
+    notify(answered, answer);
+}
+
+// Gives the answer to the waiting sessions. A session may call fetch() again from its callback.
+void AuthConnection::notify(const Requests &answered, const FetchedSecret &answer) {
+    for (const Request &request : answered) {
+        for (const auto &[session, identity] : request.sessions) {
+            worker_.on_secret_fetched(session, identity, answer);
+        }
+    }
+}
+
+} // namespace pgbalancer
