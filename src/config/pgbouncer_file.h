@@ -1,7 +1,8 @@
 // pgbouncer_file.h: reads a pgbouncer.ini, and converts it to the settings that a pgbalancer.conf would have.
 //
-// pgbouncer_file.cpp knows the syntax, and pgbouncer_parameters.cpp the names, defaults and meanings. The loader then
-// parses and checks the settings like those of any other file. Pure: other files are read through a FileReader.
+// pgbouncer_file.cpp knows the syntax. pgbouncer_parameters.cpp converts the section [pgbouncer], and
+// pgbouncer_entries.cpp the other sections. The loader then parses and checks the settings like those of any other
+// file. Pure: other files are read through a FileReader.
 #pragma once
 
 #include "config/config_reader.h"
@@ -83,5 +84,19 @@ std::map<std::string, std::string, std::less<>> pgbouncer_values(const Pgbouncer
 
 // Replaces the names of pgbalancer's parameters in a message with pgbouncer's names.
 std::string in_pgbouncer_names(std::string_view message);
+
+// What the two converters use of each other.
+namespace pgbouncer_keys {
+
+std::vector<std::string> words_of(std::string line, std::string_view separators = ", \t");
+// Writes a number for a parameter. pgbouncer has no ranges, so a size or a time beyond the range becomes its end.
+std::string number_for(std::string_view name, double number, bool is_seconds);
+
+void add_entry_settings(const PgbouncerFile &file, const std::set<int> &nodes, const FileReader &read,
+                        std::vector<Setting> &settings, ProblemList &problems);
+// Returns pgbouncer's key for a numbered parameter such as database_hostname3. Any other word is returned unchanged.
+std::string_view entry_key_for(std::string_view word);
+
+} // namespace pgbouncer_keys
 
 } // namespace pgbalancer
