@@ -63,6 +63,24 @@ def test_users_share_the_limit_of_a_database(make_balancer, dbname):
         assert most_connections(first + second, f"datname = '{dbname}' AND usename IN ('app', 'other')") == 2
 
 
+def test_a_connection_that_was_closed_for_another_user_is_replaced(make_bouncer, cluster, dbname):
+    """The waiting client gets another connection first. As in pgbouncer, the database still ends up with all its connections."""
+    entry = "* = $server connect_query='CREATE TEMP TABLE own ()'"
+    bouncer = make_bouncer(entry, pool_mode="transaction", max_db_connections=2, workers=1)
+    with connected(bouncer, dbname) as holder, connected(bouncer, dbname) as waiter, connected(bouncer, dbname, "other"):
+        holder.query("BEGIN; SELECT 1")
+        # The lock keeps the process of `other` from exiting, and so from returning its place.
+        with connected(cluster.primary, dbname, "postgres") as direct:
+            table = direct.value("SELECT oid::regclass FROM pg_class WHERE relname = 'own' AND relowner = 'other'::regrole")
+            direct.rows(f"BEGIN; LOCK {table} IN ACCESS SHARE MODE")
+            waiter.send(fe.query("SELECT 2"))
+            bouncer.await_log("evicted")
+            holder.query("COMMIT")
+            waiter.receive_ready()
+            assert connections(cluster, dbname) == 1
+        await_condition(lambda: connections(cluster, dbname) == 2)
+
+
 def test_databases_share_the_limit_of_a_user(make_balancer, dbname):
     entries = {"database_name0": "*", "database_dbname0": dbname}
     balancer = make_balancer(num_init_children=2, max_user_connections=2, **entries)

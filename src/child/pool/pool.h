@@ -614,6 +614,7 @@ class Pools {
     void claim_place(Subpool &subpool, int64_t since_ms);
     void update_claim(Subpool &subpool);
     static void withdraw_claim(Subpool &subpool);
+    bool is_claimed(const Pool &pool) const;
     void announce_claims();
     void share_places();
     bool give_up_place(ServerConnection &server);

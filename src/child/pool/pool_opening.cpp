@@ -118,9 +118,10 @@ bool Pools::open_one(Subpool &subpool) {
 // Opens a connection that no session waits for, if a slot and a place are free.
 void Pools::open_spare(Subpool &subpool, const PlaceLimits &limits) {
     const Pool &pool = *subpool.pool;
+    const bool may_use_grant = subpool.pool->places().lacks == PlaceLimit::none;
     NodeSnapshot node;
     if (may_open(subpool, node) && free_slot() >= 0 &&
-        worker_.shared().take_place(worker_.index(), pool.row(), limits, false) == PlaceLimit::none) {
+        worker_.shared().take_place(worker_.index(), pool.row(), limits, may_use_grant) == PlaceLimit::none) {
         const bool for_sessions =
             pool.last_startup_ && worker_.config().pool_mode_for(pool.name(), pool.user()) == PoolMode::session;
         start_login(open_slot(subpool), node, for_sessions ? pool.last_startup_ : worker_.no_settings());

@@ -129,6 +129,14 @@ void Pools::withdraw_claim(Subpool &subpool) {
     }
 }
 
+// Whether any worker claims a place under one of the pool's limits.
+bool Pools::is_claimed(const Pool &pool) const {
+    const SharedState &shared = worker_.shared();
+    return std::ranges::any_of(claimants_, [&](const Claimant &claimant) {
+        return shared.shares_limit(claimant.row, pool.row(), shared.pool_places(claimant.worker, claimant.row).lacks);
+    });
+}
+
 // Announces this turn's claims that still stand. Their sessions may have moved to another worker meanwhile.
 void Pools::announce_claims() {
     SharedState &shared = worker_.shared();
@@ -153,8 +161,8 @@ void Pools::share_places() {
     claims_seen_ = shared.pools().claims;
     claimants_.clear();
     for (int row = 0; !limited_.empty() && row < shared.pool_rows(); row++) {
-        const bool is_claimed = worker_.now_ms() - shared.pool_row(row).claimed_ms < kClaimKnownMs;
-        for (int worker = 0; is_claimed && worker < shared.worker_count(); worker++) {
+        const bool is_recent = worker_.now_ms() - shared.pool_row(row).claimed_ms < kClaimKnownMs;
+        for (int worker = 0; is_recent && worker < shared.worker_count(); worker++) {
             if (shared.pool_places(worker, row).has_pool) {
                 claimants_.push_back({worker, row});
             }
@@ -233,13 +241,16 @@ bool Pools::give_up_place(ServerConnection &server) {
 void Pools::watch_places(int64_t now_ms) {
     for (Pool *pool : limited_) {
         PoolPlacesShm &places = pool->places();
-        const Subpool &claiming = pool->subpool(places.node);
+        Subpool &claiming = pool->subpool(places.node);
         if (claiming.served() && now_ms - claiming.claimed_ms > 2 * kMovePlaceMs) {
             places.lacks = PlaceLimit::none;
         }
         pool->granted_ms_ = !places.granted ? 0 : pool->granted_ms_ != 0 ? pool->granted_ms_ : now_ms;
-        if (places.granted && (places.lacks == PlaceLimit::none || now_ms - pool->granted_ms_ >= kGrantLastsMs)) {
+        const bool is_spare = places.granted && places.lacks == PlaceLimit::none; // its waiters have been served
+        if (places.granted && (now_ms - pool->granted_ms_ >= kGrantLastsMs || (is_spare && is_claimed(*pool)))) {
             places.granted = false;
+        } else if (is_spare) {
+            open_spare(claiming, pool->limits()); // so that moving a place never leaves fewer connections
         }
         close_excess(*pool);
     }
