@@ -1,5 +1,6 @@
 """The systemd unit: how little it lets the service do, and that this is enough."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -52,6 +53,7 @@ def test_what_it_may_call_is_enough(unit, session_directory, make_balancer, monk
     sends = re.search("io_uring: .*", make_balancer().log_text())[0]  # the kernel here may refuse it by itself
     program = refusing(session_directory, *refused)
     monkeypatch.setattr(balancer_module, "pgbalancer_binary", lambda: program)
+    monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0")  # the leak check needs ptrace
     balancer = make_balancer()
     assert balancer.query("SELECT 1", dbname=dbname) == [(1,)]
     assert balancer.command("reload").returncode == 0
