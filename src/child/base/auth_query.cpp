@@ -26,7 +26,7 @@ constexpr std::chrono::milliseconds kIdleTime = 10s;
 constexpr std::chrono::milliseconds kAddressWatchTime = 250ms;
 constexpr std::chrono::milliseconds kConsoleWatchTime = 50ms;
 constexpr std::chrono::milliseconds kHeldRetryTime = 20ms; // while a query must not begin
-constexpr int kMaxAuthConnections = 16; // per worker
+constexpr int kMaxAuthConnections = 16;                    // per worker
 constexpr int64_t kAvoidMs = 10'000;
 constexpr int64_t kRefusalMs = 1000;
 
