@@ -206,7 +206,7 @@ class EntryConverter {
     const PgbouncerFile &file_;
     std::vector<Setting> &settings_;
     ProblemList &problems_;
-    const PgbouncerEntry *node_ = nullptr; // the entry whose server is node 0
+    const PgbouncerEntry *node_ = nullptr; // the line of [databases] that names node 0; null without nodes
 };
 
 } // namespace

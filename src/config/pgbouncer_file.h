@@ -85,7 +85,7 @@ std::map<std::string, std::string, std::less<>> pgbouncer_values(const Pgbouncer
 // Replaces the names of pgbalancer's parameters in a message with pgbouncer's names.
 std::string in_pgbouncer_names(std::string_view message);
 
-// What the two converters use of each other.
+// Functions that pgbouncer_parameters.cpp and pgbouncer_entries.cpp share.
 namespace pgbouncer_keys {
 
 std::vector<std::string> words_of(std::string line, std::string_view separators = ", \t");

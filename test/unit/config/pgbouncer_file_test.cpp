@@ -13,10 +13,10 @@ using namespace pgbalancer::test;
 
 constexpr const char *kIniPath = "/etc/pgbouncer/pgbouncer.ini";
 
-// Loads `text` as a child would, with /work as the working directory.
+// Loads `text` as a child would, with /home as the working directory.
 ConfigLoad load_ini(std::string_view text, ConfigText parts = {}) {
     parts.file = text;
-    parts.directory = "/work";
+    parts.directory = "/home";
     return load_config_text(parts.joined(), kIniPath);
 }
 
@@ -78,14 +78,14 @@ TEST(general_parameters_have_pgbouncers_defaults_and_meanings) {
             {"unix_socket_dir = @name", "unix_socket_directories", "@name"},
             {"listen_addr = a b,::1", "listen_addresses", "a, b, ::1"},
             {"log_connections = 2", "log_connections", "on"},
-            {"auth_file = users.txt", "pool_passwd", "/work/users.txt"},
+            {"auth_file = users.txt", "pool_passwd", "/home/users.txt"},
             {"auth_user = u\nauth_query = SELECT 1", "auth_query", "SELECT 1"},
             {"stats_users_prefix = robot_", "stats_users", ""},
             {"auth_type = plain", "client_auth_method", "password"},
             {"auth_type = hba\nauth_hba_file = h", "enable_pool_hba", "on"},
             {"server_reset_query = RESET ALL; # kept", "server_reset_query", "RESET ALL; # kept"},
             {"server_tls_sslmode = require\nserver_tls_ca_file = ca", "backend_ssl_ca_cert", ""},
-            {"server_tls_sslmode = verify-ca\nserver_tls_ca_file = ca", "backend_ssl_ca_cert", "/work/ca"},
+            {"server_tls_sslmode = verify-ca\nserver_tls_ca_file = ca", "backend_ssl_ca_cert", "/home/ca"},
             {"server_tls_sslmode = verify-full", "backend_ssl_ca_cert", "system"},
             {"client_tls_protocols = secure,!tlsv1.2", "ssl_min_protocol_version", "TLSv1.3"},
             {"logfile = log", "log_destination", "file"},
@@ -99,7 +99,7 @@ TEST(entries_have_pgbouncers_meanings) {
     expect_conversions(
         "[pgbouncer]\nunix_socket_dir = run\n[databases]\n",
         {
-            {"a =", "database_hostname0", "/work/run"},
+            {"a =", "database_hostname0", "/home/run"},
             {"'a b' = host=x", "database_name0", "a b"},
             {"a = host=x\na = host = 'y, z'", "database_hostname0", "y, z"},
             {"a = user=u password='it''s'", "database_password0", "TEXTit's"},
@@ -129,7 +129,7 @@ TEST(mistakes_have_a_line_and_pgbouncers_names) {
         {"[pgbouncer]\nserver_lifetime = 1h", "2: server_lifetime: \"1h\" is not a number of seconds"},
         {"[pgbouncer]\nauth_type = hba", "2: auth_type is hba but auth_hba_file is not set"},
         {"[pgbouncer]\nauth_dbname = pgbouncer", "2: cannot use the reserved \"pgbouncer\" database as an auth_dbname"},
-        {"[pgbouncer]\n%include none", "2: %include \"/work/none\": the file was not read"},
+        {"[pgbouncer]\n%include none", "2: %include \"/home/none\": the file was not read"},
         {"[pgbouncer]\n[databases]\n\"a b\" = host=x", "3: a name cannot be in double quotes: use single quotes"},
         {"[pgbouncer]\n[databases]\na = postgres://u:secret@h/d?sslmode=require",
          "3: \"a\": expected key=value, as in host=db1 port=5432; a URL is not accepted"},
@@ -202,7 +202,7 @@ TEST(a_pgbalancer_conf_is_shown_and_set_in_pgbouncers_names) {
 TEST(a_variable_with_a_second_node_makes_the_wildcards_server_node_0) {
     ConfigText parts;
     parts.variables = "PGBALANCER_CONF_BACKEND_FLAG1=MANY_SERVERS\nPGBALANCER_CONF_BACKEND_HOSTNAME1=ro\n";
-    parts.included["/work/users"] = "\"lookup\" \"its password\"\n";
+    parts.included["/home/users"] = "\"lookup\" \"its password\"\n";
     const ConfigLoad load =
         load_ini("[databases]\nsame = host=rw port=5432 dbname=d\nother = host=rw port=1\n* = host=rw\n"
                  "[pgbouncer]\nauth_user = lookup\nauth_file = users\nauth_dbname = same\n",
