@@ -172,9 +172,15 @@ PolledLookup::PolledLookup(const std::string &host) {
         }
         ended_ = true;
     };
-    if (!dns_.resolve(host, 0, AF_UNSPEC, done)) {
+    if (!dns_.resolve(host, 0, AF_UNSPEC, done, &ticket_)) {
         ended_ = true;
     }
+}
+
+// libevent frees a pending lookup only when it calls back.
+PolledLookup::~PolledLookup() {
+    ticket_.cancel();
+    loop_.turn_without_waiting();
 }
 
 const std::vector<PeerAddress> *PolledLookup::addresses() {

@@ -112,12 +112,16 @@ class ResolverTicket {
 class PolledLookup {
   public:
     explicit PolledLookup(const std::string &host);
+    ~PolledLookup();
+    PolledLookup(const PolledLookup &) = delete;
+    PolledLookup &operator=(const PolledLookup &) = delete;
     // Continues the lookup. Returns null until it has ended, and an empty list if it has failed.
     const std::vector<PeerAddress> *addresses();
 
   private:
     EventLoop loop_;
     DnsClient dns_{loop_};
+    ResolverTicket ticket_;
     std::vector<PeerAddress> found_;
     bool ended_ = false;
 };
