@@ -67,9 +67,10 @@ def test_a_standby_takes_the_place_of_a_lost_primary_and_the_other_follows(movin
     successor = await_successor(balancer, 1)
     end(moving.nodes[0], signum)
     await_writes(balancer)
+    # Until the failover has ended, a standby that reports "streaming" may have released its slot to change timelines.
+    assert await_outcome(balancer, "failover").startswith("succeeded")
     moving.await_roles("down", "primary", "standby")
     assert slots(moving.nodes[1]) == {"slot2": True}
-    assert await_outcome(balancer, "failover").startswith("succeeded")
     assert primary_of(balancer) == successor
     assert [node["role"] for node in balancer.show("POOL_NODES")] == ["unknown", "primary", "standby"]
     moving.await_same_rows("written")
@@ -115,6 +116,7 @@ def test_of_equals_the_heavier_is_promoted_unless_its_flag_forbids(moving, guard
     balancer = guard(backend_weight2=2)
     await_successor(balancer, 2)
     end(moving.nodes[0], signal.SIGKILL)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
     moving.await_roles("down", "standby", "primary")
     await_writes(balancer)
     balancer.write_conf(backend_flag1="DISALLOW_TO_FAILOVER")
@@ -324,7 +326,7 @@ def test_the_chosen_standby_dies_and_the_other_takes_over(moving, guard, tmp_pat
     end(moving.nodes[0], signal.SIGKILL)
     await_writes(balancer)
     moving.await_roles("down", "down", "primary")
-    assert [outcome.split()[0] for outcome in outcomes(balancer, "failover")][-2:] == ["failed", "succeeded"]
+    await_condition(lambda: [outcome.split()[0] for outcome in outcomes(balancer, "failover")][-2:] == ["failed", "succeeded"])
 
 
 def test_a_standby_that_was_away_is_told_of_the_new_primary(moving, guard):

@@ -90,6 +90,7 @@ def test_in_maintenance_the_primary_is_whom_operators_make_it(moving, guard):
     """By pgbalancer or behind its back."""
     balancer = with_new_primary(moving, guard)
     await_writes(balancer)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
     moving.await_roles("down", "primary", "standby")
     moving.await_same_rows("written")  # or else PostgreSQL may panic when the last one is promoted
     end(moving.nodes[1], signal.SIGKILL)
