@@ -19,6 +19,7 @@ MANY_CLIENTS, MANY_WORKERS = 10000, 2
 ON_STANDBY = 0.95  # of the reads of a table at rest
 GROWTH = 1.2  # how much faster than the catalog the cost of its query may grow
 CORE_SHARE = 0.05  # of one core at each server, for pgbalancer's own queries
+BESIDE_DDL_THROUGHPUT, BESIDE_DDL_ON_STANDBY = 0.8, 0.9  # of the reads of other tables, beside one DDL statement a second
 EQUAL = 0.05  # a difference from pgbouncer that counts as none
 SHAPES_THROUGHPUT, DYNAMIC_THROUGHPUT = 0.95, 0.6  # × pgbouncer's
 FIRST_SIGHT_CPU = 1 / 3  # × that of the earlier pgbalancer
@@ -284,11 +285,18 @@ def freshness_verdicts(run: dict) -> list[Verdict]:
     ]
     own = [max(row["own_at_primary"], row["own_at_standby"]) for row in run["catalog-load"]]
     cores = [(share, f"most {share:.1%}") for share in own]
+    beside_ddl = [(row, f" with {row['workers']} workers") for row in run.get("catalog-ddl", []) if row["proxy"] == "pgbalancer"]
+    kept = [(-row["tps"][1] / row["tps"][0], f"least {row['tps'][1] / row['tps'][0]:.2f} ×{who}") for row, who in beside_ddl]
+    stayed = [(-row["on_standby"], f"least {row['on_standby']:.1%}{who}") for row, who in beside_ddl]
+    read = [(row["catalog_queries"] / row["changes"], f"{row['catalog_queries']} for {row['changes']}{who}") for row, who in beside_ddl]
     return [
         verdict("fresh-stale", "no stale read with `table`", stale, 0),
         verdict("fresh-share", f"reads of a table at rest on the standby with `table`: ≥ {ON_STANDBY:.0%}", shares, -ON_STANDBY),
         verdict("catalog-query", f"ten times the tables or functions cost ≤ {10 * GROWTH:.0f} times as much", growth, GROWTH),
         verdict("catalog-load", f"pgbalancer's own queries take ≤ {CORE_SHARE:.0%} of one server core", cores, CORE_SHARE),
+        verdict("catalog-ddl", f"throughput beside DDL: ≥ {BESIDE_DDL_THROUGHPUT} ×", kept, -BESIDE_DDL_THROUGHPUT),
+        verdict("catalog-ddl", f"reads on the standby beside DDL: ≥ {BESIDE_DDL_ON_STANDBY:.0%}", stayed, -BESIDE_DDL_ON_STANDBY),
+        verdict("catalog-ddl", "at most one catalog query for each change", read, 1),
     ]
 
 

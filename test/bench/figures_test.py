@@ -141,11 +141,25 @@ class OtherTargets(unittest.TestCase):
                 "catalog-load": [{"own_at_primary": own, "own_at_standby": 0.01}],
                 "unavailable": unavailable,
             }
-            return [verdict.passed for verdict in freshness_verdicts(run)]
+            return [verdict.passed for verdict in freshness_verdicts(run)][:4]
 
         self.assertEqual(passed(0, 0.95, 1200, 0.05), [True] * 4)
         self.assertEqual(passed(1, 0.94, 1210, 0.051), [False] * 4)
         self.assertEqual(passed(0, 1, 100, 0, **{"fresh-share": "error"}), [True, False, True, True])
+
+    def test_reads_beside_ddl(self):
+        def passed(tps, share, queries):
+            good = {"proxy": "pgbalancer", "workers": 2, "changes": 10, "tps": [100, 100], "on_standby": 1, "catalog_queries": 0}
+            rows = [
+                good,
+                good | {"workers": 16, "tps": [100, tps], "on_standby": share, "catalog_queries": queries},
+                good | {"proxy": "pgbouncer", "workers": None, "tps": [100, 1], "on_standby": 0},
+            ]
+            others = dict.fromkeys(["fresh-stale", "fresh-share", "catalog-query", "catalog-load"], [])
+            return [verdict.passed for verdict in freshness_verdicts(others | {"catalog-ddl": rows, "unavailable": {}})][4:]
+
+        self.assertEqual(passed(80, 0.9, 10), [True] * 3)
+        self.assertEqual(passed(79, 0.89, 11), [False] * 3)
 
     @staticmethod
     def idle(proxy, state, total, many=10000, answered=None, errors=0):

@@ -281,7 +281,7 @@ def _freshness(run: dict) -> str:
     growth = catalog_growth(run["catalog-query"])
 
     def table(cell: str, head: list[str], cells_of: Callable[[dict], list[str]]) -> str:
-        return _table(head, [cells_of(row) for row in run[cell]]) if run[cell] else ""
+        return _table(head, [cells_of(row) for row in run[cell]]) if run.get(cell) else ""
 
     def stale(row: dict) -> list[str]:
         return [f"`{row['mode']}`", f"{row['stale']} of {row['reads']}"]
@@ -299,6 +299,15 @@ def _freshness(run: dict) -> str:
         figures = (f"{row[name]:.1%}" for name in ("own_at_primary", "own_at_standby", "whole_primary", "on_standby"))
         return [row["load"], str(row["catalog_queries"]), *figures]
 
+    def beside_ddl(row: dict) -> list[str]:
+        (quiet, disturbed), cpu = row["tps"], " → ".join(f"{us:.0f}" for us in row["server_cpu_us"])
+        common = [f"{row['tables']:,}", str(row["changes"]), f"{quiet:.0f} → {disturbed:.0f}", f"{disturbed / quiet:.2f}", cpu]
+        if row["proxy"] != "pgbalancer":
+            return [row["proxy"], *common, "–", "–", "–"]
+        own = [f"{row['on_standby']:.1%}", f"{row['catalog_queries'] / row['changes']:.1f}", str(row["probes"])]
+        return [f"pgbalancer, {row['workers']} workers", *common, *own]
+
+    ddl_head = ["", "tables", "changes", "reads/s", "ratio", "server CPU µs/read", "on the standby", "catalog queries/change", "probes"]
     query_head = ["catalog", "catalog query", "× the smaller one", "other own queries", "worker"]
     load_head = ["beside the reads", "catalog queries", "own, primary", "own, standby", "all of the primary", "reads on the standby"]
     sections = {
@@ -307,6 +316,7 @@ def _freshness(run: dict) -> str:
         "Reads on the standby": table("fresh-share", ["beside the reads", "read_your_writes", "on the standby", "reads", "TPC-B/s"], share),
         "CPU ms for a database's first read": table("catalog-query", query_head, query),
         "Share of one server core": table("catalog-load", load_head, load),
+        "Reads of other tables, without → with one DDL statement a second": table("catalog-ddl", ddl_head, beside_ddl),
         "Remarks": _remarks(run | {"samples": []}),
     }
     options = run["options"]

@@ -32,6 +32,7 @@ import freshness  # noqa: E402
 import idle  # noqa: E402
 import report  # noqa: E402
 import routing  # noqa: E402
+import schema_changes  # noqa: E402
 import skew  # noqa: E402
 from proxies import CONTESTANTS, PgBalancer, PgBouncer, Proxy, Setup, Unavailable, pgbalancer_version  # noqa: E402
 from schemas import Servers  # noqa: E402
@@ -42,7 +43,7 @@ from throughput import CELLS, CLIENTS, Cell, Sample, Tournament  # noqa: E402
 IDLE_CELLS = ["idle-plain", "idle-state"]
 SKEW_CELL = "skew"
 ALL_CELLS = [cell.name for cell in CELLS] + IDLE_CELLS + [SKEW_CELL] + connections.ALL_CELLS
-FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD_CELL, catalog_cost.QUERY_CELL]
+FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD_CELL, catalog_cost.QUERY_CELL, schema_changes.CELL]
 ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS + applications.ALL_CELLS
 DOCUMENT = ROOT / "doc" / "BENCHMARKS.md"
 
@@ -64,6 +65,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--proxies", default="*", help=f"comma-separated patterns of: {', '.join(names)}")
     parser.add_argument("--idle-clients", default="2000,10000", help="the two numbers the memory slope is between")
     parser.add_argument("--tables", default="500,5000,50000", help="sizes of the catalogs; the first two also count functions")
+    parser.add_argument("--ddl-tables", type=int, default=4000, help=f"size of the schema of {schema_changes.CELL} (default 4000)")
     parser.add_argument("--databases", type=int, default=50, help="small databases that are read together (default 50)")
     parser.add_argument("--earlier", type=Path, help=f"an earlier pgbalancer program, the yardstick of {applications.FIRST_SIGHT_CELL}")
     parser.add_argument("--quick", action="store_true", help="3 rounds of 1 s, 200 to 1000 idle clients, small catalogs: a try-out")
@@ -73,13 +75,15 @@ def arguments() -> argparse.Namespace:
     chosen = parser.parse_args()
     if chosen.quick:
         chosen.rounds, chosen.seconds, chosen.scale, chosen.idle_clients = 3, 1, 1, "200,1000"
-        chosen.tables, chosen.databases = "50,500", 5
+        chosen.tables, chosen.ddl_tables, chosen.databases = "50,500", 200, 5
     chosen.cells = matching(chosen.cells, ALL_CELLS, parser)
     chosen.proxies = matching(chosen.proxies, names, parser)
     chosen.idle_clients = [int(n) for n in chosen.idle_clients.split(",")]
     chosen.tables = [int(n) for n in chosen.tables.split(",")]
     if len(chosen.tables) < 2 or chosen.tables != sorted(set(chosen.tables)):
         parser.error("--tables wants two or more ascending numbers")
+    if chosen.ddl_tables <= schema_changes.READ_TABLES:
+        parser.error(f"--ddl-tables wants more than the {schema_changes.READ_TABLES} tables that are read")
     if chosen.workers < 2 and any(cell.split("-")[1] == "48" for cell in chosen.cells):
         parser.error(f"{max(CLIENTS)} clients need the server connections of two workers")
     if len(chosen.idle_clients) != 2 or not 0 < chosen.idle_clients[0] < chosen.idle_clients[1]:
@@ -234,6 +238,7 @@ def run_freshness(setup: Setup, chosen: argparse.Namespace, record: dict) -> Non
         freshness.SHARE_CELL: lambda note: freshness.shares(servers, seconds, chosen.databases, chosen.tables[1], note),
         catalog_cost.LOAD_CELL: lambda note: catalog_cost.core_shares(servers, seconds, chosen.databases, note),
         catalog_cost.QUERY_CELL: lambda note: catalog_cost.query_costs(servers, chosen.tables, chosen.tables[:2], note),
+        schema_changes.CELL: lambda note: schema_changes.measure(setup, chosen.ddl_tables, seconds, "pgbouncer" in chosen.proxies, note),
     }
 
     def note(row: dict) -> None:

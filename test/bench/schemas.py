@@ -56,10 +56,10 @@ def _function(number: int) -> str:
 class Servers:
     """A primary and a standby of their own; stop() ends them."""
 
-    def __init__(self, setup: Setup):
+    def __init__(self, setup: Setup, **settings: str):
         self._setup = setup
         self._made: set[str] = set()
-        self.cluster = PostgresCluster(setup.session, standbys=1, **_SETTINGS)
+        self.cluster = PostgresCluster(setup.session, standbys=1, **_SETTINGS | settings)
 
     def stop(self) -> None:
         self.cluster.stop()
@@ -85,6 +85,9 @@ class Servers:
 
     def with_functions(self, count: int) -> str:
         return self._database(f"functions{count}", [_function(number) for number in range(count)])
+
+    def with_tables_and_functions(self, name: str, tables: int, functions: int) -> str:
+        return self._database(name, [*map(_table, range(tables)), *map(_function, range(functions))])
 
     def with_pgbench(self, tables: int = _SMALL_TABLES) -> str:
         """The database of with_tables(), with pgbench's tables besides."""

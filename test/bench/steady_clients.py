@@ -33,15 +33,25 @@ def temporary_tables(dbname: str, period: float) -> Beside:
     return Beside(dbname, [["CREATE TEMP TABLE scratch (n int)", "INSERT INTO scratch VALUES (1)", "DROP TABLE scratch"]], period)
 
 
-def _repeat(action: Callable[[], None], period: float, seconds: float) -> None:
-    """Catches up after a slow action, but ends on time."""
-    begin = time.monotonic()
-    for number in itertools.count():
-        due = begin + number * period
-        if max(due, time.monotonic()) >= begin + seconds:
-            return
+def _repeat(action: Callable[[], None], period: float, seconds: float) -> int:
+    """Catches up after a slow action, but ends on time. Returns how often the action has run."""
+    begin, done = time.monotonic(), 0
+    while max(due := begin + done * period, time.monotonic()) < begin + seconds:
         time.sleep(max(0, due - time.monotonic()))
         action()
+        done += 1
+    return done
+
+
+def run_beside(client: RawClient, beside: Beside, seconds: float) -> int:
+    """Returns how many steps the client has run."""
+    steps = itertools.cycle(beside.steps)
+
+    def step() -> None:
+        for statement in next(steps):
+            client.rows(f"{statement} {CLIENT}")
+
+    return _repeat(step, beside.period, seconds)
 
 
 class Readers:
@@ -70,14 +80,8 @@ class Readers:
         return {"reads": routes.total(), "on_standby": 1 - sum(reasons.values()) / routes.total(), "reasons": reasons}
 
     def _run_beside(self, beside: Beside, seconds: float) -> None:
-        steps = itertools.cycle(beside.steps)
         with reporting_client(self._balancer, beside.dbname, PATIENCE) as client:
-
-            def step() -> None:
-                for statement in next(steps):
-                    client.rows(f"{statement} {CLIENT}")
-
-            _repeat(step, beside.period, seconds)
+            run_beside(client, beside, seconds)
 
 
 @contextmanager
