@@ -4,9 +4,8 @@
 # test/fuzz/*_fuzz.cpp), everything generated lies in build/. make calls itself only to order the steps of a check and
 # to build a variant (sanitizers, fuzzing) with the same rules in a directory of its own (BUILD=).
 #
-# Each top folder of src is compiled as one unit, so file-local names must be unique within it. This saves reading the same headers
-# again and again, and lets g++ inline calls between the files of src/child (3 % of a transaction's instructions). While you edit a
-# few sources repeatedly, compile them separately: SEPARATE="src/child/session/batch.cpp src/sql/%", given to make or exported.
+# Several sources of one top folder of src are compiled as one unit, because reading the headers takes most of the time. So file-local
+# names must be unique within a top folder.
 
 .DEFAULT_GOAL := all
 .DELETE_ON_ERROR:
@@ -17,8 +16,11 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make demo         install what is needed, build, and start a primary, two standbys and pgbalancer
 ## make demo-stop    stop the demo and remove its files
 ## make demo-cluster show three pgbalancers that share a virtual address while their machines fail; needs root
-## make check        install what is needed, then run the linters and the tests
-## make check-long   run the tests that take too long for make check
+## make check        install what is needed; run the unit tests, the linters on changed files, and some system tests of each area
+## make check-area AREA=NAME   run all system tests of one area; test/system/README.md lists the areas
+## make check-failed run the system tests that failed last time
+## make check-world  run all linters and tests, with an optimized build
+## make check-long   run the tests that take too long for make check-world
 ## make check-upgrade FROM=TAG    test the upgrade of several pgbalancers from an earlier version
 ##
 ## make deps         install the packages for building and testing (Debian, Ubuntu)
@@ -43,7 +45,6 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ## make clean distclean
 
 BUILD ?= build
-SEPARATE ?=
 FUZZ_SECONDS ?= 10
 # Added to every pytest command, such as PYTEST_ARGS="-k cancel -x"
 PYTEST_ARGS ?=
@@ -51,7 +52,7 @@ PYTEST_ARGS ?=
 PYTEST_JOBS ?= $(shell expr 2 \* $$(nproc))
 
 # Goals that work before anything is installed; any other reads, and thereby makes, config.mk.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-area check-failed check-world check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image image-pgbouncer clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # What only checks need may have been installed since.
@@ -102,11 +103,14 @@ left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog/% test/fuzz/watc
 present = $(sort $(filter-out $(left_out),$(wildcard $(1))))
 SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
-UNITS := $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(BUILD)/units $(filter-out $(MAINS) $(SEPARATE),$(SOURCES))))
-SEPARATE_SOURCES := $(filter $(SEPARATE),$(filter-out $(MAINS),$(SOURCES)))
+# A unit is so small that it compiles in 20 seconds, with or without optimization. Builds that are made once take a whole folder: that is
+# faster in all, and with --enable-optimizations it lets g++ inline calls between the files of src/child.
+unit_kilobytes := $(if $(filter build/quick,$(BUILD)),250,$(if $(SANITIZE)$(OPTIMIZATIONS),0,40))
+units = $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(1) $(2) $(filter-out $(MAINS),$(SOURCES))))
+UNITS := $(call units,$(BUILD)/units,$(unit_kilobytes))
 # What the REST API serves as it is becomes part of the program.
 STATIC_FILES := $(sort $(wildcard src/restapi/static/*))
-LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(SEPARATE_SOURCES:%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
+LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
 PROGRAMS := $(BUILD)/bin/pgbalancer $(if $(wildcard src/bctl/main.cpp),$(BUILD)/bin/bctl)
 # The tests of one folder are one program, such as build/test/unit/sql/all. Each file is also a program: build/test/unit/sql/fingerprint_test.
 UNIT_TESTS := $(sort $(patsubst %,$(BUILD)/%all,$(dir $(call present,test/unit/*/*_test.cpp))))
@@ -121,15 +125,22 @@ strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
 # Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
 inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
-compile_flags = -std=c++20 $(inlining) $(warnings) -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS) $(CPPFLAGS) $(CXXFLAGS) $(sanitize_flags)
+# The build for make check and make demo takes a third of the time without optimization.
+quick_flags := $(if $(filter build/quick,$(BUILD)),-O0)
+source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS)
+compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(quick_flags) $(sanitize_flags)
 link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
-# What an object depends on, its clang-tidy run depends on too.
-dependency_flags = -MMD -MP -MT $@ -MT $(@:$(BUILD)/obj/%.o=$(BUILD)/tidy/%.ok) -MF $(@:.o=.d)
+dependency_flags = -MMD -MP
 
 SERVER_COMMAND := $(BUILD)/bin/pgbalancer-server
 
 .PHONY: all
-all: $(PROGRAMS) $(SERVER_COMMAND) $(BUILD)/bin/pgbouncer
+all: $(PROGRAMS) $(SERVER_COMMAND) $(BUILD)/bin/pgbouncer build/compile_commands.json
+
+# For editors and clangd, which look for it in build/. It is written again when a source is added or removed.
+build/compile_commands.json: scripts/compile-commands build/config.mk $(BUILD)/objects.list $(wildcard src/*/ src/*/*/ test/*/ test/unit/*/)
+	$(call say,WRITE,$@)scripts/compile-commands "$(CXX) $(source_flags) -Itest $(CMOCKA_CFLAGS) $(CPPFLAGS) -Wall -Wextra" \
+	    $(SOURCES) $(wildcard test/*/*.cpp test/unit/*/*.cpp) > $@
 
 # pgbalancer looks for it beside itself.
 $(BUILD)/bin/pgbalancer: | $(SERVER_COMMAND)
@@ -218,7 +229,7 @@ $(BUILD)/test/fuzz/%: $(BUILD)/obj/test/fuzz/%.o $(LIBRARY)
 
 # --- Checks of the source ---
 
-.PHONY: format format-check lint check-layers tidy generate check-generated
+.PHONY: format format-check lint lint-changed check-layers tidy generate check-generated
 format:
 	scripts/format apply
 # Who asks for the one wants to know of the other, too: neither needs anything built.
@@ -232,13 +243,13 @@ check-layers:
 
 # Where page faults are dear, as in some virtual machines, clang is a fifth faster with huge pages.
 huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
-# One run of clang-tidy per translation unit that changed, or includes what changed.
-tidy = $(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -std=c++20 -iquote . -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS) && touch $@
-tidy: $(UNITS:$(BUILD)/%.cpp=$(BUILD)/tidy/%.ok) $(patsubst %.cpp,$(BUILD)/tidy/%.ok,$(MAINS) $(SEPARATE_SOURCES))
-$(BUILD)/tidy/units/%.ok: $(BUILD)/units/%.cpp .clang-tidy build/config.mk
-	$(tidy)
-$(BUILD)/tidy/src/%.ok: src/%.cpp .clang-tidy build/config.mk
-	$(tidy)
+lint-changed:
+	@$(huge_pages) scripts/lint-changed "$(CLANG_TIDY)" $(source_flags)
+# One run of clang-tidy for each top folder. After a change in src, all of them run again.
+tidied := $(if $(filter tidy,$(MAKECMDGOALS)),$(call units,build/tidy,0) $(MAINS))
+tidy: $(tidied:%=build/tidy/%.ok)
+build/tidy/%.ok: % $(SOURCES) $(wildcard src/*/*.h src/*/*/*.h) .clang-tidy build/config.mk
+	$(call say,TIDY,$<)mkdir -p $(@D) && $(huge_pages) scripts/tidy "$(CLANG_TIDY)" $< -iquote . $(source_flags) && touch $@
 
 # The parameter table in src/config is the only place where parameters are written down.
 generate: $(BUILD)/bin/pgbalancer
@@ -255,7 +266,7 @@ check-generated: $(BUILD)/bin/pgbalancer
 
 # Nothing of Python's may be left beside the tests.
 pytest = PYTHONPYCACHEPREFIX=$(CURDIR)/build/pycache PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer \
-	/usr/bin/python3 -m pytest -p no:cacheprovider
+	/usr/bin/python3 -m pytest
 python = PYTHONPYCACHEPREFIX=$(CURDIR)/build/pycache /usr/bin/python3
 
 .PHONY: unit-tests fuzzers check-unit check-simulation check-system check-system-long check-upgrade check-postgres fuzz asan ubsan bench
@@ -270,7 +281,7 @@ SIMULATION_SCHEDULES ?= 20000
 check-simulation: $(filter %/watchdog/all,$(UNIT_TESTS))
 	$(if $^,SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $^ simulation_test,@echo "built without libraft-dev: nothing to simulate")
 
-# A test that fails is run once more and reported as such: the machine may have had too much to do for its deadlines.
+# A test that fails runs once more, because a busy machine can miss a deadline. test/system/areas.py names the exceptions.
 check-system: $(PROGRAMS)
 	$(pytest) test/system -m "not long" -n $(PYTEST_JOBS) --dist loadfile --reruns 1 $(PYTEST_ARGS)
 check-system-long: $(PROGRAMS)
@@ -354,14 +365,26 @@ bench:
 
 # --- The two commands ---
 
-.PHONY: deps check check-long demo demo-stop demo-cluster picture help
+.PHONY: deps check check-area check-failed check-world check-long demo demo-stop demo-cluster picture help
 deps:
 	@scripts/install-dependencies all
 
 # Usage: $(call timed,TITLE,COMMAND)
 timed = @printf '\n== %s\n' "$(1)"; began=$$(date +%s); $(2) && echo "== $(1): $$(($$(date +%s) - began)) s"
 
+quickly = $(submake) BUILD=build/quick
 check: deps
+	+$(call timed,build,$(quickly) all unit-tests)
+	+$(call timed,unit tests,$(quickly) check-unit)
+	+$(call timed,linters on changed files; layers; generated files,$(quickly) lint-changed check-layers check-generated)
+	+$(call timed,some system tests of each area,$(quickly) check-system PYTEST_ARGS='--quick $(PYTEST_ARGS)')
+	@cat build/quick/unit-tests.summary
+check-area: deps
+	+@$(quickly) check-system PYTEST_ARGS='--area=$(AREA) $(PYTEST_ARGS)'
+check-failed: deps
+	+@$(quickly) check-system PYTEST_JOBS=0 PYTEST_ARGS='-m "" --last-failed --last-failed-no-failures=none $(PYTEST_ARGS)'
+
+check-world: deps
 	+$(call timed,build,$(submake) all unit-tests)
 	+$(call timed,unit tests,$(MAKE) check-unit && $(python) test/bench/figures_test.py)
 	+$(call timed,format; linters; layers; generated files; clang-tidy,$(submake) format-check check-layers check-generated tidy)
@@ -383,9 +406,8 @@ check-long: deps
 	@$(MAKE) asan
 	@$(MAKE) ubsan
 
-# Who has built nothing yet is to see something soon: without optimisation the compiler takes half the time, and apt brings PostgreSQL
-# meanwhile.
-quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick CXXFLAGS=-O0)
+# The demo uses the quick build, unless the optimized one exists. apt installs PostgreSQL during the build.
+quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick)
 demo_programs := $(abspath $(if $(quick),build/quick,$(BUILD)))/bin
 
 demo:
@@ -479,6 +501,6 @@ image-pgbouncer: deb
 	@scripts/make-image build/image build/deb/pgbalancer_*.deb pgbalancer-pgbouncer
 
 clean:
-	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/deb build/image build/*.a build/*.list build/dependencies.log
+	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/image build/*.a build/*.list build/dependencies.log
 distclean: demo-stop
 	rm -rf build

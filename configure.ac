@@ -17,8 +17,8 @@ configuration_directory=`
   eval "echo \"$directory\""`/pgbalancer
 AC_DEFINE_UNQUOTED([PGBALANCER_CONFIGURATION_DIRECTORY], ["$configuration_directory"])
 
-dnl The compiler. Ours are the default flags; the caller's CXXFLAGS win.
-: ${CXXFLAGS="-O2 -g"}
+dnl The compiler. The caller's CXXFLAGS replace these. -g1 is enough for backtraces and profiles; -g takes a third longer to compile.
+: ${CXXFLAGS="-O2 -g1"}
 AC_LANG([C++])
 AC_PROG_CXX
 AC_MSG_CHECKING([for C++20])

@@ -11,6 +11,7 @@ import os
 
 import pytest
 
+import areas
 from support import comparison, encryption
 from support.balancer import DIRECT, Direct, PgBalancer
 from support.bouncer import ORACLE, Bouncer
@@ -32,7 +33,30 @@ _database_number = itertools.count(1)
 SLOWEST = ("test_failover", "test_recovery", "test_supervisor", "test_switchover", "test_streaming", "test_worker_kill", "test_routing_retry")
 
 
-def pytest_collection_modifyitems(items):
+def pytest_addoption(parser):
+    parser.addoption("--area", choices=list(areas.AREAS), help="run the tests of one area")
+    parser.addoption("--quick", action="store_true", help="run the tests that `make check` runs")
+
+
+def pytest_ignore_collect(collection_path, config):
+    file = collection_path.stem
+    if not collection_path.match("test_*.py"):
+        return None
+    other_area = config.getoption("area") not in (None, areas.area_of(file))
+    return other_area or (config.getoption("quick") and not areas.is_named(areas.QUICK, file)) or None
+
+
+def pytest_pycollect_makemodule(module_path):
+    if areas.area_of(module_path.stem) is None:
+        raise pytest.UsageError(f"{module_path.name} belongs to no area: add it to AREAS in areas.py")
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.getoption("quick"):
+        items[:] = [item for item in items if areas.is_named(areas.QUICK, item.path.stem, item.name)]
+    for item in items:
+        if areas.is_named(areas.NO_SECOND_TRY, item.path.stem, item.name):
+            item.add_marker(pytest.mark.flaky(reruns=0))
     items.sort(key=lambda item: not item.path.stem.startswith(SLOWEST))
     if DIRECT:
         skip = pytest.mark.skip(reason="about pgbalancer; the target is PostgreSQL itself")

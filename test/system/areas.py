@@ -1,0 +1,67 @@
+"""The areas of the system tests, the tests that `make check` runs of each, and the tests that get no second try.
+
+A file is named without `test_` and `.py`, and a single test as FILE::NAME without `test_`. Names may have shell wildcards.
+"""
+
+from fnmatch import fnmatchcase
+
+# Each file belongs to the first area that names it.
+AREAS: dict[str, str] = {
+    "pgbouncer": "pgbouncer_* console_* operators database_entries",
+    "watchdog": "watchdog* peers* virtual_address address_after_handover lab_verdict upgrade",
+    "failover": """failover* switchover recovery auto_recovery first_recovery restart cluster_seeded conditions diverged_standby
+        hanging_restore_command living_primary maintenance node_tags outside_command over_ssh server_command
+        server_settings_in_operations shutdown_delays work_dir_unwritable""",
+    "nodes": """nodes discovery dns_discovery lag positions many_servers moving_names providers refused_functions several_addresses
+        silent_machine sleeping_servers""",
+    "routing": "routing* routed_drivers read_your_writes table_freshness* ticket standby_settings extensions",
+    "migrations": "catalog_* migrations schema_change_* busy_application",
+    "state": """settings reset_inside pinning opaque function_* sequences sent_ahead defaults own_statements application_name""",
+    "protocol": """prepared extended_traps differential boundaries deferred_begin answers_as_direct error_fields streaming hostile
+        cancel late_cancel backend_signals abandoned database_in_use replication_connection psql psycopg node_pg pg_dump pgbench support""",
+    "pools": """limits pool_sizes fair_pools handover idle_session_timeout refused_logins login_checks administrator_login
+        descriptor_shortage silent_peers many_names""",
+    "access": """auth* login_matrix pool_hba passwd password_command rotated_password revoked_rights server_users ldap pam
+        directory_logins door lessons masking proxied tls* kernel_tls server_certificates""",
+    "api": "rest_* patroni_* bctl* dashboard* sessions why pool_metrics show_commands",
+    "service": """supervisor worker_kill silent_children init* import checked_files command_values log manual_commands partial_reload
+        reloaded_files refused_calls service_account unit unknown_user_id""",
+}
+
+# What `make check` runs. Together these tests may take about a minute on two cores.
+QUICK = """
+    pgbouncer_ini console_protocol
+    peers::* switchover recovery nodes
+    routing_table routing_news table_freshness_seeded read_your_writes
+    catalog_cost
+    settings pinning function_state_seeded own_statements
+    prepared differential deferred_begin cancel psql
+    limits fair_pools
+    auth lessons tls
+    rest_read rest_strangers bctl show_commands
+    init checked_files reloaded_files
+"""
+
+# These tests look for lost data, stale reads, state that reaches another client, or access without the right to it.
+# Such a fault is often a race, and a second try would hide it.
+NO_SECOND_TRY = """
+    failover* switchover recovery auto_recovery cluster_seeded diverged_standby living_primary *::*commit*lost*
+    peers_failover watchdog_failover watchdog_interrupted watchdog_partitions worker_kill
+    read_your_writes table_freshness* ticket routed_drivers many_servers busy_application *::*stale*
+    function_state* opaque pinning differential
+    auth* login_matrix pool_hba ldap pam directory_logins lessons masking revoked_rights server_users server_certificates
+    pgbouncer_logins rest_security rest_strangers rest_owner rest_patroni_access
+"""
+
+
+def is_named(names: str, file: str, test: str | None = None) -> bool:
+    """Whether `names` has this test. Without a test: whether it has any test of the file."""
+    for name in names.split():
+        of_file, _, of_test = name.partition("::")
+        if fnmatchcase(file, "test_" + of_file) and (test is None or fnmatchcase(test, "test_" + (of_test or "*"))):
+            return True
+    return False
+
+
+def area_of(file: str) -> str | None:
+    return next((area for area, files in AREAS.items() if is_named(files, file)), None)
