@@ -72,6 +72,24 @@ uint32_t add_statement(ServerConnection &server, const PreparedStatementRef &sta
     return number;
 }
 
+// Sends Describe for pgbalancer's own use. With Purpose::prepare, the answer becomes the shape of the client's
+// statement.
+void send_describe(ServerConnection &server, std::string_view client_name, const PreparedStatementRef &statement,
+                   Purpose purpose) {
+    ReplyNote note = note_about(statement, client_name);
+    note.unnamed = client_name.empty();
+    std::string message;
+    MessageWriter(message).begin('D').u8('S').string(note.unnamed ? "" : statement->server_name()).end();
+    server.send_copy(message);
+    server.expect(Reply::describe_statement, purpose, server.add_note(std::move(note)));
+}
+
+// Whether DDL can change the statement's parameters or columns.
+bool depends_on_catalog(const PreparedStatement &statement) {
+    const Classification &what = statement.statement()->what();
+    return is_analyzed(what) || what.kind == StatementKind::unknown;
+}
+
 } // namespace
 
 void send_execute(ServerConnection &server, std::string_view name) {
@@ -163,7 +181,7 @@ StatementReplay::Parsed StatementReplay::parse_named(std::string_view name, cons
         log_client(LogLevel::error, *server_.session(),
                    fmt::format("prepared statement '{}' was already prepared", name));
         force_error(server_, "42P05", fmt::format("prepared statement \"{}\" already exists", name));
-        return Parsed::sent;
+        return Parsed::refused;
     }
     if (const auto *there = server_.statements().touch(*statement)) {
         // Parse the statement again, as the client asked: the objects that it refers to may have changed.
@@ -179,6 +197,14 @@ StatementReplay::Parsed StatementReplay::parse_named(std::string_view name, cons
     send_parse(server_, statement->server_name(), statement, Purpose::client, named.undecided);
     client_.define(std::move(named));
     return Parsed::sent;
+}
+
+void StatementReplay::record_shape(std::string_view name) {
+    const ClientStatement *known = client_.find(name);
+    if (known != nullptr && known->statement && known->shape == 0 && !known->has_client_name &&
+        depends_on_catalog(*known->statement)) {
+        send_describe(server_, name, known->statement, Purpose::prepare);
+    }
 }
 
 void StatementReplay::close(std::string_view name, bool exists, std::string_view message) {
@@ -214,14 +240,19 @@ StatementReplay::Ready StatementReplay::prepare(std::string_view name, const Cli
     }
     const uint64_t parse_context = here_.other_parse_context(*known.statement, *server_.settings());
     LeaseStatements::OnServer there;
+    bool just_parsed = false;
     if (name.empty()) {
         const Unnamed &last = server_.unnamed();
         there = {.exists = last.statement == known.statement, .version = last.version, .shape = last.shape};
     } else if (const auto *prepared = server_.statements().touch(*known.statement)) {
         there = {.exists = true, .version = prepared->version_for(parse_context), .shape = prepared->shape};
+        just_parsed = prepared->undecided != 0;
     }
     const LeaseStatements::Need need = here_.need_of(known, there);
     const Ready ready = need == LeaseStatements::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
+    if (known.shape == 0 && !name.empty() && !just_parsed) {
+        record_shape(name); // pgbalancer has answered the client's Parse itself
+    }
     if (parse_context != 0 && !name.empty() && is_analyzed(known.statement->statement()->what())) {
         server_.statements().reserve(*known.statement, parse_context);
     }
@@ -237,38 +268,28 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
         force_error(server_, "0A000", "cached plan must not change result type");
         return Ready::refused;
     }
-    const std::string_view its_name = unnamed ? std::string_view() : std::string_view(statement->server_name());
-    if (need != Need::compare) {
-        const bool serves_once = unnamed && here_.other_parse_context(*statement, *server_.settings()) != 0;
-        const uint32_t version = serves_once ? 0 : here_.version_of(known);
-        uint32_t note_number = 0;
-        if (unnamed) {
-            note_number = server_.change_unnamed(known, {true, statement, version});
+    const bool serves_once = unnamed && here_.other_parse_context(*statement, *server_.settings()) != 0;
+    const uint32_t version = serves_once ? 0 : here_.version_of(known);
+    uint32_t note = 0;
+    if (unnamed) {
+        note = server_.change_unnamed(known, {true, statement, version});
+    } else {
+        if (there.exists) {
+            server_.statements().remove(*statement);
+            evict(server_, statement, there.version);
         } else {
-            if (there.exists) {
-                server_.statements().remove(*statement);
-                evict(server_, statement, there.version);
-            } else {
-                make_room(server_);
-                server_.pool().count_prepared(&PoolCountersShm::server_parses);
-            }
-            note_number = add_statement(server_, statement, version);
+            make_room(server_);
+            server_.pool().count_prepared(&PoolCountersShm::server_parses);
         }
-        send_parse(server_, its_name, statement, need == Need::parse ? Purpose::prepare : Purpose::compare,
-                   note_number);
+        note = add_statement(server_, statement, version);
     }
+    send_parse(server_, unnamed ? std::string_view() : statement->server_name(), statement,
+               need == Need::parse ? Purpose::prepare : Purpose::compare, note);
     if (need == Need::parse) {
         return Ready::yes;
     }
-    ReplyNote note = note_about(statement);
-    note.unnamed = unnamed;
-    note.shape = known.shape;
-    std::string message;
-    MessageWriter w(message);
-    w.begin('D').u8('S').string(its_name).end();
-    w.begin('H').end();
-    server_.send_copy(message);
-    server_.expect(Reply::describe_statement, Purpose::compare, server_.add_note(std::move(note)));
+    send_describe(server_, name, statement, Purpose::compare);
+    server_.send_flush();
     here_.note_compared(*statement);
     return Ready::comparing;
 }

@@ -39,12 +39,16 @@ class StatementReplay {
     // -- Forwarding the client's Parse and Close messages.
     enum class Parsed : uint8_t {
         sent,
+        refused,      // the name is taken, and the client gets an error
         waits,        // not sent: an earlier batch must be answered first
         pins_session, // sent; the statement exists only on this server connection
     };
     Parsed parse(std::string_view name, const PreparedStatementRef &statement, std::string_view message) {
         return name.empty() ? parse_unnamed(statement, message) : parse_named(name, statement, message);
     }
+    // Asks the server to describe a statement that it has just parsed, unless the shape is known. PostgreSQL fixes the
+    // parameter and result types at Parse, and drivers rely on that even if they never describe the statement.
+    void record_shape(std::string_view name);
     // `exists` says whether find() has found the statement.
     void close(std::string_view name, bool exists, std::string_view message);
 

@@ -106,6 +106,17 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
     return true;
 }
 
+// Whether the client parses a statement for later use, and does not describe it itself. `next` follows the Parse. An
+// unnamed statement that is bound at once is hardly ever used again, and describing it would slow every query down.
+bool is_kept_undescribed(std::string_view name, std::string_view next) {
+    if (name.empty() && next.starts_with('B')) {
+        return false;
+    }
+    BatchReader reader(next);
+    return reader.next() != BatchReader::Step::message || reader.type() != 'D' || !reader.body().starts_with('S') ||
+           until_nul(reader.body().substr(1)) != name;
+}
+
 [[gnu::always_inline]] inline size_t send_bind(Session &session, const BindMessage &bind) {
     session.this_lease.statements.begin_portal = session.this_lease.statements.begin_portal && !bind.portal.empty();
     session.server()->expect(Reply::bind);
@@ -327,7 +338,12 @@ bool on_parse(Session &session, std::string_view message, std::string_view data)
         session.server()->statement_log().note_sent(session, statement->statement(), text);
     }
     switch (replay_for(session).parse(name, statement, message)) {
-    case StatementReplay::Parsed::sent: break;
+    case StatementReplay::Parsed::sent:
+        if (is_kept_undescribed(name, data.substr(message.size()))) {
+            replay_for(session).record_shape(name);
+        }
+        break;
+    case StatementReplay::Parsed::refused: break;
     case StatementReplay::Parsed::waits: session.buffer.await(Wait::outcome); return false;
     case StatementReplay::Parsed::pins_session: session.this_lease.traces.add(kPinSession); break;
     }

@@ -370,15 +370,16 @@ uint32_t LeaseStatements::version_of(const ClientStatement &known) const {
 
 LeaseStatements::Need LeaseStatements::need_of(const ClientStatement &known, OnServer there) {
     // After a comparison, version 0 is enough, because the statement was just parsed for this use.
-    const uint32_t enough = std::exchange(compared_, nullptr) == &*known.statement ? 0 : known.version;
-    if (!there.exists || there.version < enough) {
-        // If the client has seen no description, there is nothing to compare: it learns the columns with the result.
-        return known.shape == 0 ? Need::parse : Need::parse_and_compare;
+    const bool compared = std::exchange(compared_, nullptr) == &*known.statement;
+    const bool current = there.exists && (compared || there.version >= known.version);
+    if (known.shape == 0) {
+        return current ? Need::nothing : Need::parse;
     }
-    if (known.shape == 0 || known.shape == there.shape) {
+    if (current && there.shape == known.shape) {
         return Need::nothing;
     }
-    return there.shape == 0 ? Need::compare : Need::refusal;
+    // Another description may date from before a change of the catalog, so only a new Parse decides.
+    return current && compared && there.shape != 0 ? Need::refusal : Need::parse_and_compare;
 }
 
 } // namespace pgbalancer

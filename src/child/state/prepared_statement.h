@@ -135,7 +135,7 @@ constexpr std::string_view kNoStatement = "_pgb_none";
 // A client's reference to a prepared statement. Every session holds one for its unnamed statement.
 struct ClientStatement {
     PreparedStatementRef statement;
-    uint64_t shape = 0; // ShapeHash of the description that the client has seen; 0 if it has seen none
+    uint64_t shape = 0; // ShapeHash of the statement when the client prepared it; 0 if it was not described yet
     uint32_t version = 0;
     bool has_client_name = false; // exists on the leased server connection under the client's own name
 
@@ -379,9 +379,8 @@ class LeaseStatements {
     enum class Need : uint8_t {
         nothing,
         parse,
-        parse_and_compare, // also check that the description here equals the one that the client has seen
-        compare,
-        refusal, // the descriptions differ, so the client gets an error
+        parse_and_compare, // also check that the description here equals the one that the client relies on
+        refusal,           // the statement was just parsed and its description differs, so the client gets an error
     };
     struct OnServer {
         bool exists = false; // the statement is prepared on this connection

@@ -617,9 +617,9 @@ const NeedCase kNeedCases[] = {
     {"there as a newer version", 1, 0, {true, 2, 0}, false, Need::nothing},
     {"the client has parsed it anew since", 2, 0, {true, 1, 7}, false, Need::parse},
     {"likewise, and was shown what it returns", 2, 5, {true, 1, 7}, false, Need::parse_and_compare},
-    {"it was not described on this connection", 1, 5, {true, 1, 0}, false, Need::compare},
+    {"it was not described on this connection", 1, 5, {true, 1, 0}, false, Need::parse_and_compare},
     {"it returns the same", 1, 5, {true, 1, 5}, false, Need::nothing},
-    {"it returns something else", 1, 5, {true, 1, 7}, false, Need::refusal},
+    {"it returned something else when it was parsed", 1, 5, {true, 1, 7}, false, Need::parse_and_compare},
     // Otherwise it would be parsed and compared without end.
     {"parsed for this use alone, and the same", 3, 5, {true, 0, 5}, true, Need::nothing},
     {"parsed for this use alone, and something else", 3, 5, {true, 0, 7}, true, Need::refusal},
