@@ -32,6 +32,8 @@ NAMES = {
 
 # Of an error's fields, those that a proxy must not change; file, line and routine are the server's own affair.
 _COMPARED_FIELDS = "VCMDHPqWcdtn"
+# Drivers recognize these errors by their routine.
+_COMPARED_ROUTINES = ("RevalidateCachedQuery", "FetchPreparedStatement", "StorePreparedStatement", "transformAssignedExpr")
 
 
 class Message(NamedTuple):
@@ -103,7 +105,8 @@ class Message(NamedTuple):
         """What must be the same whether it came through pgbalancer or straight from PostgreSQL."""
         if self.kind in b"EN":
             fields = self.fields
-            return self.name, {code: fields[code] for code in _COMPARED_FIELDS if code in fields}
+            compared = _COMPARED_FIELDS + ("R" if fields.get("R") in _COMPARED_ROUTINES else "")
+            return self.name, {code: fields[code] for code in compared if code in fields}
         if self.kind == b"T":
             return self.name, self.columns
         if self.kind == b"D":

@@ -33,6 +33,15 @@ template <class Take> void for_each_field(std::string_view body, Take take) {
     }
 }
 
+// Returns the function in which PostgreSQL raises this error, if drivers recognize the error by that name. pgjdbc,
+// asyncpg, postgres.js and Rails then prepare the statement again. They tell other errors by their SQLSTATE or message.
+std::string_view routine_of(std::string_view sqlstate, std::string_view message) {
+    return sqlstate == "26000"                                       ? "FetchPreparedStatement"
+           : sqlstate == "42P05"                                     ? "StorePreparedStatement"
+           : sqlstate == "0A000" && message == kResultTypeHasChanged ? "RevalidateCachedQuery"
+                                                                     : "";
+}
+
 void append_report(std::string &out, char type, std::string_view severity, std::string_view sqlstate,
                    std::string_view message, std::string_view detail, std::string_view hint) {
     MessageWriter w(out);
@@ -43,6 +52,9 @@ void append_report(std::string &out, char type, std::string_view severity, std::
     }
     if (!hint.empty()) {
         w.u8('H').string(hint);
+    }
+    if (const std::string_view routine = routine_of(sqlstate, message); !routine.empty()) {
+        w.u8('R').string(routine);
     }
     w.u8(0).end();
 }

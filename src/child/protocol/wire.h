@@ -180,6 +180,8 @@ struct ClientError {
     std::string hint = {};
 };
 
+constexpr std::string_view kResultTypeHasChanged = "cached plan must not change result type";
+
 void append_error(std::string &out, std::string_view severity, std::string_view sqlstate, std::string_view message,
                   std::string_view detail = {}, std::string_view hint = {});
 void append_error(std::string &out, std::string_view severity, const ClientError &error);

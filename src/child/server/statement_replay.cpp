@@ -265,7 +265,7 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
     const bool unnamed = name.empty();
     const PreparedStatementRef &statement = known.statement;
     if (need == Need::refusal) {
-        force_error(server_, "0A000", "cached plan must not change result type");
+        force_error(server_, "0A000", kResultTypeHasChanged);
         return Ready::refused;
     }
     const bool serves_once = unnamed && here_.other_parse_context(*statement, *server_.settings()) != 0;
