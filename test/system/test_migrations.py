@@ -71,3 +71,42 @@ def test_a_statement_works_again_after_its_column_was_changed_back(one_server, s
         setup=ITEMS,
     )
     assert errors(replies[3]) and replies[5][1].values == [struct.pack("!i", 7)]
+
+
+@pytest.mark.parametrize("other", ["prepares the same text", "removes all statements"])
+@pytest.mark.parametrize("describe", [fe.describe_statement("s"), b""], ids=["described", "not described"])
+def test_a_statement_keeps_its_parameter_types_when_its_columns_are_widened(one_server, same, describe, other):
+    insert = "INSERT INTO items VALUES ($1, $2)"
+    narrow = say(run("s", struct.pack("!i", 8), b"eight"))
+    wide = say(run("s", struct.pack("!q", 9), b"nine"), who="b")
+    prepare_wide = say(fe.parse("s", insert), fe.sync(), who="b")
+    replies = same(
+        one_server,
+        say(fe.parse("s", insert), describe, fe.sync()),
+        narrow,
+        query("ALTER TABLE items ALTER id TYPE bigint, ALTER name TYPE text", who="b"),
+        *([prepare_wide, wide] if other == "prepares the same text" else [query("DISCARD ALL", who="b"), narrow, prepare_wide]),
+        *[narrow, wide] * 2,
+        say(fe.describe_statement("s"), fe.sync()),
+        query("SELECT sum(id) FROM items"),
+        setup=ITEMS,
+    )
+    assert not any(map(errors, replies))
+
+
+@pytest.mark.pooler_only
+def test_sessions_from_before_and_after_a_migration_do_not_replace_each_others_statement(one_server, raw):
+    old, new = raw(one_server), raw(one_server)
+    old.rows(ITEMS)
+    prepare = fe.parse("s", "INSERT INTO items VALUES ($1)") + fe.sync()
+    old.ask(prepare)
+    new.rows("ALTER TABLE items ALTER id TYPE bigint")
+    new.ask(prepare)
+    new.rows("CREATE VIEW inserts AS SELECT prepare_time FROM pg_prepared_statements WHERE statement ~ '^INSERT' ORDER BY 1")
+
+    def prepared_after_both_ran():
+        assert not errors(old.ask(run("s", struct.pack("!i", 1))) + new.ask(run("s", struct.pack("!q", 2))))
+        return new.rows("TABLE inserts")
+
+    prepared_after_both_ran()
+    assert prepared_after_both_ran() == prepared_after_both_ran() != []

@@ -78,6 +78,7 @@ OwedReplies::Violation OwedReplies::describe(char type, std::string_view body, C
         return "description out of order";
     }
     if (type == 't') {
+        described_types_ = body;
         return shape_.emplace().add_parameters(body) ? nullptr : "malformed ParameterDescription";
     }
     if (!shape_ || (type == 'T' && !shape_->add_columns(body))) {
@@ -104,6 +105,7 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
     if (described.purpose == Purpose::compare) {
         return; // the client keeps the description that it received earlier
     }
+    note.statement.note_types(shape, described_types_);
     if (note.unnamed) {
         unnamed_changes_.set_shape(note.statement, shape);
     }

@@ -165,6 +165,7 @@ class OwedReplies {
     UnnamedChanges unnamed_changes_;
     BoundNames bound_;
     std::optional<ShapeHash> shape_; // set from ParameterDescription until RowDescription or NoData
+    std::string described_types_;    // the body of that ParameterDescription
     uint32_t last_note_ = 0;
     uint32_t batch_ = 0;
     uint32_t completed_ = 0;

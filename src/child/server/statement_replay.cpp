@@ -1,5 +1,6 @@
 #include "child/server/statement_replay.h"
 
+#include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/connection_log.h"
@@ -29,11 +30,13 @@ bool takes_parameters(StatementKind kind) {
 // True if the server evaluates the statement's literals at Parse. It does not for COMMIT, SET or most DDL.
 bool is_analyzed(const Classification &what) { return what.runs_query || takes_parameters(what.kind); }
 
+// `shape` selects the parameter types (PreparedStatement::types_for()).
 void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
-                uint32_t note) {
+                uint32_t note, uint64_t shape = 0) {
+    const std::string &types = statement->types_for(shape);
     std::string message;
-    message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
-    MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
+    message.reserve(kHeaderBytes + name.size() + statement->text().size() + types.size() + 2);
+    MessageWriter(message).begin('P').string(name).string(statement->text()).bytes(types).end();
     server.send_copy(message);
     server.expect(Reply::parse, purpose, note);
 }
@@ -234,7 +237,7 @@ void StatementReplay::close(std::string_view name, bool exists, std::string_view
 
 // -- Work needed before a client's message is forwarded.
 
-StatementReplay::Ready StatementReplay::prepare(std::string_view name, const ClientStatement &known) {
+StatementReplay::Ready StatementReplay::prepare(std::string_view name, ClientStatement &known) {
     if (known.has_client_name) {
         return Ready::yes;
     }
@@ -249,6 +252,10 @@ StatementReplay::Ready StatementReplay::prepare(std::string_view name, const Cli
         just_parsed = prepared->undecided != 0;
     }
     const LeaseStatements::Need need = here_.need_of(known, there);
+    if (need == LeaseStatements::Need::parse_and_compare && !name.empty() && there.shape != 0 &&
+        there.shape != known.shape && separate(known)) {
+        return prepare(name, known);
+    }
     const Ready ready = need == LeaseStatements::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
     if (known.shape == 0 && !name.empty() && !just_parsed) {
         record_shape(name); // pgbalancer has answered the client's Parse itself
@@ -257,6 +264,23 @@ StatementReplay::Ready StatementReplay::prepare(std::string_view name, const Cli
         server_.statements().reserve(*known.statement, parse_context);
     }
     return ready;
+}
+
+// Sessions that prepared a text before and after a migration can need different parameter types. They would replace
+// each other's statement at every use, so this session gets a statement that declares its types. Returns true if it
+// did.
+bool StatementReplay::separate(ClientStatement &known) {
+    if (known.types() == known.statement->types()) {
+        return false;
+    }
+    Worker &worker = server_.worker();
+    PreparedStatementRef typed = worker.prepared().with_types(*known.statement, known.types(), worker.statements());
+    if (is_undecided(*typed)) {
+        return false;
+    }
+    known.version = typed->version();
+    known.statement = std::move(typed);
+    return true;
 }
 
 StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const ClientStatement &known,
@@ -284,7 +308,7 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
         note = add_statement(server_, statement, version);
     }
     send_parse(server_, unnamed ? std::string_view() : statement->server_name(), statement,
-               need == Need::parse ? Purpose::prepare : Purpose::compare, note);
+               need == Need::parse ? Purpose::prepare : Purpose::compare, note, known.shape);
     if (need == Need::parse) {
         return Ready::yes;
     }
@@ -350,7 +374,8 @@ StatementReplay::Made StatementReplay::materialise(const Classification &what) {
         if (!named.has_client_name && !named.closed) {
             ReplyNote note = note_about({}, named.name);
             note.materialise = true;
-            send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
+            send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)),
+                       named.shape);
             named.has_client_name = true;
             made.any = true;
             made.pins_session |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it; see settle_traces()

@@ -58,7 +58,7 @@ class StatementReplay {
         comparing, // the message must wait while the result type here is compared with the one the client knows
         refused,   // the result type has changed, and the client gets an error
     };
-    Ready prepare(std::string_view name, const ClientStatement &known);
+    Ready prepare(std::string_view name, ClientStatement &known);
     // Called for a name that the client has not prepared. Keeps the client from using another session's statement or
     // one of pgbalancer's. Returns true if the message was refused.
     bool hide(std::string_view name);
@@ -83,6 +83,7 @@ class StatementReplay {
     Parsed parse_named(std::string_view name, const PreparedStatementRef &statement, std::string_view message);
     Ready make_ready(std::string_view name, const ClientStatement &known, LeaseStatements::Need need,
                      LeaseStatements::OnServer there);
+    bool separate(ClientStatement &known);
     bool is_undecided(const PreparedStatement &statement) const;
 
     ServerConnection &server_;

@@ -140,7 +140,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     if (text.empty()) {
         return {};
     }
-    ClientStatement other(intern_statement(session, text, asking.statement->types()));
+    ClientStatement other(intern_statement(session, text, asking.types()));
     other.shape = asking.shape;
     return other;
 }
@@ -161,7 +161,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     return n;
 }
 
-[[gnu::always_inline]] inline size_t bind_known(Session &session, const BindMessage &bind, const ClientStatement &named,
+[[gnu::always_inline]] inline size_t bind_known(Session &session, const BindMessage &bind, ClientStatement &named,
                                                 const StatementNeeds &next) {
     if (next.reset == ResetCheck::refuse) {
         refuse_reset(session);
@@ -170,9 +170,9 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     if (replay_for(session).refuse_parameters(bind.name, *named.statement, bind.values, session.settings.lex_rules())) {
         return start_streaming(session, bind.header, bind.data, false);
     }
-    const std::optional<ClientStatement> answer =
+    std::optional<ClientStatement> answer =
         session.sequences.can_substitute(next.effects) ? with_sequence_values(session, named) : std::nullopt;
-    const ClientStatement &used = answer ? *answer : named;
+    ClientStatement &used = answer ? *answer : named;
     switch (replay_for(session).prepare(answer ? "numbers" : bind.name, used)) {
     case StatementReplay::Ready::yes: break;
     case StatementReplay::Ready::comparing: await_own_query(session); return 0;
@@ -219,7 +219,7 @@ ClientStatement *statement_named(Session &session, std::string_view name, bool &
 bool describe_statement(Session &session, std::string_view name, std::string_view message) {
     ServerConnection &server = *session.server();
     bool wait = false;
-    const ClientStatement *named = statement_named(session, name, wait);
+    ClientStatement *named = statement_named(session, name, wait);
     if (wait) {
         return false;
     }
@@ -375,7 +375,7 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
                            .name = body.substr(portal_end + 1, name_end - portal_end - 1),
                            .values = body.substr(name_end + 1)};
     bool undecided = false;
-    const ClientStatement *named = statement_named(session, bind.name, undecided);
+    ClientStatement *named = statement_named(session, bind.name, undecided);
     if (undecided) {
         return 0;
     }

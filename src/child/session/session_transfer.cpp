@@ -66,6 +66,7 @@ class StateWriter {
         if (named.statement) {
             text(named.statement->text());
             text(named.statement->types());
+            text(named.types());
             text(named.statement->settings());
             plain(named.statement->rules());
         }
@@ -105,6 +106,7 @@ class StateReader {
         if (plain<bool>()) {
             const std::string_view sql = text();
             const std::string_view types = text();
+            const std::string_view inferred_types = text();
             PreparedStatementTable::Context context{};
             context.settings = text();
             context.rules = plain<LexRules>();
@@ -112,6 +114,7 @@ class StateReader {
             context.now_ms = worker.now_ms();
             if (ok_) {
                 named = {named.name, worker.prepared().intern(sql, types, context, worker.statements())};
+                named.statement.note_types(shape, inferred_types);
             }
         }
         named.shape = shape;

@@ -21,6 +21,23 @@ uint64_t hash_of(std::string_view text, std::string_view types, std::string_view
 
 } // namespace
 
+const std::string &PreparedStatement::types_for(uint64_t shape) const {
+    const auto known = std::ranges::find(inferred_types_, shape, &std::pair<uint64_t, std::string>::first);
+    return known != inferred_types_.end() ? known->second : types_;
+}
+
+void PreparedStatementRef::note_types(uint64_t shape, std::string_view types) const {
+    constexpr size_t kMaxShapes = 100; // each stems from a migration that has changed this statement
+    if (statement_->types_for(shape) == types) {
+        return;
+    }
+    auto &inferred = statement_->inferred_types_;
+    if (inferred.size() == kMaxShapes) {
+        inferred.erase(inferred.begin());
+    }
+    inferred.emplace_back(shape, types);
+}
+
 void PreparedStatementRef::forget() { statement_->table_->forget(statement_); }
 
 PreparedStatementTable::~PreparedStatementTable() {
@@ -94,6 +111,16 @@ PreparedStatementRef PreparedStatementTable::intern(std::string_view text, std::
         next_recent_ = (next_recent_ + 1) % kRecent;
     }
     return made;
+}
+
+PreparedStatementRef PreparedStatementTable::with_types(const PreparedStatement &other, std::string_view types,
+                                                        StatementCache &cache) {
+    return intern(other.text_, types,
+                  {.settings = other.settings_,
+                   .rules = other.rules_,
+                   .catalog_generation = other.catalog_generation_,
+                   .now_ms = other.versioned_ms_},
+                  cache);
 }
 
 const ServerStatements::Prepared *ServerStatements::touch(const PreparedStatement &statement) {

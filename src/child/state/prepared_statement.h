@@ -30,6 +30,8 @@ class PreparedStatement {
     const std::string &text() const { return text_; }
     // The tail of the Parse message: count and object ids of the parameter types, as on the wire.
     const std::string &types() const { return types_; }
+    // Like types(), with the types that a server inferred when it described the statement with this ShapeHash.
+    const std::string &types_for(uint64_t shape) const;
     // The Context::settings and Context::rules with which the statement was parsed.
     const std::string &settings() const { return settings_; }
     const LexRules &rules() const { return rules_; }
@@ -45,6 +47,7 @@ class PreparedStatement {
     friend class PreparedStatementRef;
     std::string text_;
     std::string types_;
+    std::vector<std::pair<uint64_t, std::string>> inferred_types_; // by shape, oldest first
     std::string settings_;
     LexRules rules_;
     std::string server_name_;
@@ -75,6 +78,9 @@ class PreparedStatementRef {
     const PreparedStatement *operator->() const { return statement_; }
     explicit operator bool() const { return statement_ != nullptr; }
     bool operator==(const PreparedStatementRef &other) const { return statement_ == other.statement_; }
+
+    // Records the body of the ParameterDescription that belongs to this shape; see PreparedStatement::types_for().
+    void note_types(uint64_t shape, std::string_view types) const;
 
   private:
     friend class PreparedStatementTable;
@@ -109,6 +115,8 @@ class PreparedStatementTable {
     };
     PreparedStatementRef intern(std::string_view text, std::string_view types, const Context &context,
                                 StatementCache &cache);
+    // Returns the statement that differs from `other` only in its parameter types.
+    PreparedStatementRef with_types(const PreparedStatement &other, std::string_view types, StatementCache &cache);
     size_t size() const { return statements_.size(); }
 
   private:
@@ -143,6 +151,9 @@ struct ClientStatement {
     // Refers to a statement that the client has just parsed.
     explicit ClientStatement(PreparedStatementRef parsed)
         : statement(std::move(parsed)), version(statement->version()) {}
+
+    // The types to prepare the statement with again. PostgreSQL keeps those of the first Parse, even after DDL.
+    const std::string &types() const { return statement->types_for(shape); }
 };
 
 struct NamedStatement : ClientStatement {
