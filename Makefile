@@ -396,7 +396,6 @@ check-world: deps
 check-long: deps
 	+@$(submake) all unit-tests
 	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
-	-@scripts/install-dependencies all libpostgresql-jdbc-java default-jdk-headless
 	@$(MAKE) check-simulation
 	@$(MAKE) check-system-long
 	@$(MAKE) check-deb

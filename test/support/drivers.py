@@ -81,10 +81,15 @@ def _jdbc(target: Any, logins: list[Login]) -> list[str]:
     return run_java(_HERE / "Logins.java", given="\n".join(lines) + "\n").splitlines()
 
 
+def java_command(source: Path, *libraries: str) -> list[str]:
+    """The command that runs the program with pgjdbc, and with these other libraries of Debian."""
+    jars = ":".join(str(jar) for jar in [_JDBC, *(_JDBC.with_stem(library) for library in libraries)])
+    return ["java", "-Xshare:auto", "-XX:TieredStopAtLevel=1", "-Duser.home=/nonexistent", "-cp", jars, str(source)]
+
+
 def run_java(source: Path, *arguments: str, given: str = "") -> str:
     """Runs the program with pgjdbc; its output."""
-    argv = ["java", "-Xshare:auto", "-XX:TieredStopAtLevel=1", "-Duser.home=/nonexistent", "-cp", str(_JDBC), str(source), *arguments]
-    done = subprocess.run(argv, input=given, capture_output=True, text=True, timeout=100)
+    done = subprocess.run([*java_command(source), *arguments], input=given, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

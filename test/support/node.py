@@ -29,11 +29,15 @@ def _install() -> None:
         )  # fmt: skip
 
 
+def environment() -> dict[str, str]:
+    """An environment in which node finds the packages."""
+    _install()
+    return os.environ | {"NODE_PATH": str(_DIRECTORY / "node_modules")}
+
+
 def run(script: Path, target, dbname: str, *arguments: str, timeout: float = 60) -> str:
     """Runs the script with PGHOST, PGPORT, PGUSER, PGDATABASE set; its output. It fails by a non-zero exit."""
-    _install()
-    environment = os.environ | {
-        "NODE_PATH": str(_DIRECTORY / "node_modules"),
+    variables = environment() | {
         "PGHOST": target.host,
         "PGPORT": str(target.port),
         "PGUSER": "app",
@@ -41,7 +45,7 @@ def run(script: Path, target, dbname: str, *arguments: str, timeout: float = 60)
         "PGSSLMODE": "no-verify" if getattr(target, "encrypted", False) else "disable",
     }
     done = subprocess.run(
-        ["node", str(script), *arguments], capture_output=True, text=True, timeout=timeout, env=environment
+        ["node", str(script), *arguments], capture_output=True, text=True, timeout=timeout, env=variables
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

@@ -1,0 +1,1 @@
+"""A busy application that is migrated while it runs. README.md explains the parts."""

@@ -1,0 +1,75 @@
+"""Sends a plan's requests to the drivers, many at a time, and records what happened."""
+
+import itertools
+from dataclasses import dataclass, field
+
+from ..balancer import Direct, PgBalancer
+from .drivers import DRIVERS, Message, Programs
+from .plan import Change, Request, Use
+from .schema import label
+
+POOL_SIZE = 3  # of each driver
+CLIENTS = POOL_SIZE * len(DRIVERS)
+
+
+@dataclass
+class Event:
+    """A request and its reply. The times are steps of one counter: the server did all its work between them."""
+
+    request: Request
+    sent: int
+    answered: int = 0
+    reply: Message = field(default_factory=dict)
+
+    @property
+    def failed(self) -> bool:
+        return "error" in self.reply
+
+
+def _message(request: Request) -> Message:
+    if isinstance(request, Change):
+        texts = request.migration.statements
+        return {"statements": [request.driver.statement(sql, {}) for sql in texts], "transaction": len(texts) > 1}
+    values: dict[str, int | str] = {"id": request.key, "amount": request.amount, "label": label(request.amount)}
+    statements = [request.driver.statement(statement.sql, values) for statement in request.workload.statements]
+    return {"statements": statements, "transaction": request.workload.transaction}
+
+
+def _must_wait(request: Request, running: list[Request]) -> bool:
+    """Migrations run one after the other, and so do the writes of one row. Their order is then known."""
+    if sum(other.driver is request.driver for other in running) >= POOL_SIZE:
+        return True
+    if isinstance(request, Change):
+        return any(isinstance(other, Change) for other in running)
+    same_key = [other for other in running if isinstance(other, Use) and other.key == request.key]
+    return any(other.workload.written & request.workload.written for other in same_key)
+
+
+def run(programs: Programs, target: PgBalancer | Direct, dbname: str, requests: list[Request]) -> list[Event]:
+    """Opens the drivers' pools, runs the requests, and closes the pools. After an exception the programs are of no more use."""
+    clock = itertools.count(1)
+    events: list[Event] = []
+    running: dict[int, Request] = {}
+
+    def receive() -> None:
+        try:
+            replies = programs.receive()
+        except TimeoutError:
+            waiting = [f"{request.driver.name}: {_message(request)}" for request in running.values()]
+            raise TimeoutError("\n".join(["no reply to:", *waiting])) from None
+        for reply in replies:
+            del running[reply["id"]]
+            events[reply["id"]].answered, events[reply["id"]].reply = next(clock), reply
+
+    address = {"host": target.host, "port": target.port, "database": dbname, "user": "app"}
+    programs.tell_all({"open": address | {"size": POOL_SIZE, "tls": target.encrypted}})
+    for number, request in enumerate(requests):
+        while _must_wait(request, list(running.values())):
+            receive()
+        running[number] = request
+        events.append(Event(request, next(clock)))
+        programs.send(request.driver, {"id": number} | _message(request))
+    while running:
+        receive()
+    programs.tell_all({"close": True})
+    return events

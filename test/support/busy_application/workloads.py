@@ -1,0 +1,65 @@
+"""What the application sends. A workload is one entry of WORKLOADS."""
+
+from dataclasses import dataclass
+
+from .schema import ACCOUNT, DEPOTS, FUNCTION, VIEW, Schema
+
+
+@dataclass(frozen=True)
+class Statement:
+    """Reads or writes the row :id of one relation. A write stores :amount and :label."""
+
+    sql: str
+    relation: str
+    returns: str = ""  # the names of the columns, or *
+    writes: bool = False
+
+    def result_types(self, schema: Schema) -> list[tuple[str, str]]:
+        types = schema[self.relation].types
+        return [(column, types[column]) for column in (types if self.returns == "*" else self.returns.replace(",", " ").split())]
+
+
+@dataclass(frozen=True)
+class Workload:
+    """Statements about one key, on one connection. More than one statement needs a transaction."""
+
+    statements: list[Statement]
+    transaction: bool = False
+
+    @property
+    def written(self) -> set[str]:
+        return {statement.relation for statement in self.statements if statement.writes}
+
+
+def _select(columns: str, relation: str) -> Statement:
+    return Statement(f"SELECT {columns} FROM {relation} WHERE id = :id", relation, columns)
+
+
+def _update(table: str, returns: str = "") -> Statement:
+    returning = f" RETURNING {returns}" if returns else ""
+    return Statement(f"UPDATE {table} SET amount = :amount, label = :label WHERE id = :id{returning}", table, returns, writes=True)
+
+
+_UPSERT = Statement(
+    f"INSERT INTO {ACCOUNT} (id, amount, label) VALUES (:id, :amount, :label) "
+    "ON CONFLICT (id) DO UPDATE SET amount = excluded.amount, label = excluded.label",
+    ACCOUNT,
+    writes=True,
+)
+_CALL = Statement(f"SELECT {FUNCTION}(:id) AS amount", FUNCTION, "amount")
+
+WORKLOADS = [
+    Workload([_select("id, amount, label", ACCOUNT)]),
+    Workload([_select("amount", ACCOUNT)]),
+    Workload([_select("*", ACCOUNT)]),
+    Workload([_select("*", DEPOTS[0])]),
+    Workload([_select("*", VIEW)]),
+    Workload([_CALL]),
+    Workload([_select("*", ACCOUNT), _select("amount", VIEW)], transaction=True),
+    Workload([_UPSERT]),
+    Workload([_update(ACCOUNT)]),
+    Workload([_update(ACCOUNT, "*")]),
+    Workload([_update(DEPOTS[0])]),
+    Workload([_update(DEPOTS[1], "amount")]),
+    Workload([_select("amount", ACCOUNT), _UPSERT, _select("*", ACCOUNT)], transaction=True),
+]
