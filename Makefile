@@ -396,6 +396,7 @@ check-world: deps
 check-long: deps
 	+@$(submake) all unit-tests
 	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
+	-@scripts/install-dependencies all python3-django python3-alembic
 	@$(MAKE) check-simulation
 	@$(MAKE) check-system-long
 	@$(MAKE) check-deb

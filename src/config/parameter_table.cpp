@@ -604,6 +604,10 @@ constexpr Parameter kTable[] = {
      "Applications are recognized by their startup settings, such as application_name. If other clients wait for a server "
      "connection, pgbalancer normally saves the session's sequence values and unpins the session. Turn this parameter off if clients "
      "call currval and lastval only in the transaction that advanced the sequence."},
+    {"schema_change_wait", behaviour, milliseconds(&Config::schema_change_wait, 0ms, 60s), kReload,
+     "How long a schema change waits for its lock before it lets the table's other users pass.",
+     "The statement is rolled back, and runs again when the transactions in its way have ended. Its client gets a NOTICE. A session "
+     "that has a lock_timeout is left alone. 0 lets every statement wait as in PostgreSQL, and is the default under the name pgbouncer."},
     {"stateless_function_list", behaviour, PatternsType{&Config::stateless_function_list, PatternKind::names}, kReload,
      "Functions that leave no session state, and therefore need no probe.",
      "A probe is an extra query that checks for session state. SHOW POOL_PROBES lists the functions that cause probes, such as "

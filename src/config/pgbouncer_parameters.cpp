@@ -344,6 +344,7 @@ std::vector<Setting> settings_of(const PgbouncerFile &file, const std::set<int> 
         {.name = "work_dir", .value = "", .line = 0},
         {.name = "max_pool", .value = "4096", .line = 0}, // the pools' sizes are the limit
         {.name = "login_failure_delay", .value = "0", .line = 0},
+        {.name = "schema_change_wait", .value = "0", .line = 0},
         {.name = "num_init_children", .value = std::to_string(std::min(cpus_within_quota(), 1024)), .line = 0},
         {.name = "pgbouncer_auth", .value = "on", .line = 0},
         {.name = "allow_trust_remote", .value = "on", .line = 0}};

@@ -8,6 +8,7 @@
 #include "sql/parse_tree.h"
 #include "sql/parsed_commands.h"
 #include "sql/statement_text.h"
+#include "sql/strong_locks.h"
 
 #include <algorithm>
 #include <iterator>
@@ -574,6 +575,7 @@ Classification classify_statements(ParsedStatements statements) {
     }
     what.commits_inside =
         statements.size() == 1 && statements[0]->stmt != nullptr && commits_inside(*statements[0]->stmt);
+    what.strong_lock = classify_strong_lock(statements, what);
     if (statements.size() != 1) {
         what.kind = statements.empty() ? StatementKind::empty : StatementKind::multiple;
         what.name.clear();

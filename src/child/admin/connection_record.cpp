@@ -50,6 +50,9 @@ ConnectionRecord::Activity activity_of(const Session &session) {
     if (is_kept_waiting(session)) {
         return waiting;
     }
+    if (session.buffer.is_waiting_for(Wait::schema_change)) {
+        return active;
+    }
     if (server == nullptr) {
         return session.transaction.none() ? idle : idle_in_transaction;
     }
@@ -63,9 +66,9 @@ void set_activity(ConnectionRecord &record, const Session &session) {
     using enum ConnectionRecord::Activity;
     const ServerConnection *server = session.server();
     record.activity = activity_of(session);
-    const int64_t began_ms = record.activity == waiting  ? session.waiting_since_ms()
-                             : record.activity == active ? server->batch_began_ms()
-                                                         : 0;
+    const int64_t began_ms = record.activity == waiting                       ? session.waiting_since_ms()
+                             : record.activity == active && server != nullptr ? server->batch_began_ms()
+                                                                              : 0;
     const int64_t since_ms = began_ms != 0 ? began_ms : session.activity_ms();
     record.activity_ms = std::max<int64_t>(session.worker.now_ms() - since_ms, 0);
     if (server != nullptr) {

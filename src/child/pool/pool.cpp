@@ -229,6 +229,7 @@ void Pools::give_back(ServerConnection &server) {
         return;
     }
     if ((worker_.now_ms() >= server.inspection().next_ms && inspect(server)) ||
+        (!lock_questions_.empty() && send_lock_question(server)) ||
         (worker_.tracks_changes() && query_default_isolation(server))) {
         return;
     }

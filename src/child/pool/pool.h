@@ -26,6 +26,7 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <tuple>
@@ -395,6 +396,13 @@ class Pools {
     bool fetch_sequence_values(const Session &waiter);
     void restore_sequence_values(ServerConnection &server, const Session &owner, SequenceReads reads);
 
+    // -- Questions about the primary's locks, for a waiting schema change (pool_lock_questions.cpp).
+    // Runs `sql` on the pool's next free connection, and returns a number for SchemaChanges::on_lock_answer(). An
+    // answer may never come, so the caller must withdraw a question that it no longer needs.
+    uint64_t ask_about_locks(Pool &pool, std::string sql);
+    void withdraw_lock_question(uint64_t number);
+    void on_lock_answer(ServerConnection &server, const std::string *answer); // null if the query has failed
+
     // Whether connecting to the node has just failed and no connection is idle, or check_standbys() bars reads there.
     bool is_unreachable(Pool &pool, int node) const;
     // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
@@ -687,6 +695,15 @@ class Pools {
     void end_check(Subpool &subpool, LoginCheck::Result result);
     void watch_checks(int64_t now_ms);
 
+    // pool_lock_questions.cpp
+    struct LockQuestion {
+        uint64_t number;
+        const Pool *pool;
+        std::string sql;
+        std::optional<uint32_t> connection = {}; // ServerConnection::number(), once the question is sent
+    };
+    [[gnu::cold]] bool send_lock_question(ServerConnection &server);
+
     // pool_queries.cpp
     bool query_default_isolation(ServerConnection &server);
     void use_idle_for_facts(ServerConnection &server);
@@ -768,6 +785,9 @@ class Pools {
     std::vector<std::pair<uint32_t, uint64_t>>
         awaiting_check_; // index and identity of sessions that await a login check
     TimerEvent checked_;
+
+    std::vector<LockQuestion> lock_questions_;
+    uint64_t last_lock_question_ = 0;
 };
 
 } // namespace pgbalancer

@@ -61,6 +61,8 @@ enum class Purpose : uint8_t {
     connect_query,   // the entry's connect_query
     server_check,    // server_check_query
     check,           // asking whether the session may do something to other clients
+    schema_change,   // beginning or ending an attempt of a schema change
+    locks,           // asking who is in the way of a schema change
 };
 
 struct Expectation {

@@ -71,6 +71,7 @@ ServerReport read_report(std::string_view body) {
         case 'C': out.sqlstate = value; break;
         case 'M': out.message = value; break;
         case 'R': out.routine = value; break;
+        case 'W': out.context = value; break;
         default: break;
         }
     });

@@ -88,7 +88,8 @@ void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &k
     }
     FieldReader fields(body);
     uint16_t columns = fields.u16();
-    if (purpose == Purpose::sequence_values || purpose == Purpose::ticket || purpose == Purpose::check) {
+    if (purpose == Purpose::sequence_values || purpose == Purpose::ticket || purpose == Purpose::check ||
+        purpose == Purpose::schema_change || purpose == Purpose::locks) {
         append_columns(body, value_);
     } else if (purpose == Purpose::defaults || purpose == Purpose::login_right || purpose == Purpose::server_id) {
         value_ = fields.bytes(fields.u32());

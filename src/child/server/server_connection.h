@@ -34,6 +34,7 @@ namespace pgbalancer {
 
 class Pool;
 class Pools;
+class SchemaChange;
 class Session;
 class Worker;
 
@@ -175,9 +176,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     StatementLog &statement_log() { return statement_log_; }
     // Sends the client the replies that pgbalancer gives itself and that are next in the queue. Used for Flush.
     void deliver_local_replies();
-    // True if the server is running something, or a transaction is open.
+    // True if the server is running something, a transaction is open, or a schema change is between two attempts.
     bool busy() const {
-        return state_ == State::internal ||
+        return state_ == State::internal || schema_change_ != nullptr ||
                (state_ == State::leased && !pass_through_ && (!quiet() || transaction_status() != 'I'));
     }
     // True if the connection runs a query of the pool that may be abandoned; such a query may be waiting for a lock. A
@@ -200,6 +201,10 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const std::string *unanswered_read() const { return unanswered_ && !kept_read_.empty() ? &kept_read_ : nullptr; }
     // Returns null if no guarded read is running.
     ReadGuard *read_guard() { return guard_ != nullptr && guard_->active() ? guard_.get() : nullptr; }
+
+    // -- The schema change whose attempts use this connection; null if there is none.
+    SchemaChange *schema_change() const { return schema_change_; }
+    void set_schema_change(SchemaChange *change) { schema_change_ = change; }
 
     // -- The server's idle_session_timeout (see InputCopy).
     // True if the connection was idle for a while before this lease, and the client has sent nothing on it yet.
@@ -437,6 +442,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     InputCopy input_;
     int64_t copies_after_ms_; // a lease's input is copied if the connection was idle for this long
     std::unique_ptr<ReadGuard> guard_;
+    SchemaChange *schema_change_ = nullptr;
     StatementLog statement_log_;
 
     // State on the server

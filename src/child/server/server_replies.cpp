@@ -4,6 +4,7 @@
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/connection_log.h"
+#include "child/session/schema_change.h"
 #include "child/session/session.h"
 #include "common/log.h"
 #include "common/text.h"
@@ -107,8 +108,13 @@ size_t ServerConnection::take_message(std::string_view data) {
             return whole ? header.total() : 0;
         }
     }
-    if (header.type == 'N' && !ours && whole && is_exit_warning(data.substr(kHeaderBytes, header.body()))) {
-        return header.total();
+    if (header.type == 'N' && !ours) {
+        if (whole && is_exit_warning(data.substr(kHeaderBytes, header.body()))) {
+            return header.total();
+        }
+        if (schema_change_ != nullptr && schema_change_->holds(header.total())) {
+            return whole && schema_change_->hold(data.substr(0, header.total())) ? header.total() : 0;
+        }
     }
     // A message that began before the lease is not forwarded, even if it ends during the lease.
     const bool for_client = session_ != nullptr && !ours && !muted();
@@ -291,6 +297,10 @@ bool ServerConnection::on_ready(std::string_view body) {
     }
     if (muted()) {
         on_read_refused(*session_);
+        return false;
+    }
+    if (schema_change_ != nullptr) [[unlikely]] {
+        schema_change_->on_ready(*session_);
         return false;
     }
     return session_->on_ready(transaction_status());
@@ -560,6 +570,16 @@ void ServerConnection::on_own_query_end(Purpose purpose) {
     case Purpose::connect_query: pools_.on_connect_query(*this, failed ? &own_result_.error() : nullptr); return;
     case Purpose::server_check: pools_.on_server_checked(*this, failed || transaction_status() != 'I'); return;
     case Purpose::sequence_values: on_sequence_values(failed); return;
+    case Purpose::schema_change:
+    case Purpose::locks: {
+        const std::string answer = own_result_.take_value();
+        if (purpose == Purpose::locks) {
+            pools_.on_lock_answer(*this, failed ? nullptr : &answer);
+        } else if (schema_change_ != nullptr) {
+            schema_change_->on_own_query(*session_, failed ? nullptr : &answer);
+        }
+        return;
+    }
     case Purpose::ticket:
     case Purpose::check: {
         const std::string answer = own_result_.take_value();
@@ -654,6 +674,9 @@ void ServerConnection::pass(char type, std::string_view message) {
         release_held();
     }
     unanswered_ = false;
+    if (schema_change_ != nullptr && type != 'S' && schema_change_->hold(message)) [[unlikely]] {
+        return;
+    }
     worker_.to_clients().add(*session_, message);
 }
 
@@ -667,6 +690,9 @@ void ServerConnection::release_held() {
 // Returns true if the standby's error is withheld, because the read will be retried on the primary. Otherwise releases
 // the held replies ahead of the error. `ours` means that pgbalancer raised the error, which concerns only this client.
 bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
+    if (schema_change_ != nullptr) {
+        return schema_change_->withholds(report); // a schema change is repeated after its attempt has timed out
+    }
     if (!holding()) {
         return muted();
     }

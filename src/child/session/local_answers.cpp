@@ -351,6 +351,7 @@ void LocalErrors::fail_waiting(Session &session, const ClientError &error) {
     bump(session.worker.counters().errors);
     session.buffer.forget_classified();
     session.interception.reset();
+    session.worker.schema_changes().forget(session);
     session.node_choice.end();
     if (session.transaction.deferred()) {
         session.transaction.fail_here();

@@ -6,6 +6,7 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/session/client_login.h"
+#include "child/session/schema_change.h"
 #include "child/session/session.h"
 #include "common/log.h"
 
@@ -27,6 +28,7 @@ class ServingWorker : public Worker {
   public:
     Pools &pools() { return pools_; }
     TlsQueue &tls_queue() { return tls_queue_; }
+    SchemaChanges &schema_changes() { return schema_changes_; }
 
     // Applies the changes that other processes have published so far. Call this whenever a client's message arrives.
     void catch_up() {
@@ -150,6 +152,7 @@ class ServingWorker : public Worker {
     TimerEvent late_cancels_event_;
     Pools pools_;
     TlsQueue tls_queue_;
+    SchemaChanges schema_changes_;
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
     std::vector<std::unique_ptr<Session>> closed_sessions_;

@@ -364,6 +364,9 @@ ServerConnection *Session::detach() {
     ServerConnection *server = std::exchange(server_, nullptr);
     this_lease.statements.use_shared_context();
     if (server != nullptr) {
+        if (server->schema_change() != nullptr) [[unlikely]] {
+            server->schema_change()->on_detach(*this);
+        }
         drop(worker.counters().active_connections);
         worker.topology().lease_ends(server->node());
         if (this_lease.changes.any()) {
@@ -413,7 +416,7 @@ bool Session::has_disconnected() {
     }
     static constexpr std::string_view kKnown = "server_version";
     const std::string *value = settings.reported()->find(kKnown);
-    if (value != nullptr && !blocked() && !server_->mid_reply()) {
+    if (value != nullptr && !blocked() && (server_ == nullptr || !server_->mid_reply())) {
         std::string out;
         append_parameter_status(out, kKnown, *value);
         reply(out);
@@ -542,6 +545,9 @@ bool Session::cancel(const CancelSender &sender) {
     bump(worker.counters().cancels);
     if (is_kept_waiting(*this) && phase_ == Phase::ready) {
         give_up_waiting({"57014", "canceling statement due to user request"});
+        return false;
+    }
+    if (worker.schema_changes().cancel(*this)) {
         return false;
     }
     if (this_lease.own_query.held_ready() != 0) {

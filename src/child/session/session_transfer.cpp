@@ -148,12 +148,12 @@ bool SessionTransfer::may_leave(Session &session) {
     // Most drivers send BEGIN first, so a session usually begins to wait in a deferred transaction.
     const bool can_move_transaction =
         session.transaction.none() || (waits_only && session.transaction.has_only_begun() && !session.options.in_use());
-    const bool idle = (session.phase() == Phase::ready || (session.phase() == Phase::login && waits_only)) &&
-                      session.server() == nullptr && can_move_transaction && !session.blocked() &&
-                      !session.waits_to_send() &&
-                      (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) &&
-                      !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
-                      session.buffer.rest() == 0 && !session.node_choice.is_retried();
+    const bool idle =
+        (session.phase() == Phase::ready || (session.phase() == Phase::login && waits_only)) &&
+        session.server() == nullptr && can_move_transaction && !session.blocked() && !session.waits_to_send() &&
+        (waits_only || (session.buffer.can_proceed() && session.buffer.empty())) && !session.buffer.ended() &&
+        !session.broken() && !session.errors.skips_to_sync() && session.buffer.rest() == 0 &&
+        !session.node_choice.is_retried() && !session.worker.schema_changes().has(session);
     // In session mode, a client of a pool with a size has no server connection before its first statement.
     const bool is_unused = session.pins() == kPinnedByMode && session.phase() == Phase::ready;
     return idle && (session.tls_ == nullptr || session.tls_->kernel_description() != nullptr) &&

@@ -259,6 +259,10 @@ bool Session::on_query(std::string_view message) {
     if (!lease(message) || !prepare_server(statement, effects, text)) {
         return Step::wait;
     }
+    if (statement->what().strong_lock == StrongLock::repeatable &&
+        worker.schema_changes().before_sending(*this, statement->what(), message) == Step::wait) {
+        return Step::wait;
+    }
     send(statement, effects, text, message);
     return Step::done;
 }

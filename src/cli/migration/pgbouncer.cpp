@@ -144,9 +144,9 @@ class PgbouncerImport {
     // Returns false for parameters that are converted below, have no effect, or should keep the default of a service.
     bool is_copied(std::string_view name) const {
         constexpr std::string_view kOmitted[] = {
-            "pool_passwd",        "pool_hba_file",   "log_destination", "log_file",        "unix_socket_directories",
-            "pid_file_name",      "pgbalancer_user", "work_dir",        "enable_rest_api", "num_init_children",
-            "login_failure_delay"};
+            "pool_passwd",         "pool_hba_file",     "log_destination", "log_file",        "unix_socket_directories",
+            "pid_file_name",       "pgbalancer_user",   "work_dir",        "enable_rest_api", "num_init_children",
+            "login_failure_delay", "schema_change_wait"};
         if (name == "allow_trust_remote") {
             return uses(ClientAuthMethod::trust) || uses(ClientAuthMethod::any);
         }

@@ -413,6 +413,8 @@ struct Config {
     // Behaviour
     bool lazy_begin = true;
     bool sequence_pin = true;
+    // The length of a first attempt to get a strong lock; 0 = no attempts.
+    std::chrono::milliseconds schema_change_wait{100};
     std::vector<std::string> stateless_function_list; // patterns, like read_only_function_list
     int prepared_statement_cache_size = 256;          // server-side prepared statements kept per server connection
     int statement_cache_size = 10000;                 // classified statements kept per worker

@@ -1,0 +1,468 @@
+#include "child/session/schema_change.h"
+
+#include "child/server/statement_replay.h"
+#include "child/session/serving_worker.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+#include <optional>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// How often a waiting schema change asks for its blockers, and looks for a disconnect or a timeout.
+constexpr std::chrono::milliseconds kPollInterval{50};
+// WaitView::extra_after is between this time and twice as much, so that two schema changes do not keep step.
+constexpr std::chrono::milliseconds kExtraAttemptAfter{5000};
+// The least statement_timeout of an attempt. The query that restores the setting runs under it, too.
+constexpr std::chrono::milliseconds kLeastTimeLeft{100};
+
+// Returns the size of the request that `data` begins with: a Query, or a Bind whose batch runs nothing else. Returns 0
+// for another batch, and nullopt if more input must arrive first.
+std::optional<size_t> size_of_request(const Session &session, std::string_view data) {
+    if (data.front() == 'Q') {
+        return read_header(data.data()).total();
+    }
+    BatchReader reader(data);
+    std::string types;
+    for (;;) {
+        const BatchReader::Step step = reader.next();
+        // After a Flush, the client may wait for answers before it sends the rest.
+        if (step == BatchReader::Step::incomplete && !session.buffer.is_cut() && !types.ends_with('H')) {
+            return std::nullopt;
+        }
+        if (step != BatchReader::Step::message) {
+            return 0;
+        }
+        types += reader.type();
+        if (types == "BES" || types == "BDES" || types == "BEHS" || types == "BDEHS") {
+            return reader.bytes();
+        }
+        // Only the unnamed portal: pgbalancer's own queries destroy it, so the client must not need an earlier one.
+        const bool fits = reader.type() == 'D'   ? reader.body() == std::string_view("P\0", 2)
+                          : reader.type() == 'H' ? reader.body().empty()
+                                                 : reader.body().starts_with('\0');
+        if (!fits || !(std::string_view("BEH").starts_with(types) || std::string_view("BDEH").starts_with(types))) {
+            return 0;
+        }
+    }
+}
+
+// Whether a Sync of pgbalancer's own would commit nothing, and no error stands. All of the client's messages that were
+// sent must have been answered.
+bool is_between_statements(const Session &session) {
+    const ServerConnection &server = *session.server();
+    const Traces &traces = session.this_lease.traces;
+    if (server.copying_in() || traces.failed() || server.transaction_status() == 'E') {
+        return false;
+    }
+    return !traces.has_sent(server.transaction_status() == 'T' ? kSentEnds
+                                                               : ~(kSentTraces | sent_kind(StatementKind::begin)));
+}
+
+std::string list_of(const std::vector<Blocker> &blockers) {
+    constexpr size_t kMaxListed = 8;
+    std::string text;
+    for (size_t i = 0; i < std::min(blockers.size(), kMaxListed); i++) {
+        text += i == 0 ? "" : ", ";
+        text += blockers[i].pid == 0 ? "a prepared transaction" : fmt::format("process {}", blockers[i].pid);
+    }
+    return blockers.empty()               ? "another transaction"
+           : blockers.size() > kMaxListed ? fmt::format("{} and {} more", text, blockers.size() - kMaxListed)
+                                          : text;
+}
+
+} // namespace
+
+// -- The worker's schema changes.
+
+Step SchemaChanges::before_sending(Session &session, const Classification &what, std::string_view data) {
+    if (SchemaChange *change = find(session)) {
+        return change->on_statement(session);
+    }
+    // After an earlier strong lock of the transaction, stepping back would keep that table locked for longer.
+    if (session.worker.config().schema_change_wait.count() == 0 ||
+        session.this_lease.traces.has_sent(kSentStrongLock) || session.node_choice.is_read() ||
+        !session.worker.pools().is_on_primary(*session.server()) || session.statements.unnamed().has_client_name) {
+        return Step::next;
+    }
+    const std::optional<size_t> size = size_of_request(session, data);
+    if (size == 0) {
+        return Step::next;
+    }
+    if (!size || (session.server()->expected().owes(Purpose::client) && awaits_answers(session))) {
+        return Step::wait;
+    }
+    if (!is_between_statements(session)) {
+        return Step::next;
+    }
+    running_.push_back(std::make_unique<SchemaChange>(session, what.kind, data.substr(0, *size)));
+    return running_.back()->on_statement(session);
+}
+
+SchemaChange *SchemaChanges::find(const Session &session) const {
+    const auto found =
+        std::ranges::find(running_, session.identity(), [](const auto &change) { return change->session_.identity; });
+    return found != running_.end() ? found->get() : nullptr;
+}
+
+// A request for a running attempt is noted too, because the attempt may time out before the server gets the request.
+bool SchemaChanges::cancel(Session &session) {
+    SchemaChange *change = find(session);
+    if (change == nullptr) {
+        return false;
+    }
+    change->is_cancelled_ = true;
+    return change->stage_ != SchemaChange::Stage::running;
+}
+
+void SchemaChanges::forget(const Session &session) {
+    if (SchemaChange *change = find(session)) {
+        change->finish();
+    }
+}
+
+void SchemaChanges::on_lock_answer(uint64_t question, const std::string *answer) {
+    const auto found =
+        std::ranges::find(running_, question, [](const auto &change) { return change->watch_.question(); });
+    if (found == running_.end()) {
+        return;
+    }
+    SchemaChange &change = **found;
+    change.watch_.on_answer(answer);
+    Session *session = change.worker_.find(change.session_);
+    if (session != nullptr && session->is_open() && change.stage_ == SchemaChange::Stage::waiting) {
+        change.consider_next_attempt(*session);
+    }
+}
+
+// -- The steps of an attempt.
+
+SchemaChange::SchemaChange(Session &session, StatementKind kind, std::string_view request)
+    : worker_(session.worker), session_{session.index(), session.identity()}, request_(request), kind_(kind),
+      began_ms_(worker_.turn_ms()), watch_(worker_.pools()) {
+    view_.first_length = view_.length = attempt_.length = worker_.config().schema_change_wait;
+}
+
+// Called whenever the session is about to send the statement.
+Step SchemaChange::on_statement(Session &session) {
+    if (stage_ == Stage::running) {
+        session.this_lease.barrier = true; // the client's next request must not run before the outcome is known
+        return Step::next;
+    }
+    server_ = session.server();
+    server_->set_schema_change(this);
+    timer_.disarm();
+    is_cancelled_ = session.this_lease.own_query.take_cancel() || is_cancelled_;
+    session.buffer.await(Wait::schema_change);
+    if (server_->quiet()) {
+        ask_for_conditions();
+    } else { // a deferred BEGIN or the client's Parse has been sent
+        stage_ = Stage::syncing;
+        server_->send_sync();
+        server_->expect(Reply::sync, Purpose::schema_change);
+    }
+    return Step::wait;
+}
+
+void SchemaChange::send(Stage next, std::string_view sql) {
+    stage_ = next;
+    server_->send_internal_query(sql, Purpose::schema_change);
+    worker_.to_servers().flush();
+}
+
+void SchemaChange::on_own_query(Session &session, const std::string *answer) {
+    const bool fails_on_purpose = stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'E';
+    if (answer == nullptr && stage_ != Stage::asking && stage_ != Stage::beginning && !fails_on_purpose) {
+        server_->give_up(); // the connection may still have the savepoint or the attempt's settings
+        return;
+    }
+    switch (stage_) {
+    case Stage::syncing:
+        if (session.this_lease.traces.failed()) { // the client has the error of its deferred BEGIN
+            skip_statement(session);
+        } else {
+            ask_for_conditions();
+        }
+        break;
+    case Stage::asking: begin_attempt(session, answer); break;
+    case Stage::beginning:
+        if (answer == nullptr || is_cancelled_) {
+            send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, conditions_));
+        } else {
+            run(session);
+        }
+        break;
+    case Stage::ending: pass_answer(session); break;
+    case Stage::stepping_back: step_back(session); break;
+    case Stage::leaving: leave(session); break;
+    case Stage::due:
+    case Stage::running:
+    case Stage::waiting: break;
+    }
+}
+
+void SchemaChange::ask_for_conditions() {
+    in_block_ = server_->transaction_status() == 'T';
+    send(Stage::asking, conditions_query(kind_, in_block_));
+}
+
+void SchemaChange::begin_attempt(Session &session, const std::string *answer) {
+    const std::optional<AttemptConditions> found = answer != nullptr ? read_conditions(*answer) : std::nullopt;
+    conditions_ = found.value_or(AttemptConditions{});
+    const std::chrono::milliseconds limit = conditions_.statement_timeout;
+    // In a text of several statements, each one has the whole statement_timeout, so no rest can be computed.
+    const bool suits_limit = limit.count() == 0 || (limit > view_.first_length && kind_ != StatementKind::multiple);
+    if (found && conditions_.lock_timeout.count() == 0 && !conditions_.has_event_trigger && suits_limit) {
+        const std::chrono::milliseconds time_left = limit.count() == 0 || timed_out_ms_ == 0
+                                                        ? std::chrono::milliseconds(0)
+                                                        : std::max(limit - time_since(began_ms_), kLeastTimeLeft);
+        send(Stage::beginning, begin_attempt_query(in_block_, attempt_.length, time_left));
+    } else if (in_block_) {
+        send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, conditions_));
+    } else {
+        leave(session);
+    }
+}
+
+// Lets the session send the statement. Most statements have ended before the timer asks for their blockers.
+void SchemaChange::run(Session &session) {
+    stage_ = Stage::running;
+    holds_replies_ = true;
+    has_timed_out_ = false;
+    attempt_began_ms_ = worker_.turn_ms();
+    if (attempt_.length.count() != 0) {
+        const std::chrono::milliseconds before_end = view_.first_length * 2 / 5;
+        timer_.arm<&SchemaChange::on_timer>(worker_.loop(), attempt_.length - before_end, this);
+        if (timed_out_ms_ != 0) { // take the connection for the question now, before waiting readers have them all
+            watch_.ask_for_blockers(*session.pool(), server_->server_pid(), view_.first_length - before_end);
+        }
+    }
+    session.resume(Wait::schema_change);
+}
+
+// Lets the session send the statement as any other, which waits for its locks as on a direct connection.
+void SchemaChange::leave(Session &session) {
+    if (!fail_if_stopped(session)) {
+        finish();
+        session.this_lease.traces.follow(kSentStrongLock); // before_sending() does not begin again
+        session.resume(Wait::schema_change);
+    }
+}
+
+// -- The statement's replies.
+
+bool SchemaChange::hold(std::string_view message) {
+    if (holds_replies_) {
+        held_ += message;
+    }
+    return holds_replies_;
+}
+
+void SchemaChange::release_held(Session &session) {
+    holds_replies_ = false;
+    if (!held_.empty()) {
+        session.reply(std::exchange(held_, {}));
+    }
+}
+
+// NOWAIT and RAISE can report 55P03 too, but from other routines.
+bool SchemaChange::withholds(const ServerReport &report) {
+    if (stage_ == Stage::running && attempt_.length.count() != 0 && report.sqlstate == "55P03" &&
+        report.routine == "ProcessInterrupts") {
+        has_timed_out_ = true;
+        view_.timed_out_in_code = !report.context.empty();
+        held_.clear();
+        return true;
+    }
+    if (Session *session = server_->session()) {
+        release_held(*session);
+    }
+    return false;
+}
+
+void SchemaChange::on_ready(Session &session) {
+    timer_.disarm();
+    if (!has_timed_out_) {
+        const char status = server_->transaction_status();
+        session.this_lease.own_query.hold(status);
+        send(Stage::ending,
+             end_attempt_query(in_block_, status == 'E' ? AttemptEnd::fail : AttemptEnd::keep, conditions_));
+        return;
+    }
+    holds_replies_ = false;
+    held_.clear();
+    timed_out_ms_ = worker_.turn_ms();
+    view_.overrun = time_since(attempt_began_ms_) - attempt_.length;
+    view_.deadlock_timeout = conditions_.deadlock_timeout;
+    view_.extra_after = kExtraAttemptAfter + kExtraAttemptAfter * static_cast<int>(worker_.rng().next() % 100) / 100;
+    session.buffer.await(Wait::schema_change);
+    session.buffer.statement_ended();
+    session.buffer.forget_classified();
+    session.buffer.put_back(request_);
+    send(Stage::stepping_back, end_attempt_query(in_block_, AttemptEnd::undo, conditions_));
+}
+
+void SchemaChange::pass_answer(Session &session) {
+    release_held(session);
+    finish();
+    const char status = session.this_lease.own_query.release();
+    if (session.on_ready(status)) {
+        std::string ready;
+        append_ready(ready, status);
+        session.reply(ready);
+    }
+}
+
+// Outside a block, the attempt ends like a transaction that has failed, but the client gets no ReadyForQuery.
+void SchemaChange::step_back(Session &session) {
+    stage_ = Stage::waiting;
+    timer_.arm<&SchemaChange::on_timer>(worker_.loop(), std::chrono::milliseconds(0), this);
+    if (in_block_) {
+        return;
+    }
+    session.this_lease.traces.note_error();
+    if (!session.relay('I')) {
+        (void)session.this_lease.own_query.release();
+        session.this_lease.own_query.set_goal(OwnQuery::Goal::unpin); // the lease ends after the probe
+    }
+}
+
+void SchemaChange::on_detach(Session &session) {
+    if (stage_ == Stage::waiting && session.is_open() && server_->state() != ServerConnection::State::closed) {
+        std::exchange(server_, nullptr)->set_schema_change(nullptr);
+        return;
+    }
+    if (stage_ == Stage::running && !in_block_) {
+        server_->mark_stale(); // the connection has the attempt's settings
+    }
+    if (session.is_open()) {
+        release_held(session);
+    }
+    finish();
+}
+
+// -- Between attempts.
+
+void SchemaChange::on_timer() {
+    Session *session = worker_.find(session_);
+    if (session == nullptr || !session->is_open()) {
+        finish();
+        return;
+    }
+    if (stage_ == Stage::running) {
+        watch_.ask_for_blockers(*session->pool(), server_->server_pid(), {});
+        return;
+    }
+    timer_.arm<&SchemaChange::on_timer>(worker_.loop(), kPollInterval, this);
+    if (stage_ == Stage::due) {
+        if (session->waiting()) {
+            fail_if_stopped(*session);
+        }
+    } else if (session->has_disconnected()) {
+        finish();
+        session->close();
+    } else {
+        consider_next_attempt(*session);
+    }
+    if (stage_ == Stage::waiting && timer_.pending()) {
+        if (server_ != nullptr && server_->quiet()) {
+            server_->send_sync(); // restarts the server's idle_in_transaction_session_timeout
+            server_->expect(Reply::sync, Purpose::reading);
+        }
+        watch_.poll(*session->pool(), server_ != nullptr ? server_->server_pid() : 0);
+    }
+    worker_.to_servers().flush();
+    worker_.to_clients().flush();
+}
+
+void SchemaChange::consider_next_attempt(Session &session) {
+    view_.pause = time_since(timed_out_ms_);
+    if ((server_ != nullptr && !server_->quiet()) || fail_if_stopped(session) ||
+        (watch_.awaits_blockers() && view_.pause < kPollInterval)) {
+        return;
+    }
+    if (watch_.adopt_blockers(attempt_began_ms_)) {
+        tell_client(session);
+    }
+    watch_.describe(view_);
+    const std::optional<Attempt> next = decide_next_attempt(view_);
+    if (!next) {
+        return;
+    }
+    attempt_ = *next;
+    view_.length = attempt_.is_extra ? view_.length : attempt_.length;
+    watch_.begin_attempt(attempt_);
+    stage_ = Stage::due;
+    session.resume(Wait::schema_change);
+}
+
+void SchemaChange::tell_client(Session &session) const {
+    const std::string text =
+        fmt::format("waiting for {} to release a lock, outside the lock's queue", list_of(watch_.blockers()));
+    log_at(LogLevel::log, "session {}: schema change is {}", session.index(), text);
+    if (conditions_.wants_notices) {
+        std::string out;
+        append_notice(out, "NOTICE", "00000", text);
+        session.reply(out);
+    }
+}
+
+// Fails the statement after a cancel request or a timeout, and returns true if it did. The statement is first in the
+// session's input, and the session's server connection, if it has one, runs nothing.
+bool SchemaChange::fail_if_stopped(Session &session) {
+    const auto is_over = [this](std::chrono::milliseconds limit) {
+        return limit.count() != 0 && timed_out_ms_ != 0 && time_since(began_ms_) >= limit;
+    };
+    if (is_over(limits_of(session).query_timeout)) {
+        finish();
+        end_for_query_timeout(session);
+        return true;
+    }
+    if (!is_cancelled_ && !is_over(conditions_.statement_timeout)) {
+        return false;
+    }
+    const ClientError error{"57014", is_cancelled_ ? "canceling statement due to user request"
+                                                   : "canceling statement due to statement timeout"};
+    if (server_ != nullptr) {
+        force_error(*server_, error.sqlstate, error.message); // a transaction block must fail at the server
+        skip_statement(session);
+    } else {
+        finish();
+        session.buffer.end_wait(Wait::schema_change);
+        session.give_up_waiting(error);
+    }
+    return true;
+}
+
+// Replaces the statement with a Sync, whose ReadyForQuery follows the error that the client gets.
+void SchemaChange::skip_statement(Session &session) {
+    finish();
+    std::string sync;
+    MessageWriter(sync).begin('S').end();
+    session.buffer.forget_classified();
+    session.buffer.put_back(sync, request_.size());
+    session.resume(Wait::schema_change);
+}
+
+std::chrono::milliseconds SchemaChange::time_since(int64_t ms) const {
+    return std::chrono::milliseconds(worker_.turn_ms() - ms);
+}
+
+// The object is freed in a later turn of the loop, because its own callback may be running.
+void SchemaChange::finish() {
+    timer_.disarm();
+    watch_.withdraw();
+    if (server_ != nullptr) {
+        std::exchange(server_, nullptr)->set_schema_change(nullptr);
+    }
+    SchemaChanges &all = worker_.schema_changes();
+    const auto own = std::ranges::find(all.running_, this, &std::unique_ptr<SchemaChange>::get);
+    all.finished_.push_back(std::move(*own));
+    all.running_.erase(own);
+    all.reaper_.arm<&SchemaChanges::reap>(worker_.loop(), std::chrono::microseconds(0), &all);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,131 @@
+// schema_change.h: schema_change_wait. A statement that needs a strong lock on a table waits for it in short attempts.
+//
+// PostgreSQL queues a table's new readers behind a waiting ALTER TABLE. So the statement runs with a lock_timeout. If
+// it times out, it is rolled back and returns to the front of the session's input, and the client gets none of its
+// replies. schema_change_policy.h decides when it runs again.
+//
+// An attempt takes these steps on the session's server connection, each after the answer to the previous one:
+//   Sync, if a batch is open; conditions_query(); begin_attempt_query(); the client's messages; end_attempt_query().
+// Between attempts, the connection returns to the pool unless a transaction block or a pin keeps it.
+//
+// The worker owns the state, so other sessions need no memory for it. Nothing blocks.
+#pragma once
+
+#include "child/protocol/wire.h"
+#include "child/session/blocker_watch.h"
+#include "child/session/client_login.h"
+#include "child/session/statement.h"
+#include "common/event_loop.h"
+
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+class ServerConnection;
+class ServingWorker;
+
+// One statement, from its first attempt to its answer.
+class SchemaChange {
+  public:
+    // `request` is the Query, or the messages from Bind to Sync.
+    SchemaChange(Session &session, StatementKind kind, std::string_view request);
+
+    // -- Called by the server connection, while ServerConnection::schema_change() is this object.
+    // Whether a reply of this size would be held back until the attempt has ended.
+    bool holds(size_t bytes) const { return holds_replies_ && held_.size() + bytes <= kMaxHeldBytes; }
+    bool hold(std::string_view message);
+    // Returns true if the error is the attempt's timeout, which the client must not get.
+    bool withholds(const ServerReport &report);
+    void on_ready(Session &session);                                // the statement's ReadyForQuery
+    void on_own_query(Session &session, const std::string *answer); // null if the query has failed
+    // Called when the session gives up the connection, or has lost it.
+    void on_detach(Session &session);
+
+  private:
+    friend class SchemaChanges;
+    static constexpr size_t kMaxHeldBytes = 1 << 20;
+
+    enum class Stage : uint8_t {
+        due, // the session handles the statement next, or waits for a server connection
+        syncing,
+        asking,
+        beginning,
+        running,
+        ending,        // the statement has succeeded, or has failed with an error of its own
+        stepping_back, // the statement has timed out
+        waiting,
+        leaving, // the statement is sent without an attempt, or has been cancelled
+    };
+
+    Step on_statement(Session &session);
+    void send(Stage next, std::string_view sql);
+    void ask_for_conditions();
+    void begin_attempt(Session &session, const std::string *answer);
+    void run(Session &session);
+    void leave(Session &session);
+    void pass_answer(Session &session);
+    void step_back(Session &session);
+    void release_held(Session &session);
+
+    void on_timer();
+    void consider_next_attempt(Session &session);
+    void tell_client(Session &session) const;
+    bool fail_if_stopped(Session &session);
+    void skip_statement(Session &session);
+    std::chrono::milliseconds time_since(int64_t ms) const;
+    void finish();
+
+    ServingWorker &worker_;
+    const SessionId session_;
+    ServerConnection *server_ = nullptr;
+    const std::string request_;
+    const StatementKind kind_;
+    const int64_t began_ms_;
+    Stage stage_ = Stage::due;
+    bool is_cancelled_ = false;
+    TimerEvent timer_;
+    BlockerWatch watch_;
+    WaitView view_;
+
+    // -- The current attempt, or the last one.
+    Attempt attempt_;
+    AttemptConditions conditions_;
+    int64_t attempt_began_ms_ = 0;
+    int64_t timed_out_ms_ = 0; // 0 until an attempt has timed out
+    std::string held_;
+    bool in_block_ = false;
+    bool holds_replies_ = false;
+    bool has_timed_out_ = false;
+};
+
+// The schema changes of one worker's sessions. There are rarely more than one or two.
+class SchemaChanges {
+  public:
+    // Called before a Query or Bind with StrongLock::repeatable is sent; `data` begins with that message. Returns
+    // Step::next or Step::wait.
+    [[gnu::cold]] Step before_sending(Session &session, const Classification &what, std::string_view data);
+
+    bool has(const Session &session) const { return find(session) != nullptr; }
+    // Called for a cancel request. Returns true if the request must not be passed on to the server.
+    bool cancel(Session &session);
+    // Called when the session has failed its waiting statement.
+    void forget(const Session &session);
+    void on_lock_answer(uint64_t question, const std::string *answer);
+
+  private:
+    friend class SchemaChange;
+    SchemaChange *find(const Session &session) const;
+    void reap() { finished_.clear(); }
+
+    std::vector<std::unique_ptr<SchemaChange>> running_;
+    std::vector<std::unique_ptr<SchemaChange>> finished_;
+    TimerEvent reaper_;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,522 @@
+"""schema_change_wait: a statement that waits for a strong lock lets the table's other users pass, and nothing else changes."""
+
+import contextlib
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from support import comparison, drivers, frontend
+from support.balancer import PgBalancer
+from support.comparison import kinds, query, say
+from support.paths import postgres_program
+from support.raw_client import RawClient, cancel, connected
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+SETUP = """CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1);
+           CREATE TABLE others (id int); INSERT INTO others VALUES (1); CREATE SEQUENCE runs"""
+ALTER = "ALTER TABLE items ADD note text"
+WAITING = "waiting for "
+SYNC = frontend.sync()
+PIN = "SELECT pg_advisory_lock(1)"
+TIMEOUTS = "SELECT name, setting, source FROM pg_settings WHERE name IN ('lock_timeout', 'statement_timeout') ORDER BY 1"
+
+
+class Scene:
+    """A database with the tables of SETUP, seen directly."""
+
+    def __init__(self, server, dbname: str, owner: str = "app"):
+        self.server, self.dbname = server, dbname
+        self.run(SETUP, owner)
+        self._log_began = len(server.log_text())
+
+    def run(self, sql: str, user: str = "postgres") -> list[tuple]:
+        return self.server.query(sql, dbname=self.dbname, user=user)
+
+    @contextlib.contextmanager
+    def reader(self, sql: str = "SELECT FROM items"):
+        """An open transaction of another role that has run `sql`."""
+        with connected(self.server, self.dbname, "postgres") as client:
+            client.rows(f"BEGIN; {sql}")
+            yield client
+
+    def logged(self, text: str) -> int:
+        return sum(f"@{self.dbname}/" in line and text in line for line in self.server.log_text()[self._log_began :].splitlines())
+
+    def timeouts(self) -> int:
+        return self.logged("canceling statement due to lock timeout")
+
+    def await_lock_wait(self, longer_than: str = "0") -> None:
+        waits = f"""SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'
+                    AND clock_timestamp() - query_start > '{longer_than}'"""
+        await_condition(lambda: self.run(waits), what="a statement waits for a lock")
+
+    def await_plain_wait(self) -> None:
+        """Until a statement has waited for longer than a first attempt."""
+        self.await_lock_wait("300 ms")
+
+    def has_column(self) -> bool:
+        return bool(self.run("SELECT 1 FROM pg_attribute WHERE attrelid = 'items'::regclass AND attname = 'note'"))
+
+
+@pytest.fixture
+def scene(cluster, dbname):
+    return Scene(cluster.primary, dbname)
+
+
+def is_our_notice(message) -> bool:
+    return message.kind == b"N" and message.fields["M"].startswith(WAITING)
+
+
+def await_notice(client: RawClient, naming: RawClient | str = "") -> list:
+    """Reads up to the NOTICE that names this client's process, or has this text. Returns the other messages."""
+    wanted = naming if isinstance(naming, str) else f"process {naming.key[0]}"
+    others = []
+    while not (is_our_notice(message := client.receive()) and wanted in message.fields["M"]):
+        others += [] if is_our_notice(message) else [message]
+    return others
+
+
+def answer(client: RawClient) -> list:
+    return [message for message in client.receive_ready() if not is_our_notice(message)]
+
+
+def outcome(client: RawClient) -> tuple[str, str]:
+    """The last command tag or the SQLSTATE, and the transaction status."""
+    *_, last, ready = answer(client)
+    return last.sqlstate if last.kind == b"E" else last.tag, ready.status
+
+
+# The same replies as from PostgreSQL
+
+BEGIN = query("BEGIN")
+AFTERWARDS = [query("SHOW lock_timeout"), query("RELEASE _pgb_schema_change"), query("COMMIT"), query(TIMEOUTS), query("TABLE items")]
+# The steps before the statement that waits, and that statement's step.
+CONVERSATIONS = {
+    "a Query": [query(ALTER)],
+    "a Query in a transaction": [BEGIN, query(ALTER)],
+    "after a write": [BEGIN, query("INSERT INTO others VALUES (2)"), query("TRUNCATE items")],
+    "under the client's savepoint": [BEGIN, query("SAVEPOINT own"), query("LOCK items")],
+    "pinned": [query(PIN), query(ALTER)],
+    "with the session's own zero": [query("SET lock_timeout = 0"), query("SET statement_timeout = '1min'"), query(ALTER)],
+    "several statements with notices": [query(f"DROP TABLE IF EXISTS missing; CREATE TABLE made (); {ALTER}")],
+    "an error after the wait": [query("ALTER TABLE items ADD id int")],
+    "an error in a transaction": [BEGIN, query("ALTER TABLE items ADD id int")],
+    "a batch": [say(frontend.extended(ALTER), SYNC)],
+    "a batch with Flush": [say(frontend.extended(ALTER), frontend.flush(), SYNC)],
+    "a batch in a transaction": [BEGIN, say(frontend.extended(ALTER), SYNC)],
+    "a batch with its BEGIN": [say(frontend.extended("BEGIN"), frontend.extended(ALTER, statement="s"), SYNC)],
+    "a batch with an error": [BEGIN, say(frontend.extended("ALTER TABLE items ADD id int"), SYNC)],
+    "prepared before": [
+        say(frontend.parse("s", ALTER), frontend.describe_statement("s"), SYNC),
+        say(frontend.bind("", "s"), frontend.execute(), SYNC),
+    ],
+    "described before its Bind": [
+        say(frontend.parse("", ALTER), frontend.describe_statement(), frontend.flush(), until="n"),
+        say(frontend.bind(), frontend.execute(), SYNC),
+    ],
+}
+
+
+@pytest.mark.parametrize("name", CONVERSATIONS)
+def test_readers_pass_and_the_client_gets_postgresqls_replies(target, cluster, scene, raw, name):
+    *before, waiting = CONVERSATIONS[name]
+    steps = [*before, waiting, *AFTERWARDS]
+    with cluster.database(f"{scene.dbname}_direct") as direct:
+        cluster.primary.query(SETUP, dbname=direct, user="app")
+        expected = comparison.hold(cluster.primary, direct, steps)
+    client, got = raw(target), []
+
+    def take(step):
+        client.send(step.data)
+        got.append(client.receive_until(step.until.encode()))
+
+    for step in before:
+        take(step)
+    with scene.reader() as reader:
+        client.send(waiting.data)
+        early = await_notice(client, reader)
+        assert raw(target).value("SELECT count(*) FROM items") == "1"
+    got.append(early + answer(client))
+    for step in AFTERWARDS:
+        take(step)
+    comparison.assert_same(steps, got, expected)
+
+
+def test_requests_behind_the_statement_keep_their_order(balancer, scene, raw):
+    client = raw(balancer)
+    with scene.reader() as reader:
+        client.send(*map(frontend.query, ["BEGIN", "INSERT INTO others VALUES (2)", ALTER, "UPDATE items SET note = 'x'", "COMMIT"]))
+        assert kinds(await_notice(client, reader)) == "CZCZ"
+    assert [outcome(client) for _ in range(3)] == [("ALTER TABLE", "T"), ("UPDATE 1", "T"), ("COMMIT", "I")]
+    assert scene.run("SELECT count(*) FROM others") == [(2,)]
+
+
+def test_a_batch_with_earlier_work_stays_one_transaction(same, balancer):
+    batch = say(frontend.extended("INSERT INTO others VALUES (2)"), frontend.extended("ALTER TABLE items ADD id int"), SYNC)
+    same(balancer, batch, query("TABLE others"), setup=SETUP)
+
+
+def test_lock_takes_no_snapshot(balancer, scene, raw):
+    client = raw(balancer)
+    client.rows("BEGIN ISOLATION LEVEL REPEATABLE READ")
+    with scene.reader("INSERT INTO items VALUES (2)") as writer:
+        client.send(frontend.query("LOCK items IN SHARE MODE"))
+        await_notice(client, writer)
+        writer.rows("COMMIT")
+    assert outcome(client) == ("LOCK TABLE", "T")
+    assert client.value("SELECT count(*) FROM items") == "2"
+
+
+def test_an_error_releases_the_transactions_earlier_locks(balancer, scene, raw):
+    client = raw(balancer)
+    client.rows("BEGIN; UPDATE others SET id = 2")
+    assert kinds(client.query("ALTER TABLE items ADD id int")) == "EZ"
+    assert scene.run("SELECT id FROM others FOR UPDATE NOWAIT") == [(1,)]
+
+
+def test_copy_freeze_follows_truncate(same, balancer):
+    copy = say(frontend.query("COPY items FROM STDIN (FREEZE)"), frontend.copy_data(b"5\n"), frontend.copy_done())
+    replies = same(balancer, BEGIN, query("TRUNCATE items"), copy, query("COMMIT"), setup=SETUP)
+    assert kinds(replies[2]) == "GCZ"
+
+
+# Drivers
+
+
+def by_psql(target, dbname, in_transaction):
+    single = ["--single-transaction"] if in_transaction else []
+    subprocess.run([postgres_program("psql"), "-X", *single, "-c", ALTER, target.conninfo(dbname=dbname)], check=True, timeout=60)
+
+
+def by_psycopg(target, dbname, in_transaction):
+    with target.connect(dbname=dbname, autocommit=not in_transaction) as connection:
+        connection.execute(ALTER, prepare=True)
+
+
+def by_pgjdbc(target, dbname, in_transaction):
+    url = f"jdbc:postgresql://{target.host}:{target.port}/{dbname}?user=app"
+    drivers.run_java(Path(__file__).parent / "java" / "Migration.java", url, str(not in_transaction), ALTER)
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("migrate", [by_psql, by_psycopg, pytest.param(by_pgjdbc, marks=pytest.mark.long)])
+def test_a_drivers_statement_steps_back(balancer, scene, migrate, in_transaction):
+    if migrate is by_pgjdbc and (missing := drivers.why_missing("jdbc")):
+        pytest.skip(missing)
+    with ThreadPoolExecutor() as threads:
+        with scene.reader():
+            migration = threads.submit(migrate, balancer, scene.dbname, in_transaction)
+            await_condition(scene.timeouts, 30)
+        migration.result()
+    assert scene.has_column()
+
+
+# When the next attempt begins
+
+
+def test_the_statement_is_not_repeated_while_its_blocker_runs(balancer, scene, raw):
+    scene.run(f"ALTER DATABASE {scene.dbname} SET log_statement = 'all'")
+    client = raw(balancer)
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        attempts = scene.logged(ALTER)
+        await_condition(lambda: scene.logged("SELECT DISTINCT virtualtransaction") >= 12)
+        assert scene.logged(ALTER) == attempts
+    assert outcome(client) == ("ALTER TABLE", "I")
+    assert scene.logged(ALTER) == attempts + 1
+
+
+def test_attempts_grow_if_the_table_is_never_free(balancer, scene, raw):
+    client = raw(balancer)
+    with scene.reader() as first:
+        client.send(frontend.query(ALTER))
+        await_notice(client, first)
+        with scene.reader() as second:
+            first.rows("COMMIT")
+            await_notice(client, second)
+            second.rows("SELECT pg_sleep(1)")
+            with scene.reader():
+                timeouts = scene.timeouts()
+                second.rows("COMMIT")
+                scene.await_plain_wait()
+    assert outcome(client) == ("ALTER TABLE", "I")
+    assert scene.timeouts() == timeouts
+
+
+def test_a_prepared_transaction_is_awaited(balancer, scene, raw):
+    client = raw(balancer)
+    with scene.reader(f"SELECT FROM items; PREPARE TRANSACTION '{scene.dbname}'") as reader:
+        try:
+            client.send(frontend.query(ALTER))
+            await_notice(client, "a prepared transaction")
+        finally:
+            reader.rows(f"COMMIT PREPARED '{scene.dbname}'")
+    assert outcome(client) == ("ALTER TABLE", "I")
+
+
+@pytest.mark.long
+def test_autovacuum_is_cancelled_as_on_a_direct_connection(pair, session_directory):
+    pair.primary.set(autovacuum="on", autovacuum_naptime=1)
+    pair.primary.reload()
+    with pair.database("vacuumed") as dbname, contextlib.ExitStack() as stack:
+        scene = Scene(pair.primary, dbname)
+        scene.run("""ALTER TABLE items SET (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
+                     INSERT INTO items SELECT generate_series(2, 100000)""")
+        await_condition(lambda: scene.run("SELECT 1 FROM pg_stat_activity WHERE query LIKE 'autovacuum: %items'"), 30)
+        balancer = PgBalancer(session_directory, pair)
+        stack.callback(balancer.stop)
+        client = stack.enter_context(connected(balancer, dbname))
+        client.send(frontend.query(ALTER))
+        assert outcome(client) == ("ALTER TABLE", "I")
+        assert scene.timeouts() > 0 and "canceling autovacuum task" in pair.primary.log_text()
+
+
+def test_the_only_connection_serves_others_between_attempts(single_server_balancer, scene, raw):
+    client, other = raw(single_server_balancer), raw(single_server_balancer)
+    before = other.rows(TIMEOUTS)
+    with scene.reader():
+        client.send(frontend.query(ALTER))
+        await_notice(client, "another transaction")
+        assert other.rows(TIMEOUTS) == before
+        assert other.value("SELECT count(*) FROM items") == "1"
+    assert outcome(client) == ("ALTER TABLE", "I")
+    assert other.rows(TIMEOUTS) == before
+
+
+@pytest.mark.parametrize("hidden, steps_back", [("pg_locks", True), ("pg_event_trigger", False)])
+def test_a_role_that_may_not_read_a_catalog_gets_its_lock(balancer, scene, raw, hidden, steps_back):
+    scene.run(f"REVOKE SELECT ON {hidden} FROM PUBLIC")
+    client = raw(balancer)
+    client.rows("BEGIN")
+    with scene.reader():
+        client.send(frontend.query(ALTER))
+        await_notice(client, "another transaction") if steps_back else scene.await_plain_wait()
+    assert outcome(client) == ("ALTER TABLE", "T")
+
+
+def test_client_min_messages_hides_the_notice(balancer, scene, raw):
+    client = raw(balancer, client_min_messages="warning")
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_condition(lambda: f"schema change is waiting for process {reader.key[0]}" in balancer.log_text())
+    assert kinds(client.receive_ready()) == "CZ"
+
+
+# Deadlocks
+
+
+def test_a_deadlock_with_the_blocker_is_detected(balancer, scene, raw):
+    client = raw(balancer)
+    client.rows("BEGIN; UPDATE others SET id = 2")
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        reader.send(frontend.query("UPDATE others SET id = 3"))
+        assert [outcome(reader)[0], outcome(client)[0]] in (["40P01", "ALTER TABLE"], ["UPDATE 1", "40P01"])
+
+
+def test_a_deadlock_between_two_schema_changes_is_detected(balancer, scene, raw):
+    clients = [raw(balancer, timeout=40), raw(balancer, timeout=40)]
+    for client in clients:
+        client.rows("BEGIN; SELECT FROM items")
+    clients[0].send(frontend.query("LOCK items"))
+    await_notice(clients[0], "process")
+    clients[1].send(frontend.query("LOCK items"))
+    assert sorted(map(outcome, clients)) == [("40P01", "E"), ("LOCK TABLE", "T")]
+
+
+def test_a_second_migration_that_waits_for_the_advisory_lock_is_no_deadlock(balancer, scene, raw):
+    scene.run(f"ALTER DATABASE {scene.dbname} SET log_statement = 'all'")
+    client, second = raw(balancer), raw(scene.server)
+    client.rows(PIN)
+    second.send(frontend.query(PIN))
+    scene.await_lock_wait()
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        await_condition(lambda: scene.logged("SELECT DISTINCT virtualtransaction") >= 3)
+        assert raw(balancer).value("SELECT count(*) FROM items") == "1"
+    assert outcome(client) == ("ALTER TABLE", "I")
+
+
+# What ends the attempts
+
+PLACES = {"alone": ("SELECT", "I"), "pinned": (PIN, "I"), "in a transaction": ("BEGIN", "E")}
+REQUESTS = {"Query": frontend.query(ALTER), "batch": frontend.extended(ALTER) + SYNC}
+
+
+@pytest.mark.parametrize("protocol", REQUESTS)
+@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("by", ["user request", "statement timeout"])
+def test_a_cancel_or_statement_timeout_ends_the_attempts(balancer, scene, raw, by, place, protocol):
+    client = raw(balancer, statement_timeout="700" if by == "statement timeout" else "0")
+    before = client.rows(TIMEOUTS)
+    first, status = PLACES[place]
+    client.rows(first)
+    with scene.reader() as reader:
+        client.send(REQUESTS[protocol])
+        if by == "user request":
+            await_notice(client, reader)
+            cancel(balancer, client.key)
+        *_, error, ready = answer(client)
+    assert (error.sqlstate, error.fields["M"], ready.status) == ("57014", f"canceling statement due to {by}", status)
+    client.query("COMMIT")
+    assert client.rows(TIMEOUTS) == before
+    assert not scene.has_column()
+
+
+def test_a_cancel_ends_a_running_attempt(make_balancer, scene, raw):
+    balancer = make_balancer(schema_change_wait="1min", num_init_children=1, max_pool=1)
+    client = raw(balancer)
+    with scene.reader():
+        client.send(frontend.query(ALTER))
+        scene.await_lock_wait()
+        cancel(balancer, client.key)
+        assert outcome(client) == ("57014", "I")
+    assert client.value("SHOW lock_timeout") == "0"
+
+
+def test_a_later_attempt_has_only_the_rest_of_statement_timeout(balancer, scene, raw):
+    scene.run("""CREATE FUNCTION note_limit() RETURNS trigger LANGUAGE plpgsql AS
+                 $$ BEGIN INSERT INTO others SELECT setting::int FROM pg_settings WHERE name = 'statement_timeout'; RETURN NULL; END $$;
+                 CREATE TRIGGER noted AFTER TRUNCATE ON items EXECUTE FUNCTION note_limit()""")
+    client = raw(balancer, statement_timeout="60000")
+    with scene.reader() as reader:
+        client.send(frontend.query("TRUNCATE items"))
+        await_notice(client, reader)
+    assert outcome(client) == ("TRUNCATE TABLE", "I")
+    assert 1 < int(client.value("SELECT max(id) FROM others")) <= 59900
+    assert client.value("SHOW statement_timeout") == "1min"
+
+
+def test_query_timeout_counts_over_all_attempts(make_balancer, scene, raw):
+    client = raw(make_balancer(query_timeout="700ms"))
+    with scene.reader():
+        client.send(frontend.query(ALTER))
+        assert client.receive_to_end()[-1].fields["M"] == "terminating connection due to query_timeout"
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_a_disconnect_ends_the_attempts(module_balancer, scene, raw, place):
+    balancer = module_balancer(admin_users="postgres")
+    client, console = raw(balancer), raw(balancer, "pgbouncer", user="postgres")
+    client.rows(PLACES[place][0])
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        client.close()
+        await_condition(lambda: not any(scene.dbname.encode() in row for row in console.rows("SHOW CLIENTS")))
+    assert not scene.has_column()
+    assert raw(balancer).value("SHOW lock_timeout") == "0"
+
+
+def test_the_servers_limit_on_idle_transactions_does_not_end_the_wait(balancer, scene, raw):
+    client = raw(balancer, idle_in_transaction_session_timeout="1s")
+    with scene.reader() as reader:
+        client.send(frontend.query("BEGIN"), frontend.query(ALTER), frontend.query("COMMIT"))
+        await_notice(client, reader)
+        reader.rows("SELECT pg_sleep(1.5)")
+    assert [outcome(client), outcome(client)] == [("ALTER TABLE", "T"), ("COMMIT", "I")]
+
+
+def test_a_transaction_that_is_lost_between_attempts_is_not_replayed(balancer, scene, raw):
+    client = raw(balancer)
+    client.rows("BEGIN; INSERT INTO others VALUES (2)")
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        scene.run("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE relation = 'others'::regclass")
+        assert outcome(client) == ("40001", "E")
+    assert client.query("COMMIT")[0].tag == "ROLLBACK"
+    assert not scene.has_column()
+
+
+def test_pause_does_not_wait_for_a_statement_between_attempts(make_balancer, scene, raw):
+    balancer = make_balancer(admin_users="postgres")
+    client, console = raw(balancer), raw(balancer, "pgbouncer", user="postgres")
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        console.rows("PAUSE")
+    await_condition(lambda: b"waiting" in [value for row in console.rows("SHOW CLIENTS") for value in row])
+    assert not scene.has_column()
+    console.rows("RESUME")
+    assert outcome(client) == ("ALTER TABLE", "I")
+
+
+def test_a_statement_between_attempts_runs_on_the_new_primary_after_a_failover(moving, guard):
+    scene = Scene(moving.primary, "postgres", owner="postgres")
+    moving.await_replay()
+    with connected(guard(), "postgres", "postgres", timeout=60) as client, scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        moving.primary.kill()
+        assert outcome(client) == ("ALTER TABLE", "I")
+        assert client.rows("TABLE items") == [[b"1", None]]
+
+
+# What waits as in PostgreSQL
+
+EVENT_TRIGGER = """CREATE FUNCTION count_run() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('runs'); END $$;
+                   CREATE EVENT TRIGGER counted ON {} EXECUTE FUNCTION count_run()"""
+# The superuser's SQL, the client's earlier statements, and the statement.
+LEFT_ALONE = {
+    "the session's lock_timeout": ("", ["SET lock_timeout = '1min'"], ALTER),
+    "the transaction's lock_timeout": ("", ["BEGIN", "SET LOCAL lock_timeout = '1min'"], ALTER),
+    "the role's lock_timeout": ("ALTER ROLE app IN DATABASE {dbname} SET lock_timeout = '1min'", [], ALTER),
+    "a later statement of the transaction": ("", ["BEGIN", "ALTER TABLE others ADD note text"], ALTER),
+    "CONCURRENTLY": ("", [], "CREATE INDEX CONCURRENTLY ON items (id)"),
+    "code before the lock": ("", [], f"SELECT nextval('runs'); {ALTER}"),
+    "an event trigger before the lock": (EVENT_TRIGGER.format("ddl_command_start"), [], ALTER),
+    "an event trigger between two statements": (EVENT_TRIGGER.format("ddl_command_end"), [], f"CREATE TABLE made (); {ALTER}"),
+}
+
+
+@pytest.mark.parametrize("name", LEFT_ALONE)
+def test_a_statement_waits_as_in_postgresql(balancer, scene, raw, name):
+    setup, earlier, statement = LEFT_ALONE[name]
+    scene.run(setup.replace("{dbname}", scene.dbname))
+    client = raw(balancer)
+    for sql in earlier:
+        client.rows(sql)
+    with scene.reader("INSERT INTO items VALUES (2)"):
+        client.send(frontend.query(statement))
+        scene.await_plain_wait()
+    assert not {"E", "N"} & set(kinds(client.receive_ready()))
+    assert scene.timeouts() == 0
+
+
+@pytest.mark.parametrize("statement", ["LOCK items NOWAIT", ALTER])
+def test_the_clients_own_limit_gives_its_error(balancer, scene, raw, statement):
+    client = raw(balancer, **({} if "NOWAIT" in statement else {"lock_timeout": "20"}))
+    client.rows("BEGIN")
+    with scene.reader():
+        client.send(frontend.query(statement))
+        assert outcome(client) == ("55P03", "E")
+
+
+def test_a_trigger_that_waits_for_a_lock_is_repeated_only_once(balancer, scene, raw):
+    scene.run("""CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE others SET id = id + 1; RETURN NULL; END $$;
+                 CREATE TRIGGER touched AFTER TRUNCATE ON items EXECUTE FUNCTION touch()""")
+    client = raw(balancer)
+    with scene.reader("SELECT FROM others FOR UPDATE"):
+        client.send(frontend.query("TRUNCATE items"))
+        await_condition(scene.timeouts)
+        scene.await_plain_wait()
+    assert outcome(client) == ("TRUNCATE TABLE", "I")
+    assert (scene.timeouts(), scene.run("TABLE others")) == (1, [(2,)])
+
+
+@pytest.mark.parametrize("asked", [False, True])
+def test_under_the_name_pgbouncer_it_is_off_unless_asked_for(make_bouncer, scene, raw, asked):
+    client = raw(make_bouncer(environment={"PGBALANCER_CONF_SCHEMA_CHANGE_WAIT": "100"} if asked else {}))
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader) if asked else scene.await_plain_wait()
+    assert outcome(client) == ("ALTER TABLE", "I")
+    assert (scene.timeouts() > 0) == asked
