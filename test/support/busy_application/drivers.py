@@ -66,9 +66,9 @@ class Programs:
             process.communicate()
 
     def send(self, driver: Driver, message: Message) -> None:
-        pipe = self._processes[driver].stdin
-        assert pipe
-        os.write(pipe.fileno(), json.dumps(message).encode() + b"\n")
+        process = self._processes[driver]
+        assert process.stdin and process.poll() is None, f"the program of {driver.name} has ended with {process.returncode}"
+        os.write(process.stdin.fileno(), json.dumps(message).encode() + b"\n")
 
     def receive(self) -> list[Message]:
         """Waits for at least one reply. Raises TimeoutError if none comes."""

@@ -30,6 +30,8 @@ async function answer(request) {
     return {};
   }
   if (request.close) {
+    // end() returns before the connections are closed, so a server that stops at once can still send them an error.
+    pool.on('error', () => {});
     await pool.end();
     return {};
   }
