@@ -2,12 +2,14 @@
 
 import re
 import time
+from contextlib import closing
 
 import psycopg
 import pytest
 
 from support import frontend as fe
 from support.balancer import PgBalancer
+from support.freshness import Sessions, await_standby
 from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.waiting import await_condition
@@ -34,7 +36,10 @@ def two(session_directory, trio):
     settings = {"num_init_children": 2, "backend_weight0": 0, "sr_check_period": "50ms", "statement_level_load_balance": "on"}
     balancers = [PgBalancer(session_directory, trio, **settings) for _ in range(2)]
     for balancer in balancers:
-        await_condition(lambda balancer=balancer: role(balancer) == "standby", 10, "reads reach the standbys")
+        # A worker sends reads to the primary until it has read the catalog, and any worker may get a test's session.
+        with closing(Sessions(balancer)) as sessions:
+            for worker in sessions.workers():
+                await_standby(sessions.open(worker, "postgres"), COUNT)
     yield balancers
     for balancer in balancers:
         balancer.stop()
@@ -73,8 +78,7 @@ def write(balancer, note: int = 1) -> str:
 
 def test_a_paused_standby_never_serves_a_ticketed_read(two, paused):
     here, there = two
-    before = len(here.query(f"{COUNT}", dbname="postgres"))
-    assert before == 1 and role(there) == "standby"
+    assert role(there) == "standby"
     ticket = write(here)
     assert re.fullmatch(FORM, ticket)
     with there.connect(dbname="postgres", options=WISH) as reader, there.connect(dbname="postgres", options=WISH) as other:

@@ -183,7 +183,7 @@ def test_handshakes_that_do_not_go_on(module_balancer, server):
 
 
 def test_many_handshakes_at_once(module_balancer, server, dbname):
-    """There is one step of one in a turn of the worker's, so whoever is served already goes on."""
+    """A worker does one handshake step per turn, so a session's query does not wait for all handshakes."""
     balancer = module_balancer(ssl="on", ssl_cert=server[0], ssl_key=server[1], num_init_children=1)
     [worker] = balancer.worker_pids()
     with TlsClient(balancer) as served, contextlib.ExitStack() as stack:
@@ -193,6 +193,10 @@ def test_many_handshakes_at_once(module_balancer, server, dbname):
         for client in newcomers:
             client.send(frontend.SSL_REQUEST)
             assert client.socket.recv(1) == b"S"
+        # epoll lists sockets in the order in which they became readable, however late this process looks.
+        arrivals = stack.enter_context(select.epoll())
+        for client in (*newcomers, served):
+            arrivals.register(client.socket, select.EPOLLIN)
         os.kill(worker, signal.SIGSTOP)
         try:
             for client in newcomers:
@@ -200,8 +204,9 @@ def test_many_handshakes_at_once(module_balancer, server, dbname):
             served.send(frontend.query("SELECT 1"))
         finally:
             os.kill(worker, signal.SIGCONT)
+        assert select.select([served.socket], [], [], 20)[0]
+        assert [fd for fd, _ in arrivals.poll(0)].index(served.socket.fileno()) < 100
         served.receive_ready()
-        assert len(select.select([client.socket for client in newcomers], [], [], 0)[0]) < 100
         assert all(client.socket.recv(1) == b"\x16" for client in newcomers)
 
 
