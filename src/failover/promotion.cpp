@@ -100,7 +100,9 @@ Succession survey_standbys(RunningOperation &op, bool is_switchover) {
     std::vector<int> asked;
     for (int node = 0; node < op.node_count(); node++) {
         const NodeFacts &facts = nodes.emplace_back(facts_of(op.shared, op.config, node));
-        if (node != op.operation.old_primary && (is_candidate(facts) || facts.synchronous)) {
+        const bool may_have_commits =
+            facts.synchronous || (facts.maybe_synchronous && !is_switchover && facts.status != NodeStatus::removed);
+        if (node != op.operation.old_primary && (is_candidate(facts) || may_have_commits)) {
             asked.push_back(node);
         }
     }

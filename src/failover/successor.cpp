@@ -40,6 +40,11 @@ bool is_ahead(const CommitHolder &one, const Candidate &other) {
     return std::tuple(one.timeline, one.received_lsn) > std::tuple(other.timeline, other.received_lsn);
 }
 
+// Returns true if the node, which must have answered, belongs to another cluster.
+bool is_foreign(const NodeFacts &node, const SuccessionRules &rules) {
+    return rules.system_identifier != 0 && node.reported.system_identifier != rules.system_identifier;
+}
+
 // Returns why a quarantined node may not be promoted, or an empty text if it has the cluster's history after all.
 std::string why_still_quarantined(const NodeFacts &node, const SuccessionRules &rules) {
     if (node.status != NodeStatus::quarantined) {
@@ -49,7 +54,7 @@ std::string why_still_quarantined(const NodeFacts &node, const SuccessionRules &
     if (!reported.in_recovery) {
         return "the node runs as a primary, but is not this cluster's primary";
     }
-    if (rules.system_identifier != 0 && reported.system_identifier != rules.system_identifier) {
+    if (is_foreign(node, rules)) {
         return "the node belongs to another cluster";
     }
     if (rules.force && rules.wanted == node.node) {
@@ -91,7 +96,7 @@ class SuccessorChoice {
             if (node.status == NodeStatus::removed) {
                 continue;
             }
-            if (node.synchronous && !node.diverged) {
+            if ((node.synchronous || may_hold_commits(node)) && !node.diverged) {
                 note_holder(node);
             }
             if (node.node != rules_.old_primary) {
@@ -126,6 +131,20 @@ class SuccessorChoice {
         return is_caught_up(node) ? std::max(caught_up_lsn_, node.reported.received_lsn) : node.reported.received_lsn;
     }
 
+    // While the synchronous standbys are not known, every node counts as one, except the lost primary and a server of
+    // another cluster. If the primary is not known, the only node that does not answer as a standby must be the
+    // primary.
+    bool may_hold_commits(const NodeFacts &node) const {
+        const auto may_be_primary = [](const NodeFacts &other) {
+            return other.status != NodeStatus::removed && !(other.answered && other.reported.in_recovery);
+        };
+        const bool is_primary = rules_.old_primary >= 0
+                                    ? node.node == rules_.old_primary
+                                    : may_be_primary(node) && std::ranges::count_if(nodes_, may_be_primary) == 1;
+        return node.maybe_synchronous && !is_primary && !(node.answered && is_foreign(node, rules_));
+    }
+    bool knows_synchronous_standbys() const { return std::ranges::none_of(nodes_, &NodeFacts::maybe_synchronous); }
+
     void note_holder(const NodeFacts &node) {
         CommitHolder holder{.facts = &node};
         // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
@@ -138,10 +157,7 @@ class SuccessorChoice {
 
     void assess(const NodeFacts &node) {
         Assessment &assessment = result_.nodes.emplace_back(Assessment{.node = node.node});
-        const ServerStatus &reported = node.reported;
-        assessment.answers_as_standby =
-            node.answered && reported.in_recovery &&
-            (rules_.system_identifier == 0 || reported.system_identifier == rules_.system_identifier);
+        assessment.answers_as_standby = node.answered && node.reported.in_recovery && !is_foreign(node, rules_);
         const std::string bar = why_not_promotable(node, rules_);
         if (!bar.empty()) {
             assessment.reason = bar;
@@ -188,7 +204,7 @@ class SuccessorChoice {
         const auto ahead = std::ranges::count_if(holders_, [&](const CommitHolder &holder) {
             return holder.facts != candidate.facts && is_ahead(holder, candidate);
         });
-        return ahead == 0 || static_cast<uint64_t>(ahead) < rules_.num_sync;
+        return ahead == 0 || (knows_synchronous_standbys() && static_cast<uint64_t>(ahead) < rules_.num_sync);
     }
     bool is_close_enough(const Candidate &candidate) const {
         return rules_.require_lag_below == 0 ||
@@ -305,10 +321,11 @@ class SuccessorChoice {
                     others += (others.empty() ? "" : ", ") + holder.facts->name;
                 }
             }
-            result_.obstacle = fmt::format("{} may lack commits that were confirmed only by {}; to accept their loss, "
-                                           "run pgbalancer ctl promote {} --force{}",
-                                           name, others, chosen.facts->id,
-                                           rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
+            result_.obstacle =
+                fmt::format("{}{} may lack commits that were confirmed only by {}; to accept their loss, "
+                            "run pgbalancer ctl promote {} --force{}",
+                            knows_synchronous_standbys() ? "" : "the synchronous standbys are not known, so ", name,
+                            others, chosen.facts->id, rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
         } else {
             result_.successor = chosen.facts->node;
         }
@@ -401,6 +418,7 @@ NodeSnapshot current_snapshot(const SharedState &shared, int node) {
 
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     NodeFacts facts = node_facts(node, current_snapshot(shared, node), config.backends[static_cast<size_t>(node)]);
+    facts.maybe_synchronous = shared.synchronous_unknown();
     facts.synchronous = shared.is_synchronous(node);
     return facts;
 }

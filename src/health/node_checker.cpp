@@ -463,6 +463,7 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
         observation_.server_version = result.server_version;
         observation_.system_identifier = result.system_identifier;
         observation_.timeline = result.timeline;
+        observation_.replication = result.replication;
         // If the WAL receiver's status is hidden, it counts as working once it survives a check. A rejected one exits.
         const bool same = !checked_ || result.receiver_pid == receiver_pid_ || observation_.many_servers;
         const bool assumed = result.in_recovery && (result.refused & ServerFunction::wal_receiver) != 0;
@@ -491,7 +492,8 @@ void NodeChecker::publish() {
         observation_.system_identifier != reported_.system_identifier || observation_.timeline != reported_.timeline ||
         observation_.receiving != reported_.receiving || observation_.last_error != reported_.last_error ||
         observation_.refuses_logins != reported_.refuses_logins || observation_.history != reported_.history ||
-        observation_.server != reported_.server || observation_.many_servers != reported_.many_servers;
+        observation_.server != reported_.server || observation_.many_servers != reported_.many_servers ||
+        observation_.replication != reported_.replication;
     if (changed && owner_.report(index_)) {
         reported_ = observation_;
     }

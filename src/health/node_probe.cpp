@@ -21,7 +21,8 @@ constexpr std::string_view kProbeQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
     "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
     "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
-    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status, {} "
+    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status, {}, "
+    "pg_catalog.current_setting('synchronous_standby_names') "
     "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
     "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
 
@@ -33,6 +34,7 @@ enum ProbeColumn {
     kProbedReceiverPid,
     kProbedReceiverStatus,
     kProbedServer,
+    kProbedSynchronousNames,
     kProbedColumns
 };
 
@@ -46,6 +48,10 @@ void read_history(const PGresult &answer, NodeProbeResult &result) {
     result.receiver_pid = number_or_zero<int>(result_value(answer, 0, kProbedReceiverPid));
     if (const std::string_view status = result_value(answer, 0, kProbedReceiverStatus); !status.empty()) {
         result.streaming = status == "streaming";
+    }
+    if (PQgetisnull(&answer, 0, kProbedSynchronousNames) == 0) { // NULL if current_setting() is refused
+        const bool waits = parse_synchronous_names(result_value(answer, 0, kProbedSynchronousNames)).needed > 0;
+        result.replication = waits ? ReplicationMode::synchronous : ReplicationMode::asynchronous;
     }
 }
 

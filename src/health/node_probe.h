@@ -18,10 +18,11 @@ struct NodeProbeResult {
     bool in_recovery = false; // valid if the outcome is `answered`
     int server_version = 0;   // PQserverVersion(); 0 = not known
     std::string address = {}; // valid if the outcome is `answered` or `alive`; see NodeObservation
-    // The next three are set if the outcome is `answered` and the user may read them. See NodeObservation.
+    // The next four are set if the outcome is `answered` and the user may read them. See NodeObservation.
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
     uint64_t server = 0;
+    ReplicationMode replication = ReplicationMode::unknown;
     FunctionSet refused = 0;
     int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
     std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
@@ -32,8 +33,8 @@ struct NodeProbeResult {
     bool is_full = false;               // with `alive`: too many connections
 };
 
-// NodeProbe asks one server whether it is in recovery and, unless that is refused, for its system identifier and
-// timeline.
+// NodeProbe asks one server whether it is in recovery and, unless that is refused, for its system identifier,
+// timeline and replication mode.
 //
 // The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
 // dead kept connection proves nothing about the server, so the same probe continues with a new connection.

@@ -203,11 +203,10 @@ std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet
         const bool is_inserted = (refused & ServerFunction::flush_position) != 0; // see without_functions()
         sample.flushed_lsn = is_inserted ? without_page_header(row.lsn(kFlushed), wal) : row.lsn(kFlushed);
         sample.flushed_pages_only = sample.flushed_lsn % wal.page_bytes == 0 && sample.flushed_lsn < sample.lsn;
-        const SynchronousNames synchronous = parse_synchronous_names(row.text(kSynchronousNames));
-        sample.num_sync = synchronous.needed;
+        sample.synchronous = parse_synchronous_names(row.text(kSynchronousNames));
         for (int i = 0; i < rows; i++) {
             Row sender(answer, i);
-            if (sender.text(kSenderHidden) == "t" && synchronous.lists(sender.text(kApplicationName))) {
+            if (sender.text(kSenderHidden) == "t" && sample.synchronous.lists(sender.text(kApplicationName))) {
                 sample.hidden_candidates.emplace_back(sender.text(kApplicationName));
             }
             if (!sender.text(kState).empty()) {

@@ -46,6 +46,7 @@ PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const Add
         servers_.push_back(std::make_unique<NodeServers>(loop_, shared_, i, config.backends[static_cast<size_t>(i)].id,
                                                          static_cast<PositionConnection::Owner &>(*this)));
     }
+    note_gap();
     configure(config);
 }
 
@@ -68,6 +69,18 @@ void PositionSampler::configure(const Config &config) {
     if (config.sr_check_period != 0ms) {
         period_.arm<&PositionSampler::on_period>(loop_, std::max(config.sr_check_period, kShortestPeriod), this, true);
         on_period();
+    } else {
+        note_gap();
+    }
+}
+
+// While a primary is not sampled, any standby may become synchronous unnoticed.
+void PositionSampler::note_gap() {
+    NodeObservation seen;
+    const int primary = shared_.primary_node();
+    if (primary >= 0 && shared_.read_observation(primary, seen) && seen.replication != ReplicationMode::asynchronous) {
+        shared_.note_synchronous_unknown(true);
+        on_synchronous_change_();
     }
 }
 
@@ -109,14 +122,19 @@ void PositionSampler::note_synchronous(PositionSample sample) {
         }
         sample.senders.push_back(std::move(sender));
     }
+    const bool was_unknown = shared_.synchronous_unknown();
+    if (was_unknown) {
+        synchronous_.note_gap();
+    }
     const SynchronousSet::Members before = synchronous_.members();
     synchronous_.take(table_.primary(), sample, table_.application_names());
     const auto &[nodes, num_sync] = synchronous_.members();
-    if (synchronous_.members() != before) {
+    if (was_unknown || synchronous_.members() != before) {
         for (size_t i = 0; i < nodes.size(); i++) {
             shared_.note_synchronous(static_cast<int>(i), nodes[i]);
         }
         shared_.note_num_sync(num_sync);
+        shared_.note_synchronous_unknown(false);
         on_synchronous_change_();
     }
     const SynchronousWarning doubt = promotes_standbys_ ? synchronous_.doubt() : SynchronousWarning::none;

@@ -40,6 +40,7 @@ class PositionSampler final : private PositionConnection::Owner {
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
     void on_settings(int node, ServerSettings settings, int64_t queried_us) override;
     void note_primary();
+    void note_gap();
     void note_synchronous(PositionSample sample);
     void publish();
 

@@ -204,10 +204,11 @@ int64_t PositionTable::delay_of(const NodePosition &standby, const Standby &more
 void SynchronousSet::take(int primary, const PositionSample &sample,
                           const std::vector<std::string> &application_names) {
     const size_t count = application_names.size();
+    const uint32_t needed = sample.synchronous.needed;
     Present now{.primary = primary,
                 .timeline = sample.timeline,
-                .members = {.nodes = std::vector<bool>(count), .num_sync = sample.num_sync}};
-    if (sample.num_sync == 0) { // replication is asynchronous
+                .members = {.nodes = std::vector<bool>(count), .num_sync = needed}};
+    if (needed == 0) { // replication is asynchronous
         members_ = now.members;
         present_ = now;
         doubt_ = SynchronousWarning::none;
@@ -228,9 +229,11 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
         }
         unknown += known ? 0 : 1;
     }
-    doubt_ = unknown >= sample.num_sync ? SynchronousWarning::unknown_standbys : SynchronousWarning::none;
-    now.members.num_sync = unknown < sample.num_sync ? sample.num_sync - unknown : 1;
+    doubt_ = unknown >= needed ? SynchronousWarning::unknown_standbys : SynchronousWarning::none;
+    now.members.num_sync = unknown < needed ? needed - unknown : 1;
 
+    // If the synchronous standbys match no node, the nodes never count as caught up. The warning covers that case.
+    const bool adds_listed = present_.members.num_sync == 0 && doubt_ == SynchronousWarning::none;
     if (now != present_) {
         present_ = now;
         changed_lsn_ = sample.flushed_lsn;
@@ -243,7 +246,9 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
     }
     members_.nodes.resize(count);
     for (size_t node = 0; node < count; node++) {
-        members_.nodes[node] = members_.nodes[node] || now.members.nodes[node];
+        const std::string &name = application_names[node];
+        const bool listed = static_cast<int>(node) != primary && !name.empty() && sample.synchronous.lists(name);
+        members_.nodes[node] = members_.nodes[node] || now.members.nodes[node] || (adds_listed && listed);
     }
     members_.num_sync = std::min(members_.num_sync, now.members.num_sync);
 }

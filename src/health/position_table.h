@@ -3,6 +3,7 @@
 #pragma once
 
 #include "common/text.h"
+#include "pgclient/server_text.h"
 #include "shm/layout.h"
 
 #include <cstddef>
@@ -47,7 +48,7 @@ struct PositionSample {
     std::vector<WalSenderRow> senders = {};
     // A user without pg_monitor sees only the senders' names. These are the ones that synchronous_standby_names lists.
     std::vector<std::string> hidden_candidates = {};
-    uint32_t num_sync = 0;    // number of synchronous standbys that a commit waits for
+    SynchronousNames synchronous = {};
     uint64_t flushed_lsn = 0; // no commit beyond this position was acknowledged, except with synchronous_commit = off
     // The WAL writer has flushed whole pages and not the rest, so flushed_lsn may lie within a record.
     bool flushed_pages_only = false;
@@ -140,6 +141,8 @@ class PositionTable {
 // A commit is acknowledged when `num_sync` standbys have received it. A lost standby may be the only one with the last
 // commits, however long ago it was lost. So it stays in the set until enough other standbys have all WAL that the
 // primary had written by then. The same applies to any other change of the synchronous standbys, and to a new primary.
+// Before the first sample, any standby that synchronous_standby_names lists may have confirmed commits and been lost.
+// So all listed standbys join the set then, connected or not.
 class SynchronousSet {
   public:
     struct Members {
@@ -153,6 +156,9 @@ class SynchronousSet {
 
     // Updates the set from a sample of the primary. `application_names` holds the nodes' names, by node index.
     void take(int primary, const PositionSample &sample, const std::vector<std::string> &application_names);
+
+    // Treats the next sample as the first, because the primary has not been sampled for a while.
+    void note_gap() { present_ = {}; }
 
     const Members &members() const { return members_; }
     SynchronousWarning doubt() const { return doubt_; }

@@ -27,7 +27,8 @@ void Supervisor::on_nodes_changed() {
 
 // Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
 void Supervisor::save_soon() {
-    const bool changed = shared_.last_event() != saved_event_ || nodes_.epoch() != saved_epoch_ || new_standbys_;
+    const bool changed = shared_.last_event() != saved_event_ || nodes_.epoch() != saved_epoch_ || new_standbys_ ||
+                         shared_.synchronous_unknown() != saved_unknown_;
     if (changed && !save_timer_.pending()) {
         save_timer_.arm<&Supervisor::save_state>(loop_, kSaveDelay, this);
     }
@@ -36,6 +37,7 @@ void Supervisor::save_soon() {
 void Supervisor::save_state() {
     saved_event_ = shared_.last_event();
     saved_epoch_ = nodes_.epoch();
+    saved_unknown_ = shared_.synchronous_unknown();
     new_standbys_ = false;
     state_.save(nodes_, shared_);
 }

@@ -1,8 +1,11 @@
 """The table of conditions: server settings that would break a failover or a switchover are reported beforehand, and
 the operations act on them."""
 
+import signal
+
 import pytest
 
+from support import processes
 from support.moving_cluster import (
     await_obstacle,
     await_outcome,
@@ -104,19 +107,88 @@ def test_waiting_commits_are_seen_without_rights_and_without_failover(moving, gu
     await_health(balancer, "ok")
 
 
+def leave_a_commit_only_on_node_1(moving, balancer) -> None:
+    """Ends both standbys. The primary still runs."""
+    end(moving.nodes[2])
+    assert writes(balancer)
+    end(moving.nodes[1])
+
+
+def check_that_the_failover_waits_for_node_1(moving, balancer) -> None:
+    """Starts the standby that lacks the commit, and then the one that has it. Earlier attempts find no standby at all."""
+
+    def decisions():
+        return [o for o in outcomes(balancer, "failover") if o.startswith("succeeded") or "may lack commits that were confirmed" in o]
+
+    moving.nodes[2].start()
+    assert await_condition(decisions, 40, "a failover has considered node 2")[0].startswith("failed")
+    moving.nodes[1].start()
+    await_condition(lambda: role_of(moving.nodes[1]) == "primary", 40)
+    assert moving.nodes[1].scalar("SELECT count(*) FROM written") == 1
+
+
 def test_no_acknowledged_commit_is_lost_where_the_check_users_have_no_rights(moving, guard):
     configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
     balancer = guard(health_check_user="app")
     await_successor(balancer, 1)
-    end(moving.nodes[2])
-    assert writes(balancer)
+    leave_a_commit_only_on_node_1(moving, balancer)
+    end(moving.primary)
+    check_that_the_failover_waits_for_node_1(moving, balancer)
+
+
+@pytest.mark.parametrize("restarted", [False, True], ids=["running", "restarted"])
+def test_no_acknowledged_commit_is_lost_before_the_first_replication_check(moving, guard, restarted):
+    configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
+    balancer = guard(sr_check_period=0, startup_grace="1s")
+    leave_a_commit_only_on_node_1(moving, balancer)
+    if restarted:
+        balancer.stop()
+    end(moving.primary)
+    if restarted:
+        balancer.launch()
+    check_that_the_failover_waits_for_node_1(moving, balancer)
+
+
+def test_no_acknowledged_commit_is_lost_if_its_standby_is_gone_at_the_first_replication_check(moving, guard):
+    configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
+    balancer = guard(sr_check_period=0)
+    leave_a_commit_only_on_node_1(moving, balancer)
+    balancer.write_conf(sr_check_period="50ms")
+    balancer.reload()
+    state = balancer.directory / "pgbalancer.state"
+    await_condition(lambda: "synchronous_unknown" not in state.read_text(), what="the primary has been checked")
+    end(moving.primary)
+    check_that_the_failover_waits_for_node_1(moving, balancer)
+
+
+def test_no_acknowledged_commit_is_lost_while_the_health_process_restarts(moving, guard):
+    """The new health process may not read the positions, so it never learns that node 1 has become synchronous."""
+    moving.primary.query("CREATE ROLE sampler LOGIN SUPERUSER")
+    configure([moving.primary], synchronous_standby_names="server2")
+    balancer = guard(sr_check_user="sampler", sr_check_period="50ms")
+    state = balancer.directory / "pgbalancer.state"
+    await_condition(lambda: '"num_sync": 1' in state.read_text(), what="node 2 is known to be the synchronous standby")
+    moving.primary.query("ALTER ROLE sampler NOLOGIN")
+    [health] = [pid for pid in processes.children(balancer.pid) if "health" in processes.command_line(pid)]
+    processes.send_signal(health, signal.SIGKILL)
+    await_condition(lambda: "could not read the replication position" in balancer.log_text(), 20, "a new health process runs")
+    configure([moving.primary], synchronous_standby_names="server1")
+    leave_a_commit_only_on_node_1(moving, balancer)
+    end(moving.primary)
+    check_that_the_failover_waits_for_node_1(moving, balancer)
+
+
+def test_a_lost_asynchronous_standby_blocks_no_failover_before_the_first_replication_check(moving, guard):
+    balancer = guard(sr_check_period=0, health_check_user="app")
     end(moving.nodes[1])
     end(moving.primary)
-    moving.nodes[2].start()
-    assert "may lack commits that were confirmed" in await_outcome(balancer, "failover")
-    moving.nodes[1].start()
-    await_condition(lambda: role_of(moving.nodes[1]) == "primary", 40)
-    assert moving.nodes[1].scalar("SELECT count(*) FROM written") == 1
+    await_writes(balancer)
+
+
+def test_a_synchronous_primary_that_is_dead_at_the_first_start_is_replaced(moving, guard):
+    configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    end(moving.primary)
+    await_writes(guard(startup_grace="1s"))
 
 
 @pytest.mark.long

@@ -31,7 +31,8 @@ struct NodeFacts {
     bool allowed = true;     // backend_flagN allows a failover
     bool nofailover = false; // nofailover and nosync are tags from backend_tagsN
     bool nosync = false;
-    bool synchronous = false; // the node is a synchronous standby, or may be the only one with some commits
+    bool synchronous = false;       // the node is a synchronous standby, or may be the only one with some commits
+    bool maybe_synchronous = false; // the synchronous standbys are not known, so the node counts as one
     bool refuses_logins = false;
     bool diverged = false;    // the node has diverged from the primary's history, now or earlier
     bool unconfirmed = false; // see NodeSnapshot

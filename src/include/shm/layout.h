@@ -469,6 +469,10 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<uint64_t> primary_lsn; // the primary's WAL position at the last check; kept after the primary is lost
     // An acknowledged commit is on at least this many of the standbys with NodeShm::synchronous; 0 = not known.
     std::atomic<uint32_t> num_sync;
+    // Commits may have waited for standbys without NodeShm::synchronous, so every standby counts as synchronous. Set
+    // when the supervisor accepts a primary that may be synchronous, and after a gap in the samples of that primary.
+    // The primary's next sample clears it. It is saved and agreed together with NodeShm::synchronous.
+    std::atomic<bool> synchronous_unknown;
     std::atomic<SynchronousWarning> synchronous_warning;
     SeqlockShm<TimelineHistory> timelines;
     // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.

@@ -125,10 +125,14 @@ struct StandbyHistory {
     bool operator==(const StandbyHistory &) const = default;
 };
 
+// What a server's synchronous_standby_names says. On a standby, the setting takes effect with a promotion.
+enum class ReplicationMode : uint8_t { unknown, asynchronous, synchronous };
+
 // What the health process has observed at a node. It is only evidence: the supervisor decides (NodeSnapshot).
 struct NodeObservation {
     ProbeOutcome outcome = ProbeOutcome::none; // after retries
     bool in_recovery = false;
+    ReplicationMode replication = ReplicationMode::unknown;
     int32_t server_version = 0;     // PQserverVersion()
     uint64_t system_identifier = 0; // the identifier that initdb gave the cluster; 0 = not known
     uint32_t timeline = 0;          // 0 = not known

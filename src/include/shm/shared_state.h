@@ -117,6 +117,9 @@ class SharedState {
     bool is_synchronous(int index) const { return node(index).synchronous.load(std::memory_order_relaxed); }
     void note_num_sync(uint32_t number) { segment().num_sync.store(number, std::memory_order_relaxed); }
     uint32_t num_sync() const { return segment().num_sync.load(std::memory_order_relaxed); }
+    // Clear this after noting the synchronous standbys, and read it before reading them.
+    void note_synchronous_unknown(bool unknown) { segment().synchronous_unknown.store(unknown); }
+    bool synchronous_unknown() const { return segment().synchronous_unknown.load(); }
     void note_synchronous_warning(SynchronousWarning doubt) {
         segment().synchronous_warning.store(doubt, std::memory_order_relaxed);
     }

@@ -264,6 +264,7 @@ NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
     // Use the agreed num_sync only without a primary. Otherwise the local health process has a fresher value.
     if (primary_ < 0) {
         shared_.note_num_sync(agreed.num_sync);
+        shared_.note_synchronous_unknown(agreed.synchronous_unknown);
     }
     if (primary >= 0 && lineage_.last_primary >= 0 && primary != lineage_.last_primary) {
         adoption.changes.push_back(fmt::format("the primary is node {}, not node {}", at(primary).published.id,

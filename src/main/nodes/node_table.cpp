@@ -89,6 +89,7 @@ void NodeTable::restore(const SavedNodes &saved) {
                 .last_primary = find_id(saved.primary)};
     former_primary_ = lineage_.last_primary;
     shared_.note_num_sync(saved.num_sync);
+    shared_.note_synchronous_unknown(saved.synchronous_unknown);
     for (const SavedNode &then : saved.nodes) {
         const int index = find_id(then.id);
         // Ignore the saved state if the node number now belongs to another address.
@@ -114,6 +115,7 @@ SavedNodes NodeTable::saved_nodes() const {
                       .timeline = lineage_.timeline,
                       .primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id,
                       .num_sync = shared_.num_sync(),
+                      .synchronous_unknown = shared_.synchronous_unknown(),
                       .nodes = {}};
     for (int i = 0; i < size(); i++) {
         const Node &node = at(i);
@@ -389,6 +391,7 @@ bool NodeTable::update_status() {
         lineage_ = {.system_identifier = successor};
     }
     choose_primary(all);
+    note_replication_mode();
     const int reported = std::exchange(reported_primary_, primary_);
     const bool new_primary = reported != primary_;
     former_primary_ = reported >= 0 ? reported : former_primary_;
@@ -433,6 +436,20 @@ bool NodeTable::update_status() {
         publish();
     }
     return changed || new_primary || any_new_fault;
+}
+
+// Runs before a new primary is published. Clients can commit there before the health process has learned which standbys
+// are synchronous. If no primary was ever seen, only the standbys' settings show whether replication is synchronous.
+void NodeTable::note_replication_mode() {
+    const auto is_synchronous = [](const Node &node) { return node.seen.replication == ReplicationMode::synchronous; };
+    if (primary_ >= 0) {
+        const std::pair mode(primary_, at(primary_).seen.replication);
+        if (std::exchange(noted_mode_, mode) != mode) {
+            shared_.note_synchronous_unknown(mode.second != ReplicationMode::asynchronous);
+        }
+    } else if (lineage_.last_primary < 0 && std::ranges::any_of(nodes_, is_synchronous)) {
+        shared_.note_synchronous_unknown(true);
+    }
 }
 
 void NodeTable::update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {

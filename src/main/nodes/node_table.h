@@ -14,6 +14,7 @@
 #include <chrono>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 namespace pgbalancer {
@@ -50,7 +51,8 @@ struct SavedNodes {
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
     int primary = -1;      // node number, not index; -1 = none
-    uint32_t num_sync = 0; // see SegmentShm
+    uint32_t num_sync = 0; // for this field and the next, see SegmentShm
+    bool synchronous_unknown = false;
     std::vector<SavedNode> nodes;
 };
 
@@ -208,6 +210,7 @@ class NodeTable {
     void update_behind_since(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
     void update_diverged(Node &node);
     void choose_primary(std::span<const ClusterNode> members);
+    void note_replication_mode();
     void end_probations();
     void find_diverged();
     bool update_snapshot(int index, NodeStatus status, const std::string &reason, bool refuses_logins);
@@ -234,6 +237,8 @@ class NodeTable {
     uint64_t primary_server_ = 0; // NodeSnapshot::server of the primary, or of the last one
     int reported_primary_ = -1;   // the primary named in the last event and log line
     int former_primary_ = -1;     // the primary before reported_primary_; may be the same node
+    // The primary and its mode, as note_replication_mode() last saw them.
+    std::pair<int, ReplicationMode> noted_mode_{-1, ReplicationMode::unknown};
     uint64_t epoch_ = 0;
 };
 

@@ -137,6 +137,9 @@ void map_fields(JsonFields &fields, SavedNodes &cluster) {
     fields.number("timeline", cluster.timeline);
     fields.number("primary", cluster.primary, -1);
     fields.number("num_sync", cluster.num_sync);
+    if (!fields.writing() || cluster.synchronous_unknown) {
+        fields.flag("synchronous_unknown", cluster.synchronous_unknown);
+    }
 }
 
 void map_fields(JsonFields &fields, SavedNode &node) {

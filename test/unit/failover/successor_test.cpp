@@ -300,6 +300,45 @@ TEST(a_failover_must_not_lose_acknowledged_commits) {
     });
 }
 
+TEST(every_standby_counts_as_synchronous_while_the_synchronous_ones_are_not_known) {
+    const auto unknown = [](std::vector<NodeFacts> nodes) {
+        std::ranges::for_each(nodes, [](NodeFacts &f) { f.maybe_synchronous = true; });
+        return nodes;
+    };
+    const auto down = [](int node) {
+        return but(silent(standby(node, 0)), [](NodeFacts &f) { f.status = NodeStatus::down; });
+    };
+    const NodeFacts first = standby(1, kEnd - 100);
+    const NodeFacts second = standby(2, kEnd);
+    const SuccessionRules never_seen = with([](SuccessionRules &r) { r.old_primary = -1; });
+    check_successions({
+        {"all standbys answer", unknown({down(0), first, second}), kPlain, 2, "received the most"},
+        {"the only standby answers", unknown({down(0), first}), kPlain, 1, "only standby"},
+        {"one is down", unknown({down(0), first, down(2)}), kPlain, -1,
+         "not known, so node 1 may lack commits that were confirmed only by node 2;"},
+        {"one is down, and an earlier num_sync would allow it", unknown({down(0), first, down(2)}),
+         with([](SuccessionRules &r) { r.num_sync = 2; }), -1, "only by node 2;"},
+        {"one is down, and the operator accepts the loss", unknown({down(0), first, down(2)}),
+         with([](SuccessionRules &r) { r.wanted = 1, r.force = true; }), 1, "only standby"},
+        {"one that may not be promoted has more",
+         unknown({down(0), first, but(second, [](NodeFacts &f) { f.nofailover = true; })}), kPlain, -1,
+         "only by node 2;"},
+        {"a long replay is no reason to take one with less WAL",
+         unknown({down(0), first, standby(2, kEnd, 337 * kMegabyte)}), with([](SuccessionRules &r) { r.num_sync = 2; }),
+         2, "received the most"},
+        {"a removed node does not count",
+         unknown({down(0), first, but(down(2), [](NodeFacts &f) { f.status = NodeStatus::removed; })}), kPlain, 1,
+         "only standby"},
+        {"a server of another cluster does not count",
+         unknown({down(0), first, but(quarantined(second), [](NodeFacts &f) { f.reported.system_identifier = 8; })}),
+         kPlain, 1, "only standby"},
+        {"no primary was ever seen, and one node is down", unknown({down(0), first, second}), never_seen, 2,
+         "received the most"},
+        {"no primary was ever seen, and two nodes are down", unknown({down(0), first, down(2)}), never_seen, -1,
+         "only by node 0, node 2;"},
+    });
+}
+
 // A standby that answers must follow the new primary, even if it was considered lost.
 TEST(every_answering_standby_is_noted) {
     const auto down = [](NodeFacts &f) { f.status = NodeStatus::down; };

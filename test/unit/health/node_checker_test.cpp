@@ -142,15 +142,18 @@ TEST(failed_logins_and_queries_are_classified) {
 
 TEST(the_probe_reads_system_identifier_and_timeline) {
     ProbeFixture f;
-    f.run({kLoggedIn, answer({"f", "7720152938547856162", "0000000A0000000000000004", "9", "", "", "77"})});
+    f.run(
+        {kLoggedIn, answer({"f", "7720152938547856162", "0000000A0000000000000004", "9", "", "", "77", "ANY 1 (a)"})});
     const NodeProbeResult primary = f.result;
-    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "streaming", ""})});
+    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "streaming", "", " "})});
     const NodeProbeResult standby = f.result;
-    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "", ""})});
+    f.run({answer({"t", "7720152938547856162", "", "3", "4711", "", "", ""})});
     const NodeProbeResult secretive = f.result;
-    f.run({answer({"t", "a", "b", "-1", "99999999999999", "stopping", "x"})});
+    f.run({answer({"t", "a", "b", "-1", "99999999999999", "stopping", "x", "("})});
     const NodeProbeResult nonsense = f.result;
     assert_true(primary.system_identifier == 7720152938547856162ULL && primary.timeline == 10 && primary.server == 77);
+    assert_true(primary.replication == ReplicationMode::synchronous);
+    assert_true(standby.replication == ReplicationMode::asynchronous);
     assert_true(standby.timeline == 3 && standby.receiver_pid == 4711 && standby.streaming == true);
     assert_true(secretive.receiver_pid == 4711 && !secretive.streaming.has_value());
     assert_true(nonsense.outcome == ProbeOutcome::answered && nonsense.system_identifier == 0);

@@ -79,7 +79,7 @@ TEST(num_sync_follows_synchronous_standby_names) {
                  {"3(s1, s2)", 3}, {"first 1 (*)", 1}, {"\"a 2 (b\", c", 1}, {"ANY 10 (s1)", 10}};
     for (const auto &c : cases) {
         const auto sample = parse({with(kPrimary, 14, c.names)});
-        if (!sample || sample->num_sync != c.number) {
+        if (!sample || sample->synchronous.needed != c.number) {
             fail_msg("%s", c.names);
         }
     }

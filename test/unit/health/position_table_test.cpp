@@ -334,7 +334,17 @@ WalSenderRow waited_for(const char *name, uint64_t flushed_lsn) {
 }
 
 PositionSample sync_primary(uint64_t lsn, uint32_t num_sync, std::vector<WalSenderRow> senders, uint32_t timeline = 1) {
-    return {.timeline = timeline, .senders = std::move(senders), .num_sync = num_sync, .flushed_lsn = lsn};
+    return {.timeline = timeline,
+            .senders = std::move(senders),
+            .synchronous = {.needed = num_sync, .names = {}},
+            .flushed_lsn = lsn};
+}
+
+PositionSample primary_with(const char *standby_names, uint64_t lsn, std::vector<WalSenderRow> senders) {
+    return {.timeline = 1,
+            .senders = std::move(senders),
+            .synchronous = parse_synchronous_names(standby_names),
+            .flushed_lsn = lsn};
 }
 
 // "12/1": nodes 1 and 2, a commit is on one of them.
@@ -423,6 +433,23 @@ TEST(the_set_of_a_previous_sampler_is_continued) {
          {"level", sync_primary(100, 2, {waited_for("server1", 100), waited_for("server3", 100)}), "13/2"}},
         before);
     run({{"replication is not synchronous any more", sync_primary(100, 0, {}), "/0"}}, before);
+}
+
+TEST(listed_standbys_that_were_lost_before_the_first_sample_are_members) {
+    const char *names = "ANY 1 (server0, server1, server2)";
+    run({{"only one is connected, and lags", primary_with(names, 100, {waited_for("server2", 50)}), "12/0"},
+         {"it has caught up", primary_with(names, 200, {waited_for("server2", 100)}), "2/1"},
+         {"a later loss adds no other standby", primary_with(names, 300, {}), "2/1"}});
+    run({{"none is connected", primary_with("*", 100, {}), "123/0"}});
+    run({{"the connected one has everything", primary_with(names, 100, {waited_for("server2", 100)}), "2/1"}});
+    run({{"asynchronous", primary_with("", 100, {}), "/0"},
+         {"synchronous since the last sample", primary_with(names, 200, {}), "12/0"}});
+    run({{"the names match no node", primary_with("*", 100, {waited_for("pg1", 100)}), "/0"}});
+
+    SynchronousSet interrupted({});
+    interrupted.take(0, primary_with(names, 100, {waited_for("server2", 100)}), kNames);
+    interrupted.note_gap();
+    run({{"after a gap", primary_with(names, 200, {waited_for("server2", 100)}), "12/1"}}, interrupted);
 }
 
 TEST(unknown_synchronous_standbys_cause_a_doubt) {

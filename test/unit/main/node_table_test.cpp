@@ -33,6 +33,7 @@ struct Seen {
     StandbyHistory history = {};
     uint64_t server = 0;
     const char *address = "";
+    ReplicationMode replication = ReplicationMode::asynchronous;
 };
 // A standby, compared with node 0 on timeline 2.
 constexpr Seen judged(uint32_t timeline, HistoryVerdict verdict) {
@@ -73,6 +74,7 @@ struct Fixture {
         seen.receiving = what.receiving;
         seen.history = what.history;
         seen.server = what.server;
+        seen.replication = what.replication;
         seen.address.set(what.address);
         seen.last_check_us = wall_now_us() + 1000000; // later than whatever was promoted just now
         seen.last_error.set(what.error);
@@ -682,6 +684,50 @@ TEST(the_primary_may_get_another_address) {
     assert_int_equal(meanwhile, -1);
     assert_int_equal(f.shared.primary_node(), 2);
     assert_true(f.status(2) == NodeStatus::up);
+}
+
+constexpr Seen kSynchronousPrimary{.replication = ReplicationMode::synchronous};
+constexpr Seen kSynchronousStandby{.in_recovery = true, .replication = ReplicationMode::synchronous};
+
+TEST(the_synchronous_standbys_are_unknown_at_the_start_unless_replication_is_asynchronous) {
+    const struct {
+        const char *what;
+        Seen first;
+        Seen second;
+        bool unknown;
+    } cases[] = {
+        {"an asynchronous primary", kPrimary, kSynchronousStandby, false},
+        {"a synchronous primary", kSynchronousPrimary, kStandby, true},
+        {"a primary that does not tell", {.replication = ReplicationMode::unknown}, kStandby, true},
+        {"no primary, and an asynchronous standby", kGone, kStandby, false},
+        {"no primary, and a synchronous standby", kGone, kSynchronousStandby, true},
+    };
+    for (const auto &c : cases) {
+        Fixture f;
+        f.see(1, c.second);
+        f.see(0, c.first);
+        if (f.shared.synchronous_unknown() != c.unknown) {
+            fail_msg("%s", c.what);
+        }
+    }
+}
+
+TEST(unknown_synchronous_standbys_are_saved_and_agreed_until_the_primary_is_sampled) {
+    Fixture f;
+    f.begin().see(0, kSynchronousPrimary);
+    const SavedNodes unsampled = f.table.saved_nodes();
+    f.shared.note_synchronous_unknown(false); // as the health process does
+    f.see(0, kGone);
+    f.see(0, kSynchronousPrimary);
+    const SavedNodes sampled = f.table.saved_nodes();
+
+    Fixture restarted(two_nodes(), unsampled);
+    restarted.see(0, kGone);
+    restarted.see(1, kStandby);
+    Fixture peer;
+    (void)peer.table.adopt(unsampled);
+    assert_true(unsampled.synchronous_unknown && !sampled.synchronous_unknown);
+    assert_true(restarted.shared.synchronous_unknown() && peer.shared.synchronous_unknown());
 }
 
 TEST(the_saved_state_applies_after_a_restart) {

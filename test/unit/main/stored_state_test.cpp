@@ -17,6 +17,7 @@ SavedState example() {
                    .timeline = 3,
                    .primary = 7,
                    .num_sync = 2,
+                   .synchronous_unknown = true,
                    .nodes = {}};
     state.nodes.nodes.push_back({.id = 7,
                                  .hostname = "db\"7",
@@ -132,7 +133,7 @@ TEST(files_of_the_first_release_are_read) {
     assert_int_equal(read->events.size(), 3);
     assert_true(read->events[0].type == EventType::node_status && read->events[1].type == EventType::node_weight);
     assert_true(read->events[2].type == EventType::configured && read->events[2].number == 6);
-    assert_true(read->maintenance_since_us == 0 && read->schedules.empty());
+    assert_true(read->maintenance_since_us == 0 && read->schedules.empty() && !read->nodes.synchronous_unknown);
 }
 
 TEST(the_written_state_is_read_back) {
@@ -140,6 +141,7 @@ TEST(the_written_state_is_read_back) {
     assert_true(static_cast<bool>(read));
     assert_true(read->nodes.epoch == 12 && read->nodes.system_identifier == 18446744073709551615ULL);
     assert_true(read->nodes.timeline == 3 && read->nodes.primary == 7 && read->nodes.num_sync == 2);
+    assert_true(read->nodes.synchronous_unknown);
     assert_int_equal(read->nodes.nodes.size(), 2);
     const SavedNode &node = read->nodes.nodes[0];
     assert_true(node.id == 7 && node.hostname == "db\"7" && node.port == 5433 && node.detached && node.diverged);
