@@ -62,6 +62,14 @@ CLANG_TIDY := $(or $(CLANG_TIDY),$(call first_program,clang-tidy-14 clang-tidy))
 CMOCKA_LIBS := $(or $(CMOCKA_LIBS),$(shell pkg-config --libs cmocka 2>/dev/null))
 endif
 
+# The builds for make check and make demo have no optimization, which halves their time. clang saves another third; where page faults are
+# dear, as in some virtual machines, it gains a fifth from huge pages. The demo does not install clang.
+is_quick := $(filter build/quick%,$(BUILD))
+huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
+ifeq ($(BUILD) $(PACKAGE_TARNAME),build/quick pgbalancer)
+CXX := $(if $(CLANGXX),$(huge_pages) $(CLANGXX),$(CXX))
+endif
+
 # V=1 shows whole commands.
 ifeq ($(V),1)
 say =
@@ -105,7 +113,7 @@ SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
 # A unit is so small that it compiles in 20 seconds, with or without optimization. Builds that are made once take a whole folder: that is
 # faster in all, and with --enable-optimizations it lets g++ inline calls between the files of src/child.
-unit_kilobytes := $(if $(filter build/quick,$(BUILD)),250,$(if $(SANITIZE)$(OPTIMIZATIONS),0,40))
+unit_kilobytes := $(if $(is_quick),250,$(if $(SANITIZE)$(OPTIMIZATIONS),0,40))
 units = $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(1) $(2) $(filter-out $(MAINS),$(SOURCES))))
 UNITS := $(call units,$(BUILD)/units,$(unit_kilobytes))
 # What the REST API serves as it is becomes part of the program.
@@ -125,10 +133,8 @@ strict := $(if $(filter 12 14.0.%,$(shell $(CXX) -dumpversion)),-Werror)
 warnings := $(if $(SANITIZE),-w,-Wall -Wextra $(strict))
 # Without this limit g++ inlines less in a large unit, which costs a tenth more instructions per transaction.
 inlining := $(if $(findstring clang,$(CXX)),,--param large-unit-insns=1000000)
-# The build for make check and make demo takes a third of the time without optimization.
-quick_flags := $(if $(filter build/quick,$(BUILD)),-O0)
 source_flags = -std=c++20 -Isrc/include -Isrc -Ibuild $(PACKAGE_CPPFLAGS)
-compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(quick_flags) $(sanitize_flags)
+compile_flags = $(source_flags) $(inlining) $(warnings) $(CPPFLAGS) $(CXXFLAGS) $(if $(is_quick),-O0) $(sanitize_flags)
 link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,--as-needed
 dependency_flags = -MMD -MP
 
@@ -139,7 +145,7 @@ all: $(PROGRAMS) $(SERVER_COMMAND) $(BUILD)/bin/pgbouncer build/compile_commands
 
 # For editors and clangd, which look for it in build/. It is written again when a source is added or removed.
 build/compile_commands.json: scripts/compile-commands build/config.mk $(BUILD)/objects.list $(wildcard src/*/ src/*/*/ test/*/ test/unit/*/)
-	$(call say,WRITE,$@)scripts/compile-commands "$(CXX) $(source_flags) -Itest $(CMOCKA_CFLAGS) $(CPPFLAGS) -Wall -Wextra" \
+	$(call say,WRITE,$@)scripts/compile-commands "$(lastword $(CXX)) $(source_flags) -Itest $(CMOCKA_CFLAGS) $(CPPFLAGS) -Wall -Wextra" \
 	    $(SOURCES) $(wildcard test/*/*.cpp test/unit/*/*.cpp) > $@
 
 # pgbalancer looks for it beside itself.
@@ -241,8 +247,6 @@ check-layers:
 	scripts/check-layers
 	scripts/check-links
 
-# Where page faults are dear, as in some virtual machines, clang is a fifth faster with huge pages.
-huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 lint-changed:
 	@$(huge_pages) scripts/lint-changed "$(CLANG_TIDY)" $(source_flags)
 # One run of clang-tidy for each top folder. After a change in src, all of them run again.
@@ -406,9 +410,9 @@ check-long: deps
 	@$(MAKE) asan
 	@$(MAKE) ubsan
 
-# The demo uses the quick build, unless the optimized one exists. apt installs PostgreSQL during the build.
-quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick)
-demo_programs := $(abspath $(if $(quick),build/quick,$(BUILD)))/bin
+# The demo uses a quick build, unless the optimized one exists. apt installs PostgreSQL during the build.
+quick := $(if $(wildcard $(BUILD)/bin/pgbalancer),,BUILD=build/quick-demo)
+demo_programs := $(abspath $(if $(quick),build/quick-demo,$(BUILD)))/bin
 
 demo:
 	@scripts/install-dependencies building
@@ -501,6 +505,6 @@ image-pgbouncer: deb
 	@scripts/make-image build/image build/deb/pgbalancer_*.deb pgbalancer-pgbouncer
 
 clean:
-	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/image build/*.a build/*.list build/dependencies.log
+	rm -rf build/obj build/units build/training build/tidy build/test build/bin build/quick* build/asan build/ubsan build/fuzz* build/bench build/postgres build/pycache build/pytest build/compile_commands.json build/deb build/image build/*.a build/*.list build/dependencies.log
 distclean: demo-stop
 	rm -rf build
