@@ -42,7 +42,7 @@ _MODES = ("session", "transaction", "routing")
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("--quick", action="store_true", help="the selection for `make check`: quick_schedule, no isolation specs")
+    add("--quick", action="store_true", help="the selection for `make check-world`: quick_schedule, no isolation specs")
     add("--mode", action="append", choices=_MODES, help="pool mode(s), or routing; default all")
     add("--suite", action="append", choices=_SUITES, help="default all")
     add("--test", action="append", default=[], help="run these tests only, in this order, one at a time")
