@@ -3,9 +3,12 @@
 #include "shm/shared_state.h"
 
 #include <algorithm>
+#include <cstring>
 #include <functional>
 #include <map>
 #include <span>
+#include <sys/mman.h>
+#include <unistd.h>
 #include <unordered_set>
 #include <utility>
 
@@ -47,6 +50,52 @@ bool NamedCountsShm::read(size_t entry, NamedCount &count) const {
              .name = std::string(names.name.view()),
              .count = counts_[entry].load(std::memory_order_relaxed)};
     return true;
+}
+
+// ---- Catalogs ----
+
+uint64_t SnapshotRingShm::write(uint64_t key, std::string_view snapshot) {
+    const uint64_t span = span_of(snapshot.size());
+    if (span > kBytes / 2) {
+        return 0;
+    }
+    uint64_t position = 0;
+    while (position == 0 || position % kBytes + span > kBytes) { // a snapshot does not wrap around
+        position = end_.fetch_add(span, std::memory_order_relaxed);
+    }
+    const Header header{position, key, snapshot.size(), std::hash<std::string_view>{}(snapshot)};
+    memcpy(bytes_ + position % kBytes, &header, sizeof header);
+    snapshot.copy(bytes_ + position % kBytes + sizeof header, snapshot.size());
+    return position;
+}
+
+bool SnapshotRingShm::read_header(uint64_t position, Header &header) const {
+    if (position == 0 || end_.load(std::memory_order_relaxed) - position > kBytes) {
+        return false;
+    }
+    memcpy(&header, bytes_ + position % kBytes, sizeof header);
+    return header.position == position && header.size <= kBytes - position % kBytes - sizeof header;
+}
+
+std::string SnapshotRingShm::read(uint64_t position, uint64_t key) const {
+    Header header{};
+    if (!read_header(position, header) || header.key != key) {
+        return {};
+    }
+    std::string snapshot(bytes_ + position % kBytes + sizeof header, header.size);
+    return std::hash<std::string_view>{}(snapshot) == header.checksum ? snapshot : std::string();
+}
+
+void SnapshotRingShm::release(uint64_t position) {
+    if (Header header{}; read_header(position, header)) {
+        const auto page = static_cast<uintptr_t>(sysconf(_SC_PAGESIZE));
+        const auto first = reinterpret_cast<uintptr_t>(bytes_ + position % kBytes);
+        const uintptr_t begin = (first + page - 1) / page * page;
+        const uintptr_t end = (first + span_of(header.size)) / page * page;
+        if (begin < end) {
+            (void)madvise(reinterpret_cast<void *>(begin), end - begin, MADV_REMOVE);
+        }
+    }
 }
 
 // Each millisecond of query time uses up kCatalogTimeShare milliseconds of the budget's clock. Queries may exceed the

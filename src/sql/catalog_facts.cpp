@@ -24,6 +24,25 @@ TableKey mixed_key(uint32_t hash) {
     return std::max(hash ^ hash >> 16, kAllDatabases + 1);
 }
 
+TableKey key_of_hash(uint32_t database_hash, uint32_t name_hash) {
+    return mixed_key(mixed_key(database_hash) + name_hash);
+}
+
+// Whether the text has DDL, and no query or write that could run what the DDL has defined.
+bool only_defines(const Classification &what) {
+    return (what.effects & kDdl) != 0 && !what.runs_query && what.written.empty() && !what.by_words &&
+           what.verbs[static_cast<size_t>(StatementVerb::select)] == 0 && (what.effects & kRunsCode) == 0;
+}
+
+// Event triggers fire for DDL, also on temporary tables, and for REFRESH MATERIALIZED VIEW and REINDEX. The last two
+// are opaque writes that are no query.
+bool may_fire_event_triggers(const Classification &what) {
+    return (what.effects & kDdl) != 0 || what.has_relation_ddl() || what.ddl_scope != DdlScope::none ||
+           ((what.effects & kOpaque) != 0 && !what.only_queries && !what.runs_query) ||
+           (what.by_words && (std::ranges::binary_search(what.relations, "refresh") ||
+                              std::ranges::binary_search(what.relations, "reindex")));
+}
+
 void add_use(const CatalogUse *use, StatementTables &tables) {
     if (use != nullptr) {
         tables.read.add(use->read);
@@ -34,7 +53,7 @@ void add_use(const CatalogUse *use, StatementTables &tables) {
 } // namespace
 
 TableKey table_key(uint32_t database_hash, std::string_view table) {
-    return mixed_key(mixed_key(database_hash) + attribute_hash(table));
+    return key_of_hash(database_hash, attribute_hash(table));
 }
 
 // The two database-wide keys use names that no table can have: the empty name and a zero byte.
@@ -42,65 +61,151 @@ CatalogFacts::CatalogFacts(uint32_t number, std::string_view database)
     : number_(number), database_hash_(attribute_hash(database)), unknown_change_key_(table_key(database_hash_, "")),
       any_change_key_(table_key(database_hash_, std::string(1, '\0'))) {}
 
-CatalogFacts::~CatalogFacts() = default;
-
-void CatalogFacts::begin(FunctionFilter is_stateless) {
-    loading_ = std::make_unique<CatalogGraph>(database_hash_, std::move(is_stateless));
+TableKey CatalogFacts::key_of(std::string_view name) const {
+    return table_key(database_hash_, name_without_schema(name));
 }
 
-void CatalogFacts::add_row(const CatalogRow &row) {
-    if (loading_) {
-        loading_->add_row(row);
+void CatalogFacts::take(CatalogSnapshot snapshot) {
+    snapshot_ = std::move(snapshot);
+    times_.assign(snapshot_.uses.size(), {});
+    generation_++;
+}
+
+// -- DDL since the snapshot.
+
+void CatalogFacts::follow_ddl(const DefinitionMarksShm &marks, int64_t unbounded_us) {
+    marks_ = &marks;
+    unbounded_ = is_newer(unbounded_us);
+    generation_++;
+    std::vector<std::pair<UseTimes, uint32_t>> changed;
+    for (const CatalogSnapshot::NamedUse &named : snapshot_.named_uses) {
+        const UseTimes times = times_of(named.name, named.writing != 0);
+        if (times.touched_us > times_[named.use].touched_us || times.redefined_us > times_[named.use].redefined_us) {
+            changed.emplace_back(times, named.use);
+        }
+    }
+    // With the newest change first, older ones stop at the uses that it has reached.
+    std::ranges::sort(changed, std::greater(), [](const auto &change) { return change.first.touched_us; });
+    for (const auto &[times, use] : changed) {
+        raise_times(use, times);
     }
 }
 
-void CatalogFacts::finish() {
-    if (!loading_) {
-        return;
+// Passes the times on to all that can reach the use.
+void CatalogFacts::raise_times(uint32_t use, UseTimes times) {
+    using Link = CatalogSnapshot::Link;
+    for (std::vector<uint32_t> reached{use}; !reached.empty();) {
+        const uint32_t next = reached.back();
+        reached.pop_back();
+        UseTimes &its = times_[next];
+        if (times.touched_us <= its.touched_us && times.redefined_us <= its.redefined_us) {
+            continue;
+        }
+        its = {std::max(its.touched_us, times.touched_us), std::max(its.redefined_us, times.redefined_us)};
+        for (auto link = std::ranges::lower_bound(snapshot_.links, next, {}, &Link::used);
+             link != snapshot_.links.end() && link->used == next; ++link) {
+            reached.push_back(link->user);
+        }
     }
-    names_ = loading_->finish();
-    loading_.reset();
-    loaded_ = true;
-    generation_ = generation_ % 0x7fffffff + 1;
 }
 
-void CatalogFacts::abandon() { loading_.reset(); }
+// Returns the marks of one name. `redefined_us` is 0 if the snapshot covers the redefinition.
+CatalogFacts::UseTimes CatalogFacts::times_of(TableKey name, bool writing) const {
+    if (marks_ == nullptr) {
+        return {};
+    }
+    const DefinitionMarkShm &mark = marks_->of(name);
+    const int64_t redefined_us = std::max(mark.redefined_us.load(std::memory_order_acquire),
+                                          writing ? mark.writes_redefined_us.load(std::memory_order_acquire) : 0);
+    return {mark.touched_us.load(std::memory_order_acquire), is_newer(redefined_us) ? redefined_us : 0};
+}
 
-void CatalogFacts::forget() { loaded_ = false; }
+// Returns the newest times of the statement's own names, which the snapshot may lack, and of all that they reach.
+CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const {
+    UseTimes all;
+    const auto add = [&all](UseTimes times) {
+        all = {std::max(all.touched_us, times.touched_us), std::max(all.redefined_us, times.redefined_us)};
+    };
+    const auto add_reached = [&](const CatalogUse *use, uint32_t /*if_unlisted*/ = kNoEffect) {
+        add(use != nullptr ? times_[static_cast<size_t>(use - snapshot_.uses.data())] : UseTimes());
+    };
+    for (const auto *names : {&what.functions, &what.builtins, &what.relations, &what.types}) {
+        for (const std::string &name : *names) {
+            add(times_of(key_of(name), false));
+        }
+    }
+    for (const uint32_t hash : what.attributes) {
+        add({.redefined_us = times_of(key_of_hash(database_hash_, hash), false).redefined_us});
+    }
+    for_each_call(what, add_reached);
+    for_each_implicit_call(what, add_reached);
+    for (const std::string &name : what.written) {
+        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
+        add(times_of(key_of(name), true));
+        add_reached(writing != nullptr || !loaded() ? writing : &snapshot_.uses[snapshot_.defaults]);
+    }
+    if (loaded() && (what.computes || !what.relations.empty() || !what.functions.empty())) {
+        add(times_[snapshot_.unnamed]);
+    }
+    if (snapshot_.event_triggers && may_fire_event_triggers(what)) {
+        add(times_[*snapshot_.event_triggers]);
+    }
+    return all;
+}
 
-const CatalogUse *CatalogFacts::find(const CatalogNames::Index &index, std::string_view name, uint32_t offset) const {
-    const auto known = index.find(CatalogNames::key_of(name));
-    return known == index.end() ? nullptr : &names_.uses[known->second + offset];
+int64_t CatalogFacts::touched_us(std::string_view name) const {
+    Classification use;
+    use.functions = use.written = {std::string(name)};
+    return times_of(use).touched_us;
+}
+
+// Whether the statement is a query that calls no user's function by name, and names nothing that may be new.
+bool CatalogFacts::only_reads_listed_relations(const Classification &what) const {
+    const auto is_listed = [&](const std::string &name) {
+        return snapshot_.has_relation(name) || has_system_schema(name) || name.starts_with("pg_") ||
+               std::ranges::binary_search(what.queries, name);
+    };
+    const auto is_listed_type = [this](const std::string &name) { return find(snapshot_.types, name) != nullptr; };
+    return what.only_queries && what.functions.empty() && std::ranges::all_of(what.types, is_listed_type) &&
+           std::ranges::all_of(what.relations, is_listed);
+}
+
+// -- Effects.
+
+const CatalogUse *CatalogFacts::find(const CatalogSnapshot::Index &index, std::string_view name,
+                                     uint32_t offset) const {
+    const auto known = index.find(CatalogSnapshot::key_of(name));
+    return known == index.end() ? nullptr : &snapshot_.uses[known->second + offset];
 }
 
 const CatalogUse *CatalogFacts::find_attribute(uint32_t hash) const {
-    const auto known = names_.attributes.find(hash);
-    return known == names_.attributes.end() ? nullptr : &names_.uses[known->second];
+    const auto known = snapshot_.attributes.find(hash);
+    return known == snapshot_.attributes.end() ? nullptr : &snapshot_.uses[known->second];
 }
 
 // Calls visit(use, if_unlisted) for each function that the statement calls, and for reading each of its relations.
 // `use` is null if the catalog does not list the name; `if_unlisted` then gives the effects to assume.
 template <class Visit> void CatalogFacts::for_each_call(const Classification &what, Visit visit) const {
     for (const std::string &name : what.functions) {
-        visit(find(names_.functions, name), kUnknownCode);
+        visit(find(snapshot_.functions, name), kUnknownCode);
     }
     for (const std::string &name : what.builtins) {
-        visit(find(names_.functions, name), kNoEffect);
+        visit(find(snapshot_.functions, name), kNoEffect);
     }
     for (const std::string &name : what.relations) {
-        visit(find(names_.relations, name), kNoEffect);
+        visit(find(snapshot_.relations, name), kNoEffect);
     }
 }
 
 // Like for_each_call(), for the operators, casts and row.name forms in the statement.
 template <class Visit> void CatalogFacts::for_each_implicit_call(const Classification &what, Visit visit) const {
     for (const std::string &name : what.operators) {
-        visit(find(names_.operators, name), kUnknownCode);
+        visit(find(snapshot_.operators, name), kUnknownCode);
     }
     for (const std::string &name : what.types) {
-        visit(find(names_.types, name), kNoEffect);
+        visit(find(snapshot_.types, name), kNoEffect);
     }
-    if (!names_.attributes.empty()) { // saves a lookup for each column reference
+    if (!snapshot_.attributes.empty()) { // saves a lookup for each column reference
         for (const uint32_t hash : what.attributes) {
             visit(find_attribute(hash), kNoEffect);
         }
@@ -108,18 +213,66 @@ template <class Visit> void CatalogFacts::for_each_implicit_call(const Classific
 }
 
 uint32_t CatalogFacts::effects_of(const Classification &what) const {
-    if (!loaded_) {
-        const bool user_relation = !std::ranges::all_of(what.relations, has_system_schema);
-        // A builtin's name counts too, because it may resolve to a user's overload.
-        const bool unknown = user_relation || what.computes || !what.functions.empty() || !what.builtins.empty() ||
-                             (what.effects & kDdl) != 0;
-        return (unknown ? kUnknownCode : uint32_t{kNoEffect}) |
-               (user_relation && what.writes_relations ? kSerialInsert : kNoEffect) |
-               (known_effects(what) & (kResetsInside | kPinSession | kDdl));
-    }
+    const uint32_t listed = known_effects(what) & ~kPinLoad;
     // A statement has kPinSequence only if its own text moves the sequence, so indirect moves become kSerialInsert.
-    const uint32_t effects = known_effects(what);
-    return (effects & kPinSequence) != 0 ? (effects & ~kPinSequence) | kSerialInsert | kRunsCode : effects;
+    const uint32_t effects =
+        (listed & kPinSequence) != 0 ? (listed & ~kPinSequence) | kSerialInsert | kRunsCode : listed;
+    const bool redefined = !loaded() || is_redefined(what);
+    if (!redefined && !unbounded_) {
+        return effects;
+    }
+    const bool user_relation = !std::ranges::all_of(what.relations, has_system_schema);
+    // A builtin's name counts too, because it may resolve to a user's overload.
+    const bool unknown = user_relation || what.computes || !what.functions.empty() || !what.builtins.empty() ||
+                         (what.effects & kDdl) != 0;
+    if (!redefined && only_reads_listed_relations(what)) {
+        // DDL hardly ever makes such a read leave state. A probe after each one would stop a busy application.
+        return effects | (unknown ? kNodeBound : kNoEffect);
+    }
+    return (unknown ? kUnknownCode : uint32_t{kNoEffect}) |
+           (user_relation && what.writes_relations ? kSerialInsert : kNoEffect) |
+           (effects & (kResetsInside | kPinSession | kDdl));
+}
+
+uint32_t CatalogFacts::effects_of_name(std::string_view name, bool written) const {
+    uint32_t effects = kNoEffect;
+    for (const CatalogUse *use : {find(snapshot_.functions, name), find(snapshot_.relations, name),
+                                  written ? find(snapshot_.relations, name, kForWriting) : nullptr}) {
+        effects |= use != nullptr ? use->effects : kNoEffect;
+    }
+    return effects;
+}
+
+uint32_t CatalogFacts::state_effects_of(const Classification &code) const {
+    constexpr uint32_t kOfState = kOpaque | kPinSession | kPinLoad | kResetsInside;
+    const bool leaves_state = (code.effects & (kOpaque | kPinAdvisoryLock | kSetsSetting)) != 0;
+    uint32_t effects = code.effects | (leaves_state || code.uses_unnamed_tables || !knows(code) ? kOpaque : kNoEffect);
+    const auto add = [&effects](const CatalogUse *use, uint32_t /*if_unlisted*/ = kNoEffect) {
+        effects |= use != nullptr ? use->effects : kNoEffect;
+    };
+    for_each_call(code, add);
+    for_each_implicit_call(code, add);
+    for (const std::string &name : code.written) {
+        add(find(snapshot_.relations, name, kForWriting));
+    }
+    return (effects & (kOpaque | kPinSession)) != 0 ? (effects | kOpaque) & kOfState : effects & kResetsInside;
+}
+
+bool CatalogFacts::has_less_state_than(const CatalogSnapshot &newer) const {
+    const auto has_gained = [&](const CatalogSnapshot::Index CatalogSnapshot::*index, uint32_t offset) {
+        return std::ranges::any_of(newer.*index, [&](const auto &entry) {
+            const uint32_t state = newer.uses[entry.second + offset].effects & (kOpaque | kPinSession);
+            const CatalogUse *before = state != 0 ? find(snapshot_.*index, entry.first, offset) : nullptr;
+            return before != nullptr && (state & ~before->effects) != 0;
+        });
+    };
+    return has_gained(&CatalogSnapshot::functions, 0) || has_gained(&CatalogSnapshot::relations, 0) ||
+           has_gained(&CatalogSnapshot::relations, kForWriting);
+}
+
+std::string_view CatalogFacts::implicit_function() const {
+    const bool runs_code = loaded() && (snapshot_.uses[snapshot_.unnamed].effects & (kOpaque | kRunsCode)) != 0;
+    return runs_code ? std::string_view(snapshot_.causes[snapshot_.uses[snapshot_.unnamed].cause]) : "";
 }
 
 std::string_view CatalogFacts::opaque_function(const Classification &what) const {
@@ -129,24 +282,26 @@ std::string_view CatalogFacts::opaque_function(const Classification &what) const
     };
     for_each_call(what, consider);
     for (const std::string &name : what.relations) {
-        consider(what.writes_relations ? find(names_.relations, name, kForWriting) : nullptr);
+        consider(what.writes_relations ? find(snapshot_.relations, name, kForWriting) : nullptr);
     }
     for_each_implicit_call(what, consider);
     for (const std::string &name : what.functions) {
-        if (cause == 0 && !knows_function(name)) {
+        if (cause == 0 && find(snapshot_.functions, name) == nullptr) {
             return name;
         }
     }
-    consider(&names_.unnamed);
-    return names_.causes[cause];
+    consider(loaded() ? &snapshot_.uses[snapshot_.unnamed] : nullptr);
+    return snapshot_.causes[cause];
 }
 
-bool CatalogFacts::knows_function(std::string_view name) const {
-    return loaded_ && find(names_.functions, name) != nullptr;
+bool CatalogFacts::runs_hidden_ddl(const Classification &what) const {
+    const bool fires = snapshot_.event_triggers && (what.effects & kDdl) != 0;
+    return ((known_effects(what) | (fires ? snapshot_.uses[*snapshot_.event_triggers].effects : kNoEffect)) & kDdl) !=
+           0;
 }
 
 bool CatalogFacts::names_resetting_function(std::string_view text) const {
-    if (names_.reset_settings.empty()) {
+    if (snapshot_.reset_settings.empty()) {
         return false;
     }
     std::string word;
@@ -157,7 +312,7 @@ bool CatalogFacts::names_resetting_function(std::string_view text) const {
         } else if ((c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_' || (c & 0x80) != 0) {
             word.push_back(c);
         } else if (!word.empty()) {
-            const CatalogUse *function = find(names_.functions, word);
+            const CatalogUse *function = find(snapshot_.functions, word);
             if (function != nullptr && (function->effects & kResetsInside) != 0) {
                 return true;
             }
@@ -176,15 +331,15 @@ uint32_t CatalogFacts::known_effects(const Classification &what) const {
         return effects;
     }
     // An UPDATE fills in no default, unless a rule rewrites it into another statement.
-    const uint32_t written = names_.rules ? ~kNoEffect : ~kSerialInsert;
+    const uint32_t written = snapshot_.rules ? ~kNoEffect : ~kSerialInsert;
     for (const std::string &name : what.relations) {
-        const CatalogUse *writing = find(names_.relations, name, kForWriting);
+        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
         effects |= writing != nullptr ? writing->effects & written : kNoEffect;
     }
     // An unlisted table (temporary, or created directly at the server) may have any default, domain or check.
-    const uint32_t of_unlisted = kSerialInsert | (ever_loaded() ? names_.uses[names_.defaults].effects & kOpaque : 0);
+    const uint32_t of_unlisted = kSerialInsert | (loaded() ? snapshot_.uses[snapshot_.defaults].effects & kOpaque : 0);
     for (const std::string &name : what.filled) {
-        const CatalogUse *writing = find(names_.relations, name, kForWriting);
+        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
         effects |= writing != nullptr ? writing->effects : has_system_schema(name) ? kNoEffect : of_unlisted;
     }
     return effects;
@@ -197,10 +352,11 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
         effects |= use != nullptr ? use->effects : if_unlisted;
     });
     const bool may_use_unnamed = what.computes || !what.relations.empty() || !what.functions.empty();
-    if (may_use_unnamed && (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0) {
-        effects |= names_.unnamed.effects & (kUnknownCode | kRunsCode | kPinSequence);
+    const uint32_t of_unnamed = may_use_unnamed && loaded() ? snapshot_.uses[snapshot_.unnamed].effects : kNoEffect;
+    if ((of_unnamed & (kOpaque | kRunsCode)) != 0) {
+        effects |= of_unnamed & (kUnknownCode | kRunsCode | kPinSequence);
     }
-    if (names_.event_triggers && ((what.effects & kDdl) != 0 || what.has_relation_ddl())) {
+    if (snapshot_.event_triggers && may_fire_event_triggers(what)) {
         effects |= kUnknownCode;
     }
     return effects;
@@ -209,7 +365,8 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
 // -- Tables.
 
 void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTables &tables) const {
-    const auto add_all = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, bool must_exist) {
+    const auto add_all = [&](const CatalogSnapshot::Index &index, const std::vector<std::string> &names,
+                             bool must_exist) {
         for (const std::string &name : names) {
             const CatalogUse *use = find(index, name);
             add_use(use, tables);
@@ -219,29 +376,47 @@ void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTabl
             }
         }
     };
-    add_all(names_.functions, what.functions, !what.by_words);
-    add_all(names_.operators, what.operators, !what.by_words);
-    add_all(names_.functions, what.builtins, false);
-    add_all(names_.types, what.types, false);
+    add_all(snapshot_.functions, what.functions, !what.by_words);
+    add_all(snapshot_.operators, what.operators, !what.by_words);
+    add_all(snapshot_.functions, what.builtins, false);
+    add_all(snapshot_.types, what.types, false);
     for (const uint32_t hash : what.attributes) {
         add_use(find_attribute(hash), tables);
     }
     // Nearly every statement may use a cast or an operator. If their unknown tables counted, one extension's stable
     // function would keep all reads on the primary.
-    for (const TableKey key : names_.unnamed.read.keys()) {
+    const CatalogUse &unnamed = snapshot_.uses[snapshot_.unnamed];
+    for (const TableKey key : unnamed.read.keys()) {
         tables.read.add(key);
     }
-    for (const TableKey key : names_.unnamed.changed.keys()) {
+    for (const TableKey key : unnamed.changed.keys()) {
         tables.changed.add(key);
     }
 }
 
 void CatalogFacts::tables_of(const Classification &what, StatementTables &tables) const {
+    tables_in_snapshot(what, tables);
+    const UseTimes times = times_of(what);
+    tables.defined_us = times.touched_us;
+    if (unbounded_ || is_newer(times.redefined_us)) {
+        tables.read.add_unknown();
+        if (unbounded_ || !only_defines(what)) {
+            tables.changed.add_unknown();
+        }
+    }
+}
+
+void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTables &tables) const {
     tables.read.clear();
     tables.changed.clear();
     tables.writes_unlisted = false;
-    if (names_.event_triggers && what.has_relation_ddl()) { // event triggers also fire for temporary tables
-        tables.changed.add(names_.uses[*names_.event_triggers].changed);
+    if (!loaded()) {
+        tables.read.add_unknown();
+        tables.changed.add_unknown();
+        return;
+    }
+    if (snapshot_.event_triggers && may_fire_event_triggers(what)) {
+        tables.changed.add(snapshot_.uses[*snapshot_.event_triggers].changed);
     }
     if (what.uses_unnamed_tables) {
         tables.changed.add_unknown();
@@ -251,25 +426,25 @@ void CatalogFacts::tables_of(const Classification &what, StatementTables &tables
     }
     add_tables_of_calls(what, tables);
     for (const std::string &name : what.relations) {
-        const CatalogUse *reading = find(names_.relations, name);
+        const CatalogUse *reading = find(snapshot_.relations, name);
         add_use(reading, tables);
         if (reading == nullptr && !std::ranges::binary_search(what.queries, name)) {
             tables.read.add_unknown(); // a system catalog, or a relation created directly at the server
         }
     }
     for (const std::string &name : what.written) {
-        const CatalogUse *writing = find(names_.relations, name, kForWriting);
+        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
         add_use(writing, tables);
         tables.writes_unlisted |= writing == nullptr;
     }
-    if (tables.writes_unlisted && ever_loaded()) {
-        tables.changed.add(names_.uses[names_.defaults].changed);
+    if (tables.writes_unlisted) {
+        tables.changed.add(snapshot_.uses[snapshot_.defaults].changed);
     }
 }
 
 std::string_view CatalogFacts::table_name(TableKey key) const {
-    const auto known = names_.table_names.find(key);
-    return known != names_.table_names.end() ? std::string_view(known->second) : std::string_view();
+    const auto known = snapshot_.table_names.find(key);
+    return known != snapshot_.table_names.end() ? std::string_view(known->second) : std::string_view();
 }
 
 } // namespace pgbalancer

@@ -4,8 +4,8 @@
 #include "sql/classifier.h"
 
 #include <algorithm>
-#include <cctype>
 #include <deque>
+#include <iterator>
 #include <utility>
 
 namespace pgbalancer {
@@ -23,12 +23,14 @@ constexpr uint32_t kDynamicQuery = kTransactionControl; // also reuses a bit tha
 // The effects that pass along an edge. Here kPinSequence means that a function advances a sequence, and kSerialInsert
 // that a default or a view does.
 constexpr uint32_t kToAnyUser = kOpaque | kRunsCode | kDynamicQuery | kPinSequence | kResetsInside | kStaticDdl;
-constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert;
+// kPinSession lasts for ever, so it passes only where a function or relation is named. Elsewhere it becomes kOpaque.
+constexpr uint32_t kByName = kPinSession | kPinLoad;
+constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert | kByName;
 constexpr uint32_t kToReader = kToWriter | kNodeBound | kNow;
 // Fewer effects pass to a function from the names in its text, because a word there may mean something else. The
 // function's own declaration decides whether it needs the primary.
 constexpr uint32_t kToBody = kOpaque | kDynamicQuery | kPinSequence;
-constexpr uint32_t kToNamingFunction = kToBody | kResetsInside | kReadsSequenceState | kStaticDdl;
+constexpr uint32_t kToNamingFunction = kToBody | kByName | kResetsInside | kReadsSequenceState | kStaticDdl;
 constexpr uint32_t kToSharedName = ~uint32_t{0};
 
 constexpr uint32_t kLeavesState = kOpaque | kPinSession;
@@ -62,7 +64,7 @@ CatalogGraph::Vertex CatalogGraph::add_vertices(bool relation) {
     if (relation) {
         roles_.push_back(kWrites);
     }
-    names_.uses.resize(roles_.size());
+    snapshot_.uses.resize(roles_.size());
     return first;
 }
 
@@ -84,7 +86,9 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used) {
     if (user.empty() || user == used) {
         return;
     }
-    const uint32_t passing = user[0] == 'r' ? kToReader : user[0] == 'w' || user[0] == 'f' ? kToWriter : kToAnyUser;
+    const uint32_t passing = user[0] == 'r'                                       ? kToReader
+                             : user[0] == 'w' || user[0] == 'f' || user[0] == 'l' ? kToWriter
+                                                                                  : kToAnyUser;
     const Vertex from = vertex_of(user);
     edges_.push_back({from, vertex_of(used), passing});
     if (used.starts_with('t') && (user[0] == 'w' || user[0] == 't')) { // a column, an element or a domain's base type
@@ -94,7 +98,7 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used) {
 }
 
 // Objects with the same name get a shared vertex, which uses all of them.
-void CatalogGraph::add_key(CatalogNames::Index &index, std::string_view key, Vertex vertex, bool relation) {
+void CatalogGraph::add_key(CatalogSnapshot::Index &index, std::string_view key, Vertex vertex, bool relation) {
     const auto [known, is_new] = index.try_emplace(std::string(key), vertex);
     if (is_new) {
         return;
@@ -114,25 +118,33 @@ void CatalogGraph::add_key(CatalogNames::Index &index, std::string_view key, Ver
     share(vertex);
 }
 
-void CatalogGraph::add_name(CatalogNames::Index &index, const CatalogRow &row, Vertex vertex) {
+void CatalogGraph::note_name(std::string_view name, Vertex vertex, bool writing) {
+    snapshot_.named_uses.push_back({table_key(database_hash_, name_without_schema(name)), vertex, writing});
+}
+
+void CatalogGraph::add_name(CatalogSnapshot::Index &index, const CatalogRow &row, Vertex vertex) {
     const std::string name = unescaped(row.name);
-    const bool relation = &index == &names_.relations;
-    add_key(index, CatalogNames::key_of(name), vertex, relation);
-    add_key(index, CatalogNames::key_of(unescaped(row.schema) + '.' + name), vertex, relation);
+    const bool relation = &index == &snapshot_.relations;
+    note_name(name, vertex);
+    if (relation) {
+        note_name(name, vertex + 1, true);
+    }
+    add_key(index, CatalogSnapshot::key_of(name), vertex, relation);
+    add_key(index, CatalogSnapshot::key_of(unescaped(row.schema) + '.' + name), vertex, relation);
 }
 
 // -- The rows.
 
 void CatalogGraph::add_row(const CatalogRow &row) {
-    names_.rows++;
+    snapshot_.rows++;
     if (row.kind == "relation" && row.object.starts_with('r')) {
         add_relation(row);
     } else if (row.kind == "function") {
         add_function(row);
     } else if (row.kind == "operator") {
-        add_name(names_.operators, row, vertex_of(row.object));
+        add_name(snapshot_.operators, row, vertex_of(row.object));
     } else if (row.kind == "type") {
-        add_name(names_.types, row, vertex_of(row.object));
+        add_name(snapshot_.types, row, vertex_of(row.object));
         add_use(row.object, as_object('c', row.object));
     } else if (row.kind == "uses") {
         add_use(row.object, row.detail);
@@ -142,28 +154,29 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         add_builtin_call(row);
     } else if (row.kind == "shows") {
         add_system_relation(row);
-    } else if (row.kind == "resets") {
-        add_reset(row);
+    } else if (row.kind == "sets") {
+        add_stored_set_config(row);
     } else if (row.kind == "functions") {
-        names_.function_digest = row.object;
+        snapshot_.digest = row.object;
+        snapshot_.login_trigger = row.detail == "login";
     } else if (row.kind == "rules") {
-        names_.rules = true;
+        snapshot_.rules = true;
     }
 }
 
 void CatalogGraph::add_relation(const CatalogRow &row) {
     const Vertex reading = vertex_of(row.object);
-    add_name(names_.relations, row, reading);
+    add_name(snapshot_.relations, row, reading);
     const bool sequence = row.detail.starts_with('S');
     const bool foreign = row.detail.starts_with('f');
     if (sequence || foreign || row.detail.ends_with('u')) {
-        names_.uses[reading].effects |= kNodeBound;
+        snapshot_.uses[reading].effects |= kNodeBound;
     }
     if (sequence || foreign) { // a sequence moves without raising a mark; a foreign table may point to this database
-        names_.uses[reading].read.add_unknown();
+        snapshot_.uses[reading].read.add_unknown();
     }
     if (foreign) {
-        names_.uses[reading + 1].changed.add_unknown();
+        snapshot_.uses[reading + 1].changed.add_unknown();
     }
     if (!sequence && !row.detail.starts_with('v')) {
         tables_.push_back({reading, unescaped(row.name)});
@@ -180,15 +193,15 @@ void CatalogGraph::add_function(const CatalogRow &row) {
                      .name = unescaped(row.name),
                      .traits = std::string(row.detail),
                      .text = {}};
-        add_name(names_.functions, row, vertex);
+        add_name(snapshot_.functions, row, vertex);
     }
     function_->text += unescaped(row.text);
 }
 
 void CatalogGraph::add_effects(Vertex vertex, uint32_t effects, std::string cause) {
-    names_.uses[vertex].effects |= effects;
-    names_.uses[vertex].cause = static_cast<uint32_t>(names_.causes.size());
-    names_.causes.push_back(std::move(cause));
+    snapshot_.uses[vertex].effects |= effects;
+    snapshot_.uses[vertex].cause = static_cast<uint32_t>(snapshot_.causes.size());
+    snapshot_.causes.push_back(std::move(cause));
 }
 
 void CatalogGraph::classify_last_function() {
@@ -211,17 +224,19 @@ void CatalogGraph::classify_last_function() {
     if ((verdict.effects & (kLeavesState | kRunsCode | kDynamicQuery)) != 0) {
         add_effects(function_->vertex, verdict.effects, std::move(full_name));
     }
-    CatalogUse &use = names_.uses[function_->vertex];
+    CatalogUse &use = snapshot_.uses[function_->vertex];
     use.effects |= verdict.effects;
-    names_.reads_sequence_values |= (verdict.effects & kReadsSequenceState) != 0;
+    snapshot_.reads_sequence_values |= (verdict.effects & kReadsSequenceState) != 0;
     if (verdict.reads_unknown_tables) {
         use.read.add_unknown();
     }
     if (verdict.changes_unknown_tables) {
         use.changed.add_unknown();
     }
+    std::ranges::copy(verdict.settings.sets, std::back_inserter(snapshot_.custom_settings));
+    std::ranges::copy(verdict.settings.resets, std::back_inserter(snapshot_.reset_settings));
     if (traits.attribute) {
-        const auto [known, is_new] = names_.attributes.try_emplace(attribute_hash(function_->name));
+        const auto [known, is_new] = snapshot_.attributes.try_emplace(attribute_hash(function_->name));
         if (is_new) {
             known->second = add_vertices(false);
         }
@@ -250,12 +265,12 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
     const bool of_relation = (roles_[vertex] & (kReads | kWrites)) != 0;
     const bool is_shown = (roles_[vertex] & kReads) != 0 || row.object.starts_with('f');
     const uint32_t effects = builtin_function_effects(row.name).value_or(kNoEffect);
-    CatalogUse &use = names_.uses[vertex];
+    CatalogUse &use = snapshot_.uses[vertex];
     if ((effects & (kOpaque | kPinAdvisoryLock | kPinSession)) != 0) {
         add_effects(vertex, kOpaque, std::string(row.name));
     } else if ((effects & (kReadsSequenceState | kPinSequence)) != 0) {
         use.effects |= of_relation ? kSerialInsert : kPinSequence;
-        names_.reads_sequence_values |= (effects & kReadsSequenceState) != 0;
+        snapshot_.reads_sequence_values |= (effects & kReadsSequenceState) != 0;
     } else if (is_shown) {
         use.effects |= row.detail == "v" || (effects & kVolatile) != 0 ? kNodeBound : effects & (kNodeBound | kNow);
     }
@@ -267,7 +282,7 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
 
 void CatalogGraph::add_system_relation(const CatalogRow &row) {
     const Vertex vertex = vertex_of(row.object);
-    CatalogUse &use = names_.uses[vertex];
+    CatalogUse &use = snapshot_.uses[vertex];
     if ((roles_[vertex] & kReads) == 0 && row.name == "pg_settings") { // updating pg_settings runs SET
         add_effects(vertex, kOpaque, "set_config");
     }
@@ -277,55 +292,69 @@ void CatalogGraph::add_system_relation(const CatalogRow &row) {
     }
 }
 
-void CatalogGraph::add_reset(const CatalogRow &row) {
-    const Vertex vertex = vertex_of(row.object);
-    names_.uses[vertex].effects |= kResetsInside;
-    std::string setting = lower_case(row.name);
-    const auto is_part = [](unsigned char c) { return std::isalnum(c) != 0 || c == '_' || c == '.'; };
-    if (setting.empty() || !std::ranges::all_of(setting, is_part)) {
-        setting = "all"; // the setting's name is computed, so it may be any
-    } else if (setting == "time") {
-        setting = "timezone"; // RESET TIME ZONE
+// The detail is a text value as decimal bytes, which may be signed. The first four are its length.
+void CatalogGraph::add_stored_set_config(const CatalogRow &row) {
+    std::string value;
+    for (std::string_view bytes = row.detail; !bytes.empty();) {
+        value.push_back(static_cast<char>(number_or_zero<int>(take_until(bytes, ' '))));
     }
-    names_.reset_settings.push_back(std::move(setting));
+    if (value.size() <= 4) {
+        add_effects(vertex_of(row.object), kOpaque | kPinSession, "set_config");
+    } else if (value.find('.', 4) != std::string::npos) {
+        snapshot_.custom_settings.push_back(lower_case(value.substr(4)));
+    }
 }
 
 // -- After the last row.
 
+// A function's text is resolved when it runs, so DDL for any of its names concerns it, even if no such object exists.
+void CatalogGraph::note_mentions(Vertex function, const Classification &body) {
+    for (const std::string &name : body.relations) {
+        note_name(name, function);
+    }
+    for (const std::string &name : body.uses_unnamed_tables ? body.functions : std::vector<std::string>()) {
+        note_name(name, function);
+    }
+}
+
 // Links a function to the objects in its text. Unlisted names are variables, columns, key words or temporary tables.
 void CatalogGraph::link_body(Vertex function, const FunctionEffects &verdict) {
     const Classification &body = verdict.body;
-    const auto link = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, Vertex offset,
+    const auto link = [&](const CatalogSnapshot::Index &index, const std::vector<std::string> &names, Vertex offset,
                           uint32_t passing) {
         for (const std::string &name : names) {
-            if (const auto known = index.find(CatalogNames::key_of(name)); known != index.end()) {
+            if (const auto known = index.find(CatalogSnapshot::key_of(name)); known != index.end()) {
                 edges_.push_back({function, known->second + offset, passing});
             }
         }
     };
     // An UPDATE fills in a default only if it says DEFAULT, or if a rule rewrites it into another statement.
-    const bool may_fill = names_.rules || std::ranges::binary_search(body.relations, "default");
-    link(names_.relations, body.relations, 0, kToBody | kSerialInsert);
-    link(names_.relations, body.written, 1, may_fill ? kToBody | kSerialInsert : kToBody);
-    link(names_.relations, body.filled, 1, kSerialInsert);
-    link(names_.functions, body.functions, 0, kToNamingFunction);
-    link(names_.operators, body.operators, 0, kToBody);
-    link(names_.types, body.types, 0, kToBody);
+    const bool may_fill = snapshot_.rules || std::ranges::binary_search(body.relations, "default");
+    link(snapshot_.relations, body.relations, 0, kToBody | kByName | kSerialInsert);
+    link(snapshot_.relations, body.written, 1, kToBody | kByName | (may_fill ? kSerialInsert : kNoEffect));
+    link(snapshot_.relations, body.filled, 1, kSerialInsert);
+    link(snapshot_.functions, body.functions, 0, kToNamingFunction);
+    if (verdict.changes_unknown_tables) { // `functions` has all words of dynamic SQL, and each may be a table
+        link(snapshot_.relations, body.functions, 0, kByName);
+        link(snapshot_.relations, body.functions, 1, kByName);
+    }
+    link(snapshot_.operators, body.operators, 0, kToBody);
+    link(snapshot_.types, body.types, 0, kToBody);
     for (const uint32_t hash : body.attributes) {
-        if (const auto known = names_.attributes.find(hash); known != names_.attributes.end()) {
+        if (const auto known = snapshot_.attributes.find(hash); known != snapshot_.attributes.end()) {
             edges_.push_back({function, known->second, kToBody});
         }
     }
-    if (names_.event_triggers && body.has_relation_ddl()) {
-        edges_.push_back({function, *names_.event_triggers, kNoEffect});
+    if (snapshot_.event_triggers && body.has_relation_ddl()) {
+        edges_.push_back({function, *snapshot_.event_triggers, kNoEffect});
     }
-    const auto is_permanent = [this](const std::string &name) { return names_.has_relation(name); };
+    const auto is_permanent = [this](const std::string &name) { return snapshot_.has_relation(name); };
     if (!std::ranges::all_of(body.written, is_permanent)) {
-        edges_.push_back({function, names_.defaults, kToBody});
-        names_.uses[function].effects |= body.filled.empty() ? kNoEffect : kPinSequence;
+        edges_.push_back({function, snapshot_.defaults, kToBody});
+        snapshot_.uses[function].effects |= body.filled.empty() ? kNoEffect : kPinSequence;
     }
     const bool alters = std::ranges::any_of(body.altered, is_permanent);
-    CatalogUse &use = names_.uses[function];
+    CatalogUse &use = snapshot_.uses[function];
     if (alters || std::ranges::any_of(body.dropped, is_permanent)) {
         use.changed.add_unknown();
     }
@@ -348,23 +377,23 @@ void CatalogGraph::mark_tables() {
             continue;
         }
         const TableKey key = table_key(database_hash_, table.name);
-        names_.uses[table.vertex].read.add(key);
-        names_.uses[table.vertex + 1].changed.add(key);
-        if (CatalogNames::key_of(table.name) == table.name) {
-            names_.table_names.try_emplace(key, std::move(table.name));
+        snapshot_.uses[table.vertex].read.add(key);
+        snapshot_.uses[table.vertex + 1].changed.add(key);
+        if (CatalogSnapshot::key_of(table.name) == table.name) {
+            snapshot_.table_names.try_emplace(key, std::move(table.name));
         }
     }
 }
 
 uint32_t CatalogGraph::effects_along(const Edge &edge) const {
-    uint32_t effects = names_.uses[edge.used].effects;
+    uint32_t effects = snapshot_.uses[edge.used].effects;
     if ((roles_[edge.used] & (kReads | kWrites)) == 0 && (effects & kSerialInsert) != 0) {
         effects |= kPinSequence;
     }
-    if ((effects & ~edge.effects & kPinSession) != 0) {
-        effects |= kOpaque; // the probe's function check then decides whether to pin the session
+    if ((effects & kPinSession) != 0 && (roles_[edge.user] & kShared) == 0) {
+        effects |= kOpaque;
     }
-    if ((effects & kDynamicQuery) != 0 && (names_.uses[edge.user].effects & kRunsCode) != 0) {
+    if ((effects & kDynamicQuery) != 0 && (snapshot_.uses[edge.user].effects & kRunsCode) != 0) {
         effects |= kOpaque;
     }
     return effects & edge.effects & ((roles_[edge.user] & kStateless) != 0 ? ~kOfSession : ~kNoEffect);
@@ -372,7 +401,7 @@ uint32_t CatalogGraph::effects_along(const Edge &edge) const {
 
 void CatalogGraph::propagate() {
     for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
-        names_.uses[vertex].effects &= (roles_[vertex] & kStateless) != 0 ? ~kOfSession : ~kNoEffect;
+        snapshot_.uses[vertex].effects &= (roles_[vertex] & kStateless) != 0 ? ~kOfSession : ~kNoEffect;
     }
     std::ranges::sort(edges_, {}, &Edge::used);
     // With a queue instead of a stack, a vertex that many others change is visited once for all of those changes.
@@ -385,10 +414,10 @@ void CatalogGraph::propagate() {
         const Vertex vertex = changed.front();
         changed.pop_front();
         queued[vertex] = false;
-        const CatalogUse &used = names_.uses[vertex];
+        const CatalogUse &used = snapshot_.uses[vertex];
         for (auto edge = std::ranges::lower_bound(edges_, vertex, {}, &Edge::used);
              edge != edges_.end() && edge->used == vertex; ++edge) {
-            CatalogUse &user = names_.uses[edge->user];
+            CatalogUse &user = snapshot_.uses[edge->user];
             const uint32_t effects = effects_along(*edge);
             bool grows = (effects & ~user.effects) != 0;
             if ((user.effects & kLeavesState) == 0 &&
@@ -413,7 +442,7 @@ void CatalogGraph::propagate() {
 // Adds kVolatile to every object that may write when it is called or read, because it needs the primary.
 void CatalogGraph::finish_effects() {
     for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
-        CatalogUse &use = names_.uses[vertex];
+        CatalogUse &use = snapshot_.uses[vertex];
         const bool writes = (use.effects & kMovesSequences) != 0 || !use.changed.empty();
         if ((use.effects & (kOpaque | kRunsCode)) != 0 || (writes && (roles_[vertex] & kWrites) == 0)) {
             use.effects |= kVolatile;
@@ -423,23 +452,38 @@ void CatalogGraph::finish_effects() {
     }
 }
 
-CatalogNames CatalogGraph::finish() {
+CatalogSnapshot CatalogGraph::finish() {
     classify_last_function();
-    const Vertex unnamed = vertex_of("x");
-    names_.defaults = vertex_of("d");
+    snapshot_.unnamed = vertex_of("x");
+    snapshot_.login_triggers = vertex_of("l");
+    snapshot_.defaults = vertex_of("d");
     if (objects_.contains("e")) {
-        names_.event_triggers = vertex_of("e");
+        snapshot_.event_triggers = vertex_of("e");
     }
     for (const auto &[function, verdict] : bodies_) {
         link_body(function, verdict);
+        note_mentions(function, verdict.body);
     }
     mark_tables();
     propagate();
     finish_effects();
-    names_.unnamed = names_.uses[unnamed];
-    names_.unnamed.cause = (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0 ? names_.unnamed.cause : 0;
-    sort_unique(names_.reset_settings);
-    return std::move(names_);
+    sort_unique(snapshot_.custom_settings);
+    sort_unique(snapshot_.reset_settings);
+    std::ranges::sort(snapshot_.named_uses, {}, &CatalogSnapshot::NamedUse::name);
+    snapshot_.links.reserve(edges_.size());
+    for (const Edge &edge : edges_) { // propagate() has sorted them
+        snapshot_.links.push_back({.used = edge.used, .user = edge.user});
+    }
+    return std::move(snapshot_);
 }
+
+CatalogReader::CatalogReader(std::string_view database, FunctionFilter is_stateless)
+    : graph_(std::make_unique<CatalogGraph>(attribute_hash(database), std::move(is_stateless))) {}
+
+CatalogReader::~CatalogReader() = default;
+
+void CatalogReader::add_row(const CatalogRow &row) { graph_->add_row(row); }
+
+CatalogSnapshot CatalogReader::finish() { return graph_->finish(); }
 
 } // namespace pgbalancer

@@ -9,6 +9,7 @@
 
 #include "sql/catalog_facts.h"
 #include "sql/classification.h"
+#include "sql/classifier.h"
 
 #include <cstdint>
 #include <optional>
@@ -28,10 +29,11 @@ struct FunctionTraits {
     bool compiled = false;  // in C, or internal
     bool sql = false;       // in SQL or PL/pgSQL
     bool system = false;    // belongs to information_schema
-    bool keeping = false;   // keeps session state that no probe finds; see state_keeping_functions()
+    bool library = false;   // in C
     bool support = false;   // takes the type internal, so only the server can call it
     bool attribute = false; // can be called as row.name
-    std::string_view extension;
+    bool in_extension = false;
+    std::string_view extension; // empty also for an extension with an unusual name
 
     // Whether the function's extension is known to leave no session state and to declare volatility correctly.
     bool has_known_extension() const;
@@ -41,11 +43,13 @@ struct FunctionTraits {
 // adds what the function does through other objects.
 struct FunctionEffects {
     // Includes kReadsSequenceState if the text has currval or lastval, and kPinSequence if it may advance a sequence.
+    // kPinLoad means that it may load a library, which adds settings.
     uint32_t effects = kNoEffect;
     bool reads_unknown_tables = false;
     bool changes_unknown_tables = false;
     bool creates_objects = false; // its text has CREATE, ALTER or IMPORT for something that the catalog facts describe
     Classification body;          // see classify_body()
+    SettingCalls settings;
 };
 [[nodiscard]] FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name,
                                                 std::string_view text);
@@ -58,10 +62,10 @@ class CatalogGraph {
 
     void add_row(const CatalogRow &row);
     // Call this once, after the last row.
-    CatalogNames finish();
+    CatalogSnapshot finish();
 
   private:
-    using Vertex = uint32_t; // an index into CatalogNames::uses
+    using Vertex = uint32_t; // an index into CatalogSnapshot::uses
     struct Edge {
         Vertex user;
         Vertex used;
@@ -83,19 +87,21 @@ class CatalogGraph {
     Vertex vertex_of(std::string_view object);
     Vertex add_vertices(bool relation);
     void add_use(std::string_view user, std::string_view used);
-    void add_name(CatalogNames::Index &index, const CatalogRow &row, Vertex vertex);
-    void add_key(CatalogNames::Index &index, std::string_view key, Vertex vertex, bool relation);
+    void add_name(CatalogSnapshot::Index &index, const CatalogRow &row, Vertex vertex);
+    void add_key(CatalogSnapshot::Index &index, std::string_view key, Vertex vertex, bool relation);
 
     void add_relation(const CatalogRow &row);
     void add_function(const CatalogRow &row);
     void add_inheritance(const CatalogRow &row);
     void add_builtin_call(const CatalogRow &row);
     void add_system_relation(const CatalogRow &row);
-    void add_reset(const CatalogRow &row);
+    void add_stored_set_config(const CatalogRow &row);
 
     void add_effects(Vertex vertex, uint32_t effects, std::string cause);
     void classify_last_function();
     void link_body(Vertex function, const FunctionEffects &verdict);
+    void note_name(std::string_view name, Vertex vertex, bool writing = false);
+    void note_mentions(Vertex function, const Classification &body);
     void mark_tables();
     uint32_t effects_along(const Edge &edge) const;
     void propagate();
@@ -113,8 +119,8 @@ class CatalogGraph {
 
     uint32_t database_hash_;
     FunctionFilter is_stateless_;
-    CatalogNames names_;
-    CatalogNames::Index objects_;
+    CatalogSnapshot snapshot_;
+    CatalogSnapshot::Index objects_;
     std::vector<uint8_t> roles_; // the Role flags of each vertex
     std::vector<Edge> edges_;
     std::vector<Table> tables_;

@@ -601,6 +601,12 @@ Classification classify_canonical(const CanonicalText &canonical) {
 
 } // namespace
 
+bool is_ddl_statement(const PgQuery__Node &statement) {
+    Classification what;
+    StatementClassifier(what).statement(statement);
+    return (what.effects & kDdl) != 0;
+}
+
 Classification classify_text(std::string_view sql, LexRules rules) {
     const auto canonical = canonical_text(sql, rules);
     Classification what = canonical ? classify_canonical(*canonical) : unknown();

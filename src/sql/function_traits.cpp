@@ -127,11 +127,20 @@ bool reads_sequence(const std::vector<std::string_view> &words) {
            }) != words.end();
 }
 
+// Whether a compiled function keeps state in the server process that no probe finds. A user's own library may keep any.
+bool keeps_state(const FunctionTraits &traits, std::string_view name) {
+    return (traits.library && traits.is_volatile && !traits.in_extension) ||
+           (traits.extension == "dblink" && name.starts_with("dblink_connect")) ||
+           (traits.extension == "isn" && name == "isn_weak");
+}
+
 FunctionEffects classify_compiled(const FunctionTraits &traits, std::string_view name) {
     const bool known = traits.has_known_extension();
     FunctionEffects verdict;
     if (traits.is_volatile) {
         verdict.effects = known && name != "set_limit" ? kVolatile : kOpaque;
+        const bool has_no_settings = traits.extension == "pgcrypto" || traits.extension == "uuid-ossp";
+        verdict.effects |= traits.library && !has_no_settings ? kPinLoad : kNoEffect;
     } else if (traits.stable) {
         verdict.effects = kNow;
     }
@@ -170,7 +179,11 @@ FunctionEffects classify_source(const FunctionTraits &traits, std::string_view t
     } else if (traits.stable) {
         verdict.effects = kNow;
     }
-    verdict.effects |= body.effects & kPinSequence;
+    verdict.settings = setting_calls_in(text);
+    verdict.effects |= (body.effects & kPinSequence) | (verdict.settings.resets.empty() ? kNoEffect : kResetsInside);
+    if (verdict.settings.keeps_state && (verdict.effects & (kOpaque | kRunsCode)) != 0) {
+        verdict.effects |= kOpaque | kPinSession;
+    }
     if (contains_any(lowered, kSequenceWords)) {
         verdict.effects |= kRunsCode | kPinSequence | kReadsSequenceState;
     }
@@ -200,10 +213,11 @@ FunctionTraits::FunctionTraits(std::string_view words) {
         compiled |= word == "compiled";
         sql |= word == "sql";
         system |= word == "system";
-        keeping |= word == "keeping";
+        library |= word == "library";
         support |= word == "support";
         attribute |= word == "attribute";
         if (word.starts_with(kExtension)) {
+            in_extension = true;
             extension = word.substr(kExtension.size());
         }
     }
@@ -213,13 +227,13 @@ bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtens
 
 FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
     // Ignore support functions of indexes and the planner: they often declare no volatility, and so look volatile.
-    if (traits.support && !traits.keeping) {
+    if (traits.support && !keeps_state(traits, name)) {
         return {};
     }
     FunctionEffects verdict =
         traits.compiled || traits.system ? classify_compiled(traits, name) : classify_source(traits, text);
-    if (traits.keeping) {
-        verdict.effects = (verdict.effects & kReadsSequenceState) | kPinSession | kVolatile;
+    if (keeps_state(traits, name)) {
+        verdict.effects = kPinSession | kVolatile;
     }
     return verdict;
 }

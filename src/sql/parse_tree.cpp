@@ -499,7 +499,9 @@ bool is_shared_object(PgQuery__ObjectType type) {
            type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLESPACE || type == PG_QUERY__OBJECT_TYPE__OBJECT_PARAMETER_ACL;
 }
 
-DdlScope scope_of(const PgQuery__Node &statement) {
+} // namespace
+
+DdlScope ddl_scope_of(const PgQuery__Node &statement) {
     const auto by_type = [](PgQuery__ObjectType type) {
         return is_shared_object(type) ? DdlScope::shared_objects : DdlScope::database;
     };
@@ -526,11 +528,9 @@ DdlScope scope_of(const PgQuery__Node &statement) {
     }
 }
 
-} // namespace
-
 void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification &what) {
     if (!collect_relations(statement, what) && is_ddl) {
-        const DdlScope scope = scope_of(statement);
+        const DdlScope scope = ddl_scope_of(statement);
         what.ddl_scope = what.ddl_scope == DdlScope::none || what.ddl_scope == scope ? scope : DdlScope::both;
     }
     switch (statement.node_case) {

@@ -50,6 +50,10 @@ bool is_temporary(const PgQuery__RangeVar &relation);
 // Adds to the members of `what` that describe changes. `is_ddl` says whether the statement has the effect kDdl.
 void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification &what);
 
+// Whether a statement has the effect kDdl (classifier.cpp), and what it then changes.
+bool is_ddl_statement(const PgQuery__Node &statement);
+DdlScope ddl_scope_of(const PgQuery__Node &statement);
+
 // Whether the statement may have committed work before it fails (Classification::commits_inside). The answer is
 // cautious: every REINDEX counts, although a plain REINDEX of an unpartitioned table is one transaction.
 bool commits_inside(const PgQuery__Node &node);

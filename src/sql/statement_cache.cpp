@@ -47,6 +47,7 @@ CachedStatement::Memo &CachedStatement::memo(const CatalogFacts &facts) {
     next_memo_ = static_cast<uint8_t>((next_memo_ + 1) % memos_.size());
     memo.stamp = stamp;
     memo.effects = what_.effects | facts.effects_of(what_);
+    memo.known = facts.knows(what_);
     memo.rules = memo.verdict = 0;
     memo.has_tables = false;
     return memo;

@@ -34,8 +34,7 @@ void measure(std::string_view label, std::string_view sql) {
     const FingerprintKey key;
     StatementCache cache(1024);
     CatalogFacts facts(1);
-    facts.begin();
-    facts.finish();
+    facts.take(CatalogReader("").finish());
     uint64_t sum = 0;
     const int repeats = sql.size() > 1000 ? 200 : 20000;
     const double hash = best_ns(30, repeats, [&] { sum += fingerprint(sql, key, {}).value_or(Fingerprint{}).low; });

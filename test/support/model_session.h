@@ -65,8 +65,8 @@ class ModelSession {
     static bool begins_like(std::string_view text, std::string_view query) {
         return text.starts_with(query.substr(query.starts_with('\n') ? 1 : 0));
     }
-    // The catalog facts, or a function check.
-    static bool is_catalog_query(std::string_view text) { return begins_like(text, function_digest_query()); }
+    // The catalog query, or the check of its digest.
+    static bool is_catalog_query(std::string_view text) { return begins_like(text, catalog_digest_query()); }
     static bool is_probe(std::string_view text) {
         static const std::vector<std::string> none;
         static const std::string plain = probe_query({.custom_settings = none});

@@ -1,7 +1,6 @@
 """What has the catalog read again and what does not, counted in the primary's log.
 
-A read goes to the standby only while the worker has catalog facts. So a read on the standby shows that no catalog query is
-still to come. While the standby's replay is paused, it also shows that no change has kept the read on the primary.
+While the standby's replay is paused, a read on the standby shows that no change has kept the read on the primary.
 """
 
 import contextlib
@@ -14,6 +13,7 @@ from support.balancer import PgBalancer
 from support.catalog_queries import NEWER_SELECTS, TOO_DEEP, catalog_queries, log_entries, reporting_client, route_of
 from support.paths import postgres_major
 from support.postgres import PostgresCluster
+from support.raw_client import connected
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -89,16 +89,30 @@ class Watched:
         self.cluster, self.balancer, self.dbname = cluster, balancer, dbname
         self.reader = self.connect()
         self._counted = 0
-        self.new_queries()
+        self.new_queries(1)
 
     def connect(self):
         return reporting_client(self.balancer, self.dbname)
 
-    def new_queries(self) -> int:
-        """Waits until reads reach the standby; returns the number of catalog queries since the last call."""
+    def new_queries(self, awaited: int = 0) -> int:
+        """Returns the number of catalog queries since the last call, once there are `awaited` and reads reach the standby."""
+
+        def count() -> int:
+            for _ in range(2):  # a query that is due starts when a connection to the primary becomes free
+                self.reader.rows(f"/*NO LOAD BALANCE*/ {READ}")
+            return catalog_queries(self.cluster.primary)[self.dbname] - self._counted
+
+        await_condition(lambda: count() >= awaited, 30, "the catalog is read")
         await_standby(self.reader)
-        before, self._counted = self._counted, catalog_queries(self.cluster.primary)[self.dbname]
-        return self._counted - before
+        new = count()
+        self._counted += new
+        return new
+
+    def probes(self) -> int:
+        return sum(int(count) for _, count in self.reader.rows("SHOW POOL_PROBES"))
+
+    def sequence_searches(self) -> int:
+        return sum(database == self.dbname and "pgb_numbers" in text for _, database, text in log_entries(self.cluster.primary.log_text()))
 
     @contextlib.contextmanager
     def undisturbed(self):
@@ -220,7 +234,7 @@ def test_dropping_a_permanent_table_counts_beside_a_temporary_one(logged, watch,
         with replay_paused(logged):
             run(client, drop)
             assert [reply.sqlstate for reply in watched.reader.query("TABLE twin") if reply.kind == b"E"] == ["42P01"]
-        assert watched.new_queries() == 1
+        assert watched.new_queries(1) == 1
 
 
 # Other DDL
@@ -235,7 +249,7 @@ def test_ddl_has_only_its_own_databases_catalog_read(logged, watch):
         for ddl in "CREATE TABLE made (n int)", "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'":
             with here.undisturbed():
                 run(client, ddl)
-            assert there.new_queries() == 1, ddl
+            assert there.new_queries(1) == 1, ddl
 
 
 def test_roles_and_databases_have_no_catalog_read(logged, watch):
@@ -264,19 +278,162 @@ def readers_in_all_workers(balancer, dbname: str):
         yield readers
 
 
-def test_ddl_causes_one_catalog_query_for_each_worker_at_most(session_directory, logged):
+@pytest.mark.parametrize("workers", [2, 16])
+def test_ddl_causes_one_catalog_query_for_all_workers(session_directory, logged, workers):
     dbname = make_database(logged)
-    changes = [
-        "CREATE TABLE made (n int); CREATE INDEX ON made (n); ALTER TABLE made ADD note text",
-        "CREATE VIEW shown AS SELECT n FROM made",
-    ]
-    with balancing(session_directory, logged, workers=2) as balancer, readers_in_all_workers(balancer, dbname) as readers:
-        for ddl in changes:
-            before = catalog_queries(logged.primary)[dbname]
+    # Each change, and a read that is unknown until the catalog has been read
+    changes = {
+        "CREATE TABLE made (n int); CREATE INDEX ON made (n); ALTER TABLE made ADD note text": "TABLE made",
+        "CREATE FUNCTION one() RETURNS int STABLE LANGUAGE sql AS 'SELECT 1'": "SELECT one()",
+    }
+    with balancing(session_directory, logged, workers) as balancer, readers_in_all_workers(balancer, dbname) as readers:
+        assert catalog_queries(logged.primary)[dbname] == 1
+        for number, (ddl, read) in enumerate(changes.items(), 2):
             readers[0].rows(ddl)
             for reader in readers:
-                await_standby(reader)
-            assert 1 <= catalog_queries(logged.primary)[dbname] - before <= 2, ddl
+                await_condition(lambda: route_of(reader, read) == ON_STANDBY, 30, read)
+            assert catalog_queries(logged.primary)[dbname] == number, ddl
+
+
+BUSY_SCHEMA = f"""
+    {RESTING}
+    CREATE TABLE changing (id serial PRIMARY KEY, n int);
+    CREATE TABLE ranged (n int) PARTITION BY RANGE (n);
+    CREATE VIEW shown AS SELECT n FROM changing;
+    CREATE FUNCTION at_rest() RETURNS int STABLE LANGUAGE sql AS '{READ}';
+    CREATE FUNCTION runs() RETURNS int LANGUAGE sql AS '{READ}';
+    CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+"""
+# As Sequelize's findOrCreate sends it
+TEMPORARY_FUNCTION = """
+    CREATE OR REPLACE FUNCTION pg_temp.f(OUT r changing) AS $b$ BEGIN INSERT INTO changing (n) VALUES (1) RETURNING * INTO r; END $b$
+        LANGUAGE plpgsql; SELECT * FROM pg_temp.f(); DROP FUNCTION IF EXISTS pg_temp.f()"""
+BOUNDED_MIGRATION = [
+    "CREATE TABLE made (id serial PRIMARY KEY, other int REFERENCES changing ON DELETE CASCADE); DROP TABLE made",
+    "ALTER TABLE changing ADD note varchar(9) DEFAULT 'a', ADD tag int GENERATED ALWAYS AS IDENTITY",
+    "ALTER TABLE changing ALTER note TYPE text",
+    "ALTER TABLE changing RENAME note TO remark",
+    "CREATE INDEX CONCURRENTLY ON changing (remark)",
+    "CREATE OR REPLACE VIEW shown AS SELECT n, remark FROM changing",
+    "CREATE TRIGGER fires BEFORE INSERT ON changing FOR EACH ROW EXECUTE FUNCTION fires()",
+    "CREATE OR REPLACE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM ranged; RETURN NEW; END'",
+    "CREATE FUNCTION enter(v text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.tenant', v, false)$$",
+    "CREATE TABLE part PARTITION OF ranged DEFAULT",
+    "CREATE TYPE mood AS ENUM ('a'); COMMENT ON TYPE mood IS 'b'; GRANT SELECT ON changing TO PUBLIC",
+    "DROP VIEW shown; DROP FUNCTION enter",
+]
+
+
+def assert_reads_cost_nothing(watched: Watched, reads: dict[str, tuple[str, str] | None]) -> None:
+    """Each read has this route, if one is given. None is followed by a probe, or by a search for sequence values."""
+    with watched.connect() as one, watched.connect() as other:
+        for client in one, other:  # the migration's own session may have left values to search for
+            client.rows("BEGIN; SELECT txid_current()")
+        for client in one, other:
+            client.rows("COMMIT")
+        before = watched.probes(), watched.sequence_searches()
+        for client, (read, route) in itertools.product([one, other] * 2, reads.items()):
+            assert route_of(client, read) == route or route is None, read
+        assert (watched.probes(), watched.sequence_searches()) == before
+
+
+def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    with replay_paused(logged):
+        for ddl in BOUNDED_MIGRATION:
+            with watched.connect() as client:
+                run(client, ddl)
+            assert_reads_cost_nothing(watched, {READ: ON_STANDBY, "SELECT at_rest()": ON_STANDBY})
+            assert route_of(watched.reader, "TABLE changing")[0] == "primary" or ddl.startswith("CREATE TABLE made")
+        assert watched.new_queries(1) <= len(BOUNDED_MIGRATION)
+
+
+def test_a_harmless_new_function_has_no_other_call_probed(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    with watched.connect() as client:
+        run(client, "CREATE FUNCTION public.writes() RETURNS void LANGUAGE sql AS 'DELETE FROM changing'")
+    assert_reads_cost_nothing(watched, {"SELECT runs()": ("primary", "volatile function")})
+
+
+@pytest.mark.parametrize(
+    "ddl",
+    [
+        "DROP TABLE changing CASCADE",
+        "CREATE EXTENSION citext",
+        "DO $$ BEGIN EXECUTE 'CREATE TABLE ' || 'made ()'; END $$",
+        f"CREATE TABLE made (n int DEFAULT {TOO_DEEP})",
+    ],
+    ids=["cascade", "extension", "dynamic SQL", "unreadable"],
+)
+def test_unbounded_ddl_gives_plain_reads_no_probe(logged, watch, ddl):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    with watched.connect() as client:
+        run(client, ddl)
+    assert_reads_cost_nothing(watched, {READ: None, f"SELECT count(*) FROM ({READ} WHERE n = 1) s": None})
+
+
+def test_a_function_that_is_made_and_dropped_in_pg_temp_counts_only_as_its_writes(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    with watched.connect() as client, watched.undisturbed():
+        for step in "START TRANSACTION", TEMPORARY_FUNCTION, "SELECT count(*) FROM changing", "COMMIT":
+            run(client, step)
+        assert watched.reader.value("SELECT count(*) FROM changing") == "1"
+
+
+EVENT_TRIGGER = """
+    CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN UPDATE resting SET n = n + 1; END';
+    CREATE EVENT TRIGGER note ON ddl_command_end EXECUTE FUNCTION note()"""
+# name: (schema, steps through pgbalancer, a read whose answer the last step changes)
+CHANGED_ANSWERS = {
+    "event trigger of REFRESH": ("CREATE MATERIALIZED VIEW stored AS SELECT 1;" + EVENT_TRIGGER, ["REFRESH MATERIALIZED VIEW stored"], READ),
+    "event trigger of DDL": (EVENT_TRIGGER, ["CREATE TABLE made ()"], READ),
+    "view without a table": ("CREATE VIEW v AS SELECT 1 AS n", ["CREATE OR REPLACE VIEW v AS SELECT 2 AS n"], "TABLE v"),
+    "function behind a view": (
+        "CREATE FUNCTION f() RETURNS int STABLE LANGUAGE sql AS 'SELECT 1'; CREATE VIEW v AS SELECT f()",
+        ["CREATE OR REPLACE FUNCTION f() RETURNS int STABLE LANGUAGE sql AS 'SELECT 2'"],
+        "TABLE v",
+    ),
+    "dropped partition": (
+        "CREATE TABLE p (n int) PARTITION BY LIST (n); CREATE TABLE q PARTITION OF p DEFAULT; INSERT INTO p VALUES (1)",
+        ["DROP TABLE q"],
+        "TABLE p",
+    ),
+    "table that hides another": (
+        "CREATE FUNCTION f() RETURNS int STABLE LANGUAGE sql AS 'TABLE resting'; CREATE SCHEMA app AUTHORIZATION app",
+        ["CREATE TABLE app.resting AS SELECT 2 AS n"],
+        "SELECT f()",
+    ),
+    "trigger that its own transaction fires": (
+        """CREATE TABLE t (); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE resting SET n = 2; RETURN NULL; END'""",
+        ["BEGIN", "CREATE TRIGGER f AFTER DELETE ON t EXECUTE FUNCTION f()", "DELETE FROM t", "COMMIT"],
+        READ,
+    ),
+    "revoked right": ("CREATE VIEW v AS SELECT 1", ["REVOKE SELECT ON v FROM app"], "TABLE v"),
+}
+
+
+@pytest.mark.parametrize("change", CHANGED_ANSWERS)
+def test_a_read_sees_ddl_before_and_after_the_catalog_is_read(logged, watch, change):
+    schema, steps, read = CHANGED_ANSWERS[change]
+    dbname = make_database(logged, RESTING)
+    logged.primary.query(schema if "EVENT" in schema else f"SET ROLE app; {schema}", dbname=dbname)
+    logged.await_replay(30)
+    watched = watch(dbname)
+
+    def answer(client):
+        return [reply.comparable for reply in client.query(read) if reply.kind in b"DE"]
+
+    await_condition(lambda: route_of(watched.reader, read) == ON_STANDBY, 30, "the read reaches the standby")
+    with replay_paused(logged), connected(logged.primary, dbname) as direct:
+        before = answer(direct)
+        with connected(watched.balancer, dbname, user="postgres") as client:
+            for step in steps:
+                run(client, step)
+            assert answer(watched.reader) == answer(direct) != before
+            if "REFRESH" not in change:
+                await_condition(lambda: catalog_queries(logged.primary)[dbname] > 1, 30, "the catalog is read")
+                await_condition(lambda: watched.reader.rows(f"EXPLAIN ROUTE {read}")[0][4] != b"catalog unknown", 30)
+                assert answer(watched.reader) == answer(direct)
 
 
 @pytest.mark.long
@@ -290,7 +447,7 @@ def test_the_function_check_causes_no_further_catalog_query(logged, watch):
 
     with watched.connect() as client:
         run(client, "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'")
-        assert watched.new_queries() == 1
+        assert watched.new_queries(1) == 1
         run(client, "CREATE TEMP TABLE scratch (id serial PRIMARY KEY, n int CHECK (n > 0))")
         before = checks()
         await_condition(lambda: checks() >= before + 2, 60, "two function checks")
@@ -379,4 +536,4 @@ def assert_each_has_the_catalog_read(watched: Watched, statements: list[str]) ->
     with watched.connect() as client:
         for statement in statements:
             assert route_of(client, statement) == ("primary", "unreadable"), statement[:50]
-            assert watched.new_queries() == 1, statement[:50]
+            assert watched.new_queries(1) == 1, statement[:50]

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import signal
-import time
 
 import psycopg
 import pytest
@@ -151,30 +150,34 @@ def of_two_workers(stack, balancer, dbname):
     return many[0], many[1], few[0]
 
 
-def test_a_function_made_while_the_callers_worker_reads_the_catalog(make_balancer, cluster, dbname):
-    """The caller waits for that server connection, and the answer is outdated when it arrives."""
+@pytest.mark.parametrize("isolation", ["read committed", "repeatable read"])
+def test_a_function_made_while_the_callers_worker_reads_the_catalog(isolation, make_balancer, cluster, dbname):
+    """The caller waits for that server connection. Under REPEATABLE READ, the answer lacks the function that is committed meanwhile."""
+    cluster.primary.query(f"ALTER DATABASE {dbname} SET default_transaction_isolation = '{isolation}'")
     balancer = make_balancer(num_init_children=2, max_pool=1)
     waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
     with contextlib.ExitStack() as stack:
         caller, other, maker = of_two_workers(stack, balancer, dbname)
         holder = stack.enter_context(connected(cluster.primary, dbname, user="postgres"))
-        holder.query("BEGIN; LOCK pg_inherits")
-        caller.query("CREATE TABLE first ()")
-        caller.query("INSERT INTO first DEFAULT VALUES")
+        maker.query(f"BEGIN; {ENTER}")
+        caller.query("BEGIN; CREATE TABLE first ()")
+        holder.query("BEGIN; LOCK pg_attrdef")
+        caller.query("COMMIT")
         await_condition(lambda: cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is being read")
-        maker.query(ENTER)
-        caller.query("BEGIN")
-        caller.send(fe.query(CALL))
+        maker.send(fe.query("COMMIT"))
+        maker.receive_until(b"C")
+        caller.send(fe.query(f"BEGIN; {CALL}"))
         other.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the call too
         holder.query("ROLLBACK")
+        maker.receive_ready()
         caller.receive_ready()
         maker.query(function("enter", "NULL"))
         caller.query("COMMIT")
         assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
 
 
-def test_a_call_does_not_overtake_the_function_check(make_balancer, cluster, dbname):
-    """One server connection is slow to answer the check, so the caller gets another one."""
+def test_a_stopped_server_process_does_not_hide_a_new_function(make_balancer, cluster, dbname):
+    """The stopped process may be the one that is to read the catalog."""
     balancer = make_balancer(num_init_children=2, max_pool=2)
     with contextlib.ExitStack() as stack:
         caller, other, maker = of_two_workers(stack, balancer, dbname)
@@ -198,43 +201,7 @@ def test_a_call_does_not_overtake_the_function_check(make_balancer, cluster, dbn
         assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
 
 
-@pytest.mark.parametrize("call_comes", ["during the check", "after the check"])
-def test_a_function_made_during_a_function_check(call_comes, make_balancer, cluster, dbname):
-    """A lock delays the check. Under REPEATABLE READ, its answer lacks the function that is committed meanwhile."""
-    cluster.primary.query(f"ALTER DATABASE {dbname} SET default_transaction_isolation = 'repeatable read'")
-    balancer = make_balancer(num_init_children=2, max_pool=1)
-
-    def backends(condition):
-        return cluster.primary.query(f"SELECT pid FROM pg_stat_activity WHERE datname = %s AND {condition}", [dbname])
-
-    with contextlib.ExitStack() as stack:
-        caller, other, maker = of_two_workers(stack, balancer, dbname)
-        holder = stack.enter_context(connected(cluster.primary, dbname, user="postgres"))
-        caller.query("BEGIN; SELECT 1")
-        begun = time.monotonic()
-        await_condition(lambda: time.monotonic() - begun > 0.5, what="the worker may read the catalog again")
-        maker.query(f"BEGIN; {function('nothing', 'NULL')} ROLLBACK")  # causes a check that finds no change
-        maker.query(f"BEGIN; {ENTER}")
-        holder.query("BEGIN; LOCK pg_policy")
-        caller.query("SET LOCAL work_mem = '5MB'")  # makes the worker ask for new catalog facts
-        caller.query("COMMIT")
-        (pid,) = await_condition(lambda: backends("wait_event_type = 'Lock'"), what="the check is running")[0]
-        maker.query("COMMIT")
-        if call_comes == "after the check":
-            holder.query("ROLLBACK")
-            has_read = f"pid = {pid} AND state = 'idle' AND query ~ 'max_parallel_workers'"
-            await_condition(lambda: backends(has_read) or not backends(f"pid = {pid}"), what="the catalog is read")
-        caller.send(fe.query(f"BEGIN; {CALL}"))
-        if call_comes == "during the check":
-            other.query("SHOW POOL_VERSION")  # needs no server; by its answer the worker has read the call too
-            holder.query("ROLLBACK")
-        caller.receive_ready()
-        maker.query(function("enter", "NULL"))
-        caller.query("COMMIT")
-        assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
-
-
-def test_the_callers_settings_do_not_mislead_the_function_check(single, cluster, dbname):
+def test_the_callers_settings_do_not_mislead_the_catalog_query(single, cluster, dbname):
     decoy = "CREATE SCHEMA decoy; CREATE VIEW decoy.pg_proc AS SELECT 1 AS decoy;"
     cluster.primary.query(TENANTS + decoy, dbname=dbname, user="app")
     options = "-c search_path=decoy,public,pg_catalog -c standard_conforming_strings=off"

@@ -168,7 +168,7 @@ class Worker {
             need.visible_lsn = hinted_lsn(text);
         }
         if (routing_.balancing().by_table && (need.standby || need.hint != RoutingHint::none)) {
-            add_table_marks(need, statement.tables(facts).read, facts, table_marks_);
+            add_table_marks(need, statement.tables(facts), facts, table_marks_);
         }
         return need;
     }

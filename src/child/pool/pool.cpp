@@ -75,13 +75,12 @@ Session *Pools::session_at(uint32_t index) const { return static_cast<ServingWor
 // Starts a query of the pool if one must run before a connection from the idle list is lent. Returns true if it did.
 inline bool Pools::needs_work_before_lease(ServerConnection &server, const Session &waiter) {
     return save_sequences(server, &waiter) || (server.inspection().next_ms == 0 && inspect(server)) ||
-           (worker_.now_ms() - server.idle_since_ms() >= check_after_ms_ && check_server(server)) ||
-           (!server.pool().database_state().facts.loaded() && inspect_after_ddl(server));
+           (worker_.now_ms() - server.idle_since_ms() >= check_after_ms_ && check_server(server));
 }
 
 ServerConnection *Pools::lease(Session &waiter, int node) {
     Subpool &subpool = waiter.pool()->subpool(node);
-    subpool.pool->database_state().used = true;
+    subpool.pool->database_state().note_use();
     bool saving = false;
     // A session may pass the waiters only if the pool's connections are not interchangeable (not is_uniform()). An idle
     // connection then does not fit the waiters, or is kept for another session.
@@ -233,9 +232,7 @@ void Pools::give_back(ServerConnection &server) {
         (worker_.tracks_changes() && query_default_isolation(server))) {
         return;
     }
-    if (const Database &known = subpool.pool->database_state();
-        (known.facts_wanted || !known.facts.loaded()) &&
-        (server.was_used() || !subpool.pool->is_plain())) { // without routing, a client's first statement comes first
+    if (subpool.pool->database_state().wants_read()) {
         use_idle_for_facts(server);
         if (!server.is_idle()) {
             return;
@@ -415,7 +412,7 @@ void Pools::tick(int64_t now_ms) {
     count_held();
     watch_use(now_ms);
     inspect_idle(now_ms);
-    want_outdated_facts();
+    watch_catalogs(now_ms);
     forget_unused();
     publish_counts();
     find_longest_wait();
@@ -600,7 +597,7 @@ size_t Pools::choose_idle(const Subpool &subpool, const Session &waiter) const {
         return free < idle.size() ? free : owned;
     }
     // A connection that is reading catalog facts will be free in a moment.
-    const bool another_will_do = could_open(subpool) || subpool.pool->database_state().facts_loading ||
+    const bool another_will_do = could_open(subpool) || subpool.pool->database_state().is_reading() ||
                                  (free_slot() < 0 && has_free_place(subpool) && idle_elsewhere(subpool) != nullptr);
     return another_will_do ? free : owned;
 }

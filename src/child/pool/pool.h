@@ -488,11 +488,18 @@ class Pools {
     void on_connect_query(ServerConnection &server, const Error *error);
     void on_server_checked(ServerConnection &server, bool has_failed);
 
-    // Takes the answer to the function check that was sent on this connection (pool_queries.cpp).
-    void take_function_check_result(ServerConnection &server, FunctionCheckResult answer);
-
-    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_queries.cpp).
+    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_catalog.cpp).
     void outdate_facts();
+    // Takes note of new DDL and of a new snapshot. Sends nothing, so a session may call it in the middle of a
+    // statement.
+    void follow_catalog(Database &known) {
+        if (!known.is_current()) {
+            take_catalog_news(known);
+        }
+    }
+    // Reads the catalog on this connection, or lets it wait a moment if another one is reading (Purpose::facts).
+    void await_snapshot(ServerConnection &server);
+    void on_catalog_read(ServerConnection &server, std::optional<CatalogSnapshot> snapshot, const Error *error);
 
     // Called between two turns of the loop. Frees the connections that were closed.
     void reap();
@@ -704,18 +711,20 @@ class Pools {
     };
     [[gnu::cold]] bool send_lock_question(ServerConnection &server);
 
+    // pool_catalog.cpp
+    [[gnu::cold]] void take_catalog_news(Database &known);
+    void read_catalog(ServerConnection &server);
+    void use_idle_for_facts(ServerConnection &server);
+    void watch_catalogs(int64_t now_ms);
+    void renew_after_change(const Database &known, const Database::News &news);
+
     // pool_queries.cpp
     bool query_default_isolation(ServerConnection &server);
-    void use_idle_for_facts(ServerConnection &server);
-    static void outdate_facts(Database &known);
-    void want_outdated_facts();
     bool inspect(ServerConnection &server);
     [[gnu::cold]] bool check_server(ServerConnection &server);
-    [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
     void begin_inspection(ServerConnection &server, const std::string &sql, Purpose purpose = Purpose::inspection);
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);
-    void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
     void release_sequence_pins(const Subpool &needy);
     Session *owner_of(const ServerConnection &server) const;
     Session *owner_of(const SequenceQuery &question) const;

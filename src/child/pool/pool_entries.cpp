@@ -102,7 +102,7 @@ Pool &Pools::find_or_make(const std::string &name, const std::string &user) {
     const std::string qualified = target.qualified(target.database);
     auto &known = databases_[qualified];
     if (known == nullptr) {
-        known = std::make_unique<Database>(++last_database_, qualified, shared.catalog_version(qualified));
+        known = std::make_unique<Database>(++last_database_, target.database, qualified, shared);
     }
     const int row = shared.join_pool(worker_.index(), name, user);
     auto pool = std::make_unique<Pool>(name, user, std::move(target), *known, shared, worker_.index(), row);

@@ -285,7 +285,7 @@ bool Pools::make_room(const Subpool &needy, bool force) {
     if (!force && is_retiring()) {
         return false;
     }
-    const bool own_too = !needy.pool->is_uniform() && !needy.pool->database_state().facts_loading;
+    const bool own_too = !needy.pool->is_uniform() && !needy.pool->database_state().is_reading();
     ServerConnection *oldest = idle_elsewhere(needy);
     if (oldest == nullptr && (own_too || force)) {
         oldest = oldest_idle([&](const ServerConnection &server) { return force || &subpool_of(server) == &needy; });
@@ -526,7 +526,8 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
                     "role"); // the server must confirm again that a new client may take that role
             }
             if (defaults && renewal.whose == SharedState::name_key(pool->database())) {
-                outdate_facts(pool->database_state()); // another database may have the name now
+                // Another database may have the name now.
+                pool->database_state().version.note_unknown_change(renewal.time_us);
             }
         }
         if (renewal.why == Renewal::configuration) {

@@ -1,5 +1,5 @@
-// pool_queries.cpp: the queries that Pools itself runs on a server connection between two leases: for catalog facts and
-// defaults, for inspections, and for sequence values.
+// pool_queries.cpp: the queries that Pools itself runs on a server connection between two leases: for defaults,
+// for inspections, and for sequence values.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
@@ -10,6 +10,7 @@
 #include "child/state/statement_text.h"
 #include "common/clock.h"
 #include "common/log.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <array>
@@ -19,20 +20,9 @@ namespace pgbalancer {
 
 namespace {
 
-// The minimum time between two catalog queries, even with constant DDL. See also Database::finish_facts().
-constexpr int64_t kFactsIntervalMs = 500;
-constexpr int64_t kBudgetRetryMs = 100;
-
 // A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
 constexpr int64_t kLoginSettingsValidMs = 8000;
-constexpr int64_t kCheckLateMs = 1000;
 constexpr int64_t kLoginProvesMs = 1000; // a new connection needs no server_check_query for this long
-
-// Returns the key under which workers share this result of a function check; see FunctionChecksShm.
-uint64_t check_result_key(const ServerConnection &server, const std::string &digest) {
-    return SharedState::name_key(fmt::format("{}{}{} {}", server.pool().target().qualified(server.pool().database()),
-                                             '\0', server.node(), digest));
-}
 
 std::array<PreparedStatementRef, 2> quick_sequence_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
     return {worker.own_statement(quick_sequence_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
@@ -45,8 +35,6 @@ void Pools::run_query(ServerConnection &server, std::string_view sql, Purpose pu
     worker_.to_servers().flush();
 }
 
-// -- The catalog facts (CatalogFacts) and a pool's default transaction isolation, which are read from the primary.
-
 // Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::query_default_isolation(ServerConnection &server) {
     if (!server.pool().wants_default_isolation() || server.pool().is_plain() || !may_query_catalog_on(server.node()) ||
@@ -58,86 +46,8 @@ bool Pools::query_default_isolation(ServerConnection &server) {
     return true;
 }
 
-void Pools::use_idle_for_facts(ServerConnection &server) {
-    Database &known = server.pool().database_state();
-    if (!known.facts.loaded() && inspect_after_ddl(server)) {
-        return;
-    }
-    // Only the primary is normally asked, because a standby's catalog may lag.
-    if (known.facts_loading || !known.facts_wanted || !may_query_catalog_on(server.node())) {
-        return;
-    }
-    const uint64_t generation = known.version.facts.load(std::memory_order_acquire);
-    const auto expire = worker_.config().relcache_expire.count();
-    const bool outdated =
-        known.facts_generation != generation || (expire > 0 && worker_.now_ms() - known.facts_ms > expire);
-    if ((known.facts.loaded() && !outdated) || worker_.now_ms() < known.retry_ms) {
-        return;
-    }
-    if (inspect_after_ddl(server)) {
-        return; // the function check comes first, so loaded facts imply checked functions
-    }
-    if (server.inspection().just_checked &&
-        server.inspection().question.generation != known.version.functions.load(std::memory_order_acquire)) {
-        return; // that check is older than the last DDL for a function
-    }
-    if (save_sequences(server, nullptr)) {
-        return; // save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile
-    }
-    // Facts that have only expired stay in use, and many databases expire together, so their query is charged double.
-    const int64_t cost_ms = known.cost_ms * (known.facts.loaded() && known.facts_generation == generation ? 2 : 1);
-    if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), cost_ms)) {
-        known.retry_ms = worker_.now_ms() + kBudgetRetryMs;
-        return;
-    }
-    if (known.facts_generation != generation) {
-        known.facts.forget(); // sessions must not rely on the old facts while the new ones are read
-        known.sequence_sources.forget();
-    }
-    known.facts_loading = true;
-    known.facts_wanted = false;
-    known.used = false;
-    known.facts_generation = generation;
-    known.asked_ms = worker_.now_ms();
-    known.retry_ms = known.asked_ms + kFactsIntervalMs;
-    run_query(server, catalog_facts_query(), Purpose::facts);
-}
-
-void Pools::outdate_facts() {
-    for (const auto &[name, known] : databases_) {
-        outdate_facts(*known);
-    }
-}
-
-void Pools::outdate_facts(Database &known) {
-    known.facts_generation = UINT64_MAX;
-    known.facts_wanted = true;
-}
-
-// Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
-void Pools::want_outdated_facts() {
-    const auto expire = worker_.config().relcache_expire.count();
-    for (const auto &[key, pool] : pools_) {
-        Database &known = pool->database_state();
-        Subpool &subpool = pool->subpool(primary_);
-        const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
-        if (subpool.node == -1 || is_held(subpool) || (known.facts.loaded() ? !expired : !known.facts_wanted)) {
-            continue;
-        }
-        known.facts_wanted = true;
-        if (!subpool.idle.empty() && !known.facts_loading) {
-            ServerConnection &server = *subpool.idle.back();
-            use_idle_for_facts(server);
-            if (!server.is_idle()) {
-                subpool.idle.pop_back();
-            }
-        }
-    }
-    worker_.to_servers().flush();
-}
-
-// -- Inspections. An inspection is a function check (FunctionWatch), or the probe that finds what a login trigger has
-// left on a new connection.
+// -- Inspections. An inspection is a check of the catalog's digest (Database), or the probe that finds what a login
+// trigger has left on a new connection.
 
 // Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
@@ -155,16 +65,20 @@ bool Pools::inspect(ServerConnection &server) {
         begin_inspection(server, server.pool().target().connect_query, Purpose::connect_query);
         return true;
     }
-    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-    const uint64_t result_key = check_result_key(server, known.functions.digest(server.node()));
-    known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(result_key), generation);
-    inspection.question =
-        known.functions.check_before_lease(server.node(), is_on_primary(server), worker_.now_ms(), generation);
-    if (inspection.question) {
-        begin_inspection(server, inspection.question.sql());
+    follow_catalog(known);
+    if (known.claim_check(is_on_primary(server), worker_.now_ms())) {
+        inspection.digest_sent_ms = worker_.now_ms();
+        begin_inspection(server, std::string(catalog_digest_query()));
         return true;
     }
-    if (known.functions.details().login_trigger && !std::exchange(inspection.login_probed, true)) {
+    if (known.has_login_trigger() && !inspection.login_probed) {
+        // The probe needs the names of the trigger's settings.
+        if (!known.knows_login_trigger() && may_query_catalog_on(server.node()) &&
+            !known.has_just_failed(worker_.now_ms())) {
+            await_snapshot(server);
+            return true;
+        }
+        inspection.login_probed = true;
         if (server.was_leased()) { // a probe could not tell the trigger's state from a session's
             server.mark_stale();
             give_back(server);
@@ -177,24 +91,8 @@ bool Pools::inspect(ServerConnection &server) {
         begin_inspection(server, probe_query({.custom_settings = known.custom_settings}));
         return true;
     }
-    inspection.next_ms = known.functions.due_ms(server.node());
+    inspection.next_ms = known.check_due_ms(is_on_primary(server));
     return false;
-}
-
-// The check that comes with the probe is too late for a function that is replaced again while its caller's transaction
-// is open. So after DDL for a function there is a check before the next lease, too. Returns true if a check is running.
-bool Pools::inspect_after_ddl(ServerConnection &server) {
-    Inspection &inspection = server.inspection();
-    if (!is_on_primary(server) || inspection.just_checked) {
-        return false;
-    }
-    Database &known = server.pool().database_state();
-    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-    inspection.question = known.functions.check_after_ddl(server.node(), worker_.now_ms(), generation);
-    if (inspection.question) {
-        begin_inspection(server, inspection.question.sql());
-    }
-    return inspection.under_way;
 }
 
 void Pools::begin_inspection(ServerConnection &server, const std::string &sql, Purpose purpose) {
@@ -216,7 +114,7 @@ void Pools::on_connect_query(ServerConnection &server, const Error *error) {
     if (error != nullptr) {
         log_at(LogLevel::warning, "database {}: connect_query failed: {}", server.pool().name(), error->message);
     }
-    for (const std::string &name : custom_settings_in_ddl(server.pool().target().connect_query)) {
+    for (const std::string &name : setting_calls_in(server.pool().target().connect_query).sets) {
         (void)server.pool().database_state().add_custom_setting(name);
     }
     server.inspection().connect_query_ran = true;
@@ -247,11 +145,11 @@ void Pools::on_server_checked(ServerConnection &server, bool has_failed) {
     open_for(subpool);
 }
 
-// Runs the function checks in idle databases too, because a client may connect at any time.
+// Checks the catalogs of idle databases too, because a client may connect at any time.
 void Pools::inspect_idle(int64_t now_ms) {
     for_each_subpool([&](Subpool &subpool) {
         if (subpool.idle.empty() || subpool.inspecting > 0 || is_held(subpool) ||
-            now_ms < subpool.pool->database_state().functions.due_ms(subpool.node)) {
+            now_ms < subpool.pool->database_state().check_due_ms(is_on_primary(*subpool.idle.back()))) {
             return;
         }
         ServerConnection &server = *subpool.idle.back();
@@ -264,98 +162,34 @@ void Pools::inspect_idle(int64_t now_ms) {
 
 void Pools::on_inspected(ServerConnection &server, const Error *error) {
     Inspection &inspection = server.inspection();
+    Database &known = server.pool().database_state();
     ProbeResult found = server.take_probe();
-    const bool complete = inspection.question.asks == FunctionCheckQuery::Asks::details ||
-                          found.functions.digest == inspection.question.known_digest;
+    const int64_t digest_sent_ms = std::exchange(inspection.digest_sent_ms, 0);
     if (error != nullptr) {
         log_at(LogLevel::warning, "{}, database {}: could not check {}: {}", server.server_name(),
                server.pool().database(),
-               inspection.question ? "whether functions have changed" : "the state of a new server connection",
+               digest_sent_ms != 0 ? "whether functions have changed" : "the state of a new server connection",
                error->message);
     }
-    if (!inspection.question) {
-        inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
-                                      server.pool().database_state().functions.details().login_trigger_keeps_state;
-        if (!found.settings.empty() && server.pool().database_state().functions.details().login_trigger) {
+    if (digest_sent_ms != 0) {
+        follow_catalog(known);
+        known.take_check(is_on_primary(server), digest_sent_ms, error == nullptr ? &found.catalog : nullptr);
+        follow_catalog(known);
+    } else {
+        inspection.login_left_state =
+            error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 || known.login_trigger_keeps_state();
+        if (!found.settings.empty() && known.has_login_trigger()) {
             inspection.replace_ms = server.opened_ms() + kLoginSettingsValidMs;
         }
         server.connection_settings().note_login_settings(std::move(found.settings));
-    } else if (error != nullptr) {
-        server.pool().database_state().functions.take_failure(server.node(), inspection.question);
-    } else {
-        take_function_check_result(server, std::move(found.functions));
     }
     Subpool &subpool = subpool_of(server);
     end_inspection(server);
     server.end_inspection();
     if (!std::exchange(inspection.sequences_wanted, false) || !save_sequences(server, nullptr)) {
-        // A session that began to wait after the check was sent may call a function that the check has not seen.
-        const size_t next = subpool.pool->is_uniform() ? 0 : choose_waiter(subpool, server);
-        inspection.just_checked = complete && (next == subpool.waiters.size() ||
-                                               subpool.waiters[next]->waiting_since_ms() < inspection.question.sent_ms);
         give_back(server);
-        inspection.just_checked = false;
     }
     open_for(subpool);
-}
-
-void Pools::take_function_check_result(ServerConnection &server, FunctionCheckResult answer) {
-    Database &known = server.pool().database_state();
-    const bool primary = is_on_primary(server);
-    const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
-    worker_.shared().function_checks().note(check_result_key(server, answer.digest),
-                                            server.inspection().question.sent_ms);
-    const std::vector<std::string> names = std::move(answer.custom_settings);
-    const FunctionWatch::Change change =
-        known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
-    // A standby's digest also differs while it lags, so it counts only if the primary is not being checked.
-    const bool decides = primary || primary_ < 0 || worker_.now_ms() > known.functions.due_ms(primary_) + kCheckLateMs;
-    if (facts_differ && !known.facts_loading && decides) {
-        if (known.facts_generation == known.version.facts.load(std::memory_order_acquire)) {
-            // The DDL has bypassed pgbalancer. Writes since then may have changed tables that were not marked.
-            mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
-        }
-        outdate_facts(known);
-    }
-    if (change.any) {
-        renew_after_change(server, change);
-    }
-    const bool had_too_many = known.too_many_settings;
-    known.add_settings_of_functions(names);
-    if (known.too_many_settings && !had_too_many) {
-        log_at(LogLevel::warning,
-               "database {}: functions set more than {} custom settings; sessions that call a function are pinned",
-               server.pool().database(), known.custom_settings.size());
-    }
-}
-
-// Renews the connections to one database and node, on which changed functions may have run without a probe. Each
-// connection gets DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed
-// sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
-void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
-    const Database &known = checked.pool().database_state();
-    log_at(LogLevel::debug, "{}, database {}: functions have changed; renewing server connections",
-           checked.server_name(), checked.pool().database());
-    for (const auto &server : slots_) {
-        if (server == nullptr || &server->pool().database_state() != &known || server->node() != checked.node() ||
-            server->is_opening()) {
-            continue;
-        }
-        Inspection &inspection = server->inspection();
-        inspection.discard_due = true;
-        inspection.next_ms = 0;
-        inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
-        if (server->connection_settings().has_login_settings()) {
-            server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
-        }
-        if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
-            server->connection_settings().distrust_settings_after(known.custom_settings.size());
-        }
-        if (server->is_free()) {
-            std::erase(subpool_of(*server).idle, server.get());
-            give_back(*server);
-        }
-    }
 }
 
 // -- Saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and lastval() on the

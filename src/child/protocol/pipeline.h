@@ -51,13 +51,13 @@ enum class Purpose : uint8_t {
     probe,           // looking for session state after an opaque statement
     cleanup,         // ROLLBACK or server_reset_query after the session has ended
     discard,         // DISCARD ALL after the session has ended
-    facts,           // reading catalog facts
+    facts,           // reading the catalog, or waiting while another connection does
     defaults,        // reading the defaults that the pool's sessions start with
     login_right,     // reading whether the pool's role may still log in
     server_id,       // asking which server a new connection to a standby has reached
     sequence_values, // reading or restoring what currval() and lastval() would answer
     ticket,          // reading the primary's WAL position
-    inspection,      // the pool's function check, or its probe of a new connection
+    inspection,      // the pool's check of the catalog's digest, or its probe of a new connection
     connect_query,   // the entry's connect_query
     server_check,    // server_check_query
     check,           // asking whether the session may do something to other clients

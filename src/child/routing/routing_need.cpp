@@ -2,6 +2,7 @@
 
 #include "child/state/statement_text.h"
 #include "common/text.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <iterator>
@@ -18,9 +19,12 @@ constexpr uint32_t kReadEffects = kNow | kNodeBound | kShowsSetting;
 constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque | kRunsCode | kSignalsBackend;
 
 // Returns the reason why a query with these effects must run on the primary.
-RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_text) {
+RouteReason why_not(uint32_t effects, bool known, uint32_t effects_of_text) {
     if ((effects & kLocks) != 0) {
         return RouteReason::locks;
+    }
+    if (!known && (effects & ~kReadEffects) == 0 && (effects & ~effects_of_text & kNodeBound) != 0) {
+        return RouteReason::facts_unknown;
     }
     if ((effects & ~uint32_t{kNow}) == kShowsSetting) {
         return RouteReason::not_shown;
@@ -33,7 +37,7 @@ RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_tex
         return RouteReason::session;
     }
     const uint32_t of_calls = kVolatile | kOpaque;
-    if (!facts_loaded && (effects_of_text & of_calls) == 0) {
+    if (!known && (effects_of_text & of_calls) == 0) {
         return RouteReason::facts_unknown;
     }
     return RouteReason::volatile_call;
@@ -110,8 +114,6 @@ RoutingNeed unpacked(uint32_t bits) {
             .ticket = (bits >> 22 & 1) != 0};
 }
 
-std::string_view without_schema(std::string_view name) { return name.substr(name.rfind('.') + 1); }
-
 // Strips surrounding space and final semicolons. pgpool's patterns may expect one semicolon, which the caller adds.
 std::string_view bare(std::string_view text) {
     constexpr std::string_view kSpace = " \t\r\n\f\v";
@@ -124,7 +126,7 @@ std::string_view bare(std::string_view text) {
 
 } // namespace
 
-RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded) {
+RoutingNeed routing_need(const Classification &what, uint32_t effects, bool known) {
     RoutingNeed need{.hint = what.hint, .hint_node = what.hint_node, .ticket = what.hint_ticket};
     need.uses_now = (effects & kNow) != 0;
     need.several = what.kind == StatementKind::multiple;
@@ -136,7 +138,7 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool fact
     }
     if (what.only_queries) {
         need.standby = (effects & ~uint32_t{kNow}) == 0;
-        need.why = need.standby ? RouteReason::balanced : why_not(effects, facts_loaded, what.effects);
+        need.why = need.standby ? RouteReason::balanced : why_not(effects, known, what.effects);
         need.changes = (effects & ~kReadEffects) != 0;
         need.hintable = (effects & ~kHintableEffects) == 0;
         return need;
@@ -175,9 +177,9 @@ DeferredKind deferred_kind_of(const Classification &begin, DefaultIsolation isol
 RoutingNeed RoutingRules::need_by_function_lists(const Classification &what, uint32_t effects,
                                                  const CatalogFacts &facts) const {
     const auto writes = [this](const std::string &name) {
-        return write_functions_.matches(name) || write_functions_.matches(without_schema(name));
+        return write_functions_.matches(name) || write_functions_.matches(name_without_schema(name));
     };
-    RoutingNeed listed = routing_need(what, effects, facts.loaded());
+    RoutingNeed listed = routing_need(what, effects, facts.knows(what));
     listed.standby = false;
     listed.why = RouteReason::function_list;
     listed.changes = true;
@@ -187,7 +189,7 @@ RoutingNeed RoutingRules::need_by_function_lists(const Classification &what, uin
         return listed;
     }
     if (read_only_functions_.empty() || what.functions.empty()) {
-        return routing_need(what, effects, facts.loaded());
+        return routing_need(what, effects, facts.knows(what));
     }
     // A listed read-only function needs no catalog facts. Any user function that is not listed counts as a write.
     if (!std::ranges::all_of(what.functions,
@@ -196,7 +198,7 @@ RoutingNeed RoutingRules::need_by_function_lists(const Classification &what, uin
     }
     Classification others = what;
     others.functions.clear();
-    return routing_need(others, what.effects | facts.effects_of(others), facts.loaded());
+    return routing_need(others, what.effects | facts.effects_of(others), facts.knows(others));
 }
 
 RoutingRules::RoutingRules(const Config &config, uint32_t number)
@@ -214,7 +216,7 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
         const uint32_t effects = statement.effects(facts);
         need = (!read_only_functions_.empty() || !write_functions_.empty()) && statement.what().only_queries
                    ? need_by_function_lists(statement.what(), effects, facts)
-                   : routing_need(statement.what(), effects, facts.loaded());
+                   : routing_need(statement.what(), effects, statement.is_known(facts));
         statement.cache_verdict(facts, number_, packed(need));
     }
     if (need.why == RouteReason::not_shown && shows_the_same_everywhere(statement.what(), text, settings)) {

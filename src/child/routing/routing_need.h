@@ -20,17 +20,19 @@
 namespace pgbalancer {
 
 // Returns the need from the text and catalog facts, without the configured lists. `effects` comes from
-// CachedStatement::effects().
-[[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
+// CachedStatement::effects(), and `known` from CachedStatement::is_known().
+[[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool known);
 // Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
 [[nodiscard]] DeferredKind deferred_kind_of(const Classification &begin, DefaultIsolation isolation);
 
-// Sets the need's table_mark_us and table. A mark of the whole database, or of all, counts as unknown_change_key().
-inline void add_table_marks(RoutingNeed &need, const TableSet &read, const CatalogFacts &facts,
+// Sets the need's table_mark_us and table. A mark of the whole database, of all, or of DDL counts as
+// unknown_change_key().
+inline void add_table_marks(RoutingNeed &need, const StatementTables &tables, const CatalogFacts &facts,
                             const TableMarksShm &marks) {
-    const bool known = facts.loaded() && !read.unknown();
+    const TableSet &read = tables.read;
     need.table = facts.unknown_change_key();
-    need.table_mark_us = std::max(marks.of(kAllDatabases), marks.of(known ? need.table : facts.any_change_key()));
+    need.table_mark_us = std::max(
+        {marks.of(kAllDatabases), marks.of(read.unknown() ? facts.any_change_key() : need.table), tables.defined_us});
     for (const TableKey key : read.keys()) {
         if (const int64_t mark_us = marks.of(key); mark_us > need.table_mark_us) {
             need.table_mark_us = mark_us;

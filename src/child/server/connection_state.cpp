@@ -81,7 +81,7 @@ void OwnQueryResult::begin(Purpose purpose) {
     }
 }
 
-void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &known) {
+void OwnQueryResult::add_row(Purpose purpose, std::string_view body) {
     if (purpose == Purpose::probe || purpose == Purpose::inspection) {
         failed_ = !read_probe_row(body, probe_) || failed_;
         return;
@@ -93,7 +93,7 @@ void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &k
         append_columns(body, value_);
     } else if (purpose == Purpose::defaults || purpose == Purpose::login_right || purpose == Purpose::server_id) {
         value_ = fields.bytes(fields.u32());
-    } else if (purpose == Purpose::facts) {
+    } else if (purpose == Purpose::facts && catalog_reader_ != nullptr) {
         CatalogRow row;
         for (std::string_view *column : {&row.kind, &row.object, &row.detail, &row.schema, &row.name, &row.text}) {
             if (columns > 0) {
@@ -102,7 +102,7 @@ void OwnQueryResult::add_row(Purpose purpose, std::string_view body, Database &k
             }
         }
         if (fields.ok()) {
-            known.facts.add_row(row);
+            catalog_reader_->add_row(row);
         }
         failed_ = failed_ || !fields.ok();
     }

@@ -22,8 +22,6 @@
 
 namespace pgbalancer {
 
-struct Database;
-
 // ConnectionSettings holds the settings of one server connection, and decides which sessions it can serve.
 //
 // A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
@@ -256,8 +254,12 @@ class OwnQueryResult {
   public:
     // Called when a query is sent. The previous answer must have been taken.
     void begin(Purpose purpose);
-    // Adds the body of a DataRow. Rows of catalog facts are stored directly in `known`.
-    void add_row(Purpose purpose, std::string_view body, Database &known);
+    void begin_catalog(std::unique_ptr<CatalogReader> reader, int64_t sent_us) {
+        catalog_reader_ = std::move(reader);
+        catalog_sent_us_ = sent_us;
+    }
+    // Adds the body of a DataRow.
+    void add_row(Purpose purpose, std::string_view body);
     // Records that the query failed. `body` is the body of the ErrorResponse.
     void note_error(const ServerReport &report, std::string_view body);
 
@@ -267,6 +269,9 @@ class OwnQueryResult {
     std::string take_report() { return std::exchange(report_, {}); } // body of the ErrorResponse
     std::string take_value() { return std::exchange(value_, {}); }   // the row, as from append_columns()
     ProbeResult take_probe() { return std::move(probe_); }
+    // Returns null unless the query is the catalog query.
+    std::unique_ptr<CatalogReader> take_catalog_reader() { return std::move(catalog_reader_); }
+    int64_t catalog_sent_us() const { return catalog_sent_us_; }
 
   private:
     bool failed_ = false;
@@ -274,6 +279,8 @@ class OwnQueryResult {
     std::string report_;
     std::string value_;
     ProbeResult probe_;
+    std::unique_ptr<CatalogReader> catalog_reader_;
+    int64_t catalog_sent_us_ = 0;
 };
 
 } // namespace pgbalancer

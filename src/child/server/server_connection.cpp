@@ -28,12 +28,6 @@ namespace {
 // A connection idle for less time is assumed safe from idle_session_timeout, unless its pool has hit that timeout.
 constexpr int64_t kShortIdleMs = 10;
 
-FunctionFilter name_filter(const std::vector<std::string> &expressions) {
-    // Shared, because std::function must be able to copy it.
-    const auto patterns = std::make_shared<const PatternList>(expressions, Pattern::Case::matters);
-    return [patterns](std::string_view name) { return patterns->matches(name); };
-}
-
 } // namespace
 
 ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
@@ -410,8 +404,8 @@ void ServerConnection::close_after(const Session *last, std::string_view why) {
     worker_.to_servers().forget(*this);
     pools_.cancels().forget(*this);
     pools_.shutdown_check().forget(*this);
-    if (expected().owes(Purpose::facts)) {
-        pool_.database_state().abandon_facts();
+    if (own_result_.take_catalog_reader() != nullptr) {
+        pool_.database_state().abandon_read(worker_.now_ms(), false);
     }
     if (expected().owes(Purpose::sequence_values)) {
         pools_.on_sequence_query_lost();
@@ -532,7 +526,7 @@ void ServerConnection::abandon() {
         session->pins() != 0 || session->this_lease.may_leave_state() || !(settings() == session->settings.now());
     // DISCARD ALL also removes the settings of a login trigger. Those of connect_query are made again.
     const bool only_connect_query =
-        !pool_.target().connect_query.empty() && !pool_.database_state().functions.details().login_trigger;
+        !pool_.target().connect_query.empty() && !pool_.database_state().has_login_trigger();
     if (session->leaves_unknown_state() || (discards && settings_.has_login_settings() && !only_connect_query)) {
         close(); // no statement can undo the session's state
         return;
@@ -573,6 +567,11 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     expect(Reply::query, purpose);
     set_unnamed({}); // a Query destroys the unnamed statement
     begin_own_query(purpose);
+}
+
+void ServerConnection::send_catalog_query(std::unique_ptr<CatalogReader> reader) {
+    own_result_.begin_catalog(std::move(reader), monotonic_now_us() + 1); // it covers DDL of this very microsecond
+    send_internal_query(catalog_query(), Purpose::facts);
 }
 
 // DISCARD ALL runs whatever server_reset_query is, because pgbalancer must know the connection's state afterwards.
@@ -624,9 +623,6 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
 
 void ServerConnection::begin_own_query(Purpose purpose) {
     own_result_.begin(purpose);
-    if (purpose == Purpose::facts) {
-        pool_.database_state().facts.begin(name_filter(worker_.config().stateless_function_list));
-    }
     if (state_ == State::idle) { // no session holds the connection, so the query is the pool's
         state_ = State::internal;
         internal_since_ms_ = worker_.now_ms();

@@ -38,15 +38,14 @@ class SchemaChange;
 class Session;
 class Worker;
 
-// The function checks and the login probe of one connection (pool_queries.cpp).
+// The checks of the catalog and the login probe of one connection (pool_queries.cpp).
 struct Inspection {
-    int64_t next_ms = 0;         // until this time the connection is lent without checking whether an inspection is due
-    FunctionCheckQuery question; // the running function check, alone or with a probe
-    bool under_way = false;      // the pool waits for an answer
+    int64_t next_ms = 0;        // until this time the connection is lent without checking whether an inspection is due
+    int64_t digest_sent_ms = 0; // when the running check of the catalog's digest was sent; 0 if none is running
+    bool under_way = false;     // the pool waits for an answer
     bool sequences_wanted = false;  // a session asked for the connection's sequence values during the inspection
     int64_t replace_ms = INT64_MAX; // at this time the connection is closed, as if by connection_max_age
     bool discard_due = false;       // a changed function may have left state on the connection
-    bool just_checked = false;      // lend it even if more DDL has run, so that sessions do not wait for the DDL to end
     bool login_probed = false;
     bool connect_query_due = false;
     bool connect_query_ran = false; // the probe that follows connect_query is due
@@ -218,6 +217,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // Sends a Query of pgbalancer's own.
     void send_internal_query(std::string_view sql, Purpose purpose);
+    // Sends the catalog query. `reader` gets its rows, and Pools::on_catalog_read() the result.
+    void send_catalog_query(std::unique_ptr<CatalogReader> reader);
     // Sends server_reset_query and DISCARD ALL, which remove the state that sessions have left.
     void send_reset();
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.

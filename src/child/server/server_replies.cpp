@@ -202,7 +202,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case '1': return accept(complete(Reply::parse, clients())) && for_client;
     case '2': return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
-    case 'D': own_result_.add_row(next_purpose(), body, pool_.database_state()); return false;
+    case 'D': own_result_.add_row(next_purpose(), body); return false;
     case 't':
     case 'T':
     case 'n': return on_description(type, body) && for_client;
@@ -623,23 +623,20 @@ void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
 }
 
 void ServerConnection::on_facts(bool failed) {
-    Database &known = pool_.database_state();
-    if (failed) {
-        known.abandon_facts();
-        known.retry_ms = worker_.now_ms() + 1000;
-        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", pool_.database(),
-               own_result_.error().message);
-    } else {
-        const std::string before(known.facts.implicit_function());
-        known.finish_facts(worker_.now_ms());
-        if (const std::string_view now = known.facts.implicit_function(); !now.empty() && now != before) {
-            log_at(LogLevel::warning,
-                   "database {}: all statements run on the primary, because a cast or operator for builtin types calls "
-                   "the volatile function {}",
-                   pool_.database(), visible(now));
+    const Error *error = failed ? &own_result_.error() : nullptr;
+    if (const std::unique_ptr<CatalogReader> reader = own_result_.take_catalog_reader()) {
+        std::optional<CatalogSnapshot> snapshot;
+        if (!failed) {
+            snapshot = reader->finish();
+            snapshot->read_us = own_result_.catalog_sent_us();
         }
+        pools_.on_catalog_read(*this, std::move(snapshot), error);
     }
-    return_to_pool();
+    if (session_ != nullptr) {
+        on_snapshot_awaited(*session_, error);
+    } else {
+        return_to_pool();
+    }
 }
 
 void ServerConnection::on_sequence_values(bool failed) {

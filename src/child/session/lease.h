@@ -1,10 +1,12 @@
 // lease.h: what a session remembers about its leased server connection. All of it is discarded when the lease ends.
 //
-// Its main parts are Traces (traces.cpp), TableChanges (table_changes.cpp) and OwnQuery (own_query.cpp).
+// Its main parts are Traces (traces.cpp), TableChanges (table_changes.cpp, catalog_changes.cpp) and OwnQuery
+// (own_query.cpp).
 #pragma once
 
 #include "child/protocol/pipeline.h"
 #include "child/session/server_loss.h"
+#include "child/state/database.h"
 #include "child/state/prepared_statement.h"
 #include "child/state/probe.h"
 #include "child/state/statement_text.h"
@@ -111,22 +113,21 @@ const CatalogFacts &current_facts(Session &session);
 uint32_t effects_of(Session &session, const StatementRef &statement);
 void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
 void note_unknown_statement(Session &session, SentKinds kinds);
-void announce_new_code(Session &session);
 bool may_have_run_new_code(Session &session);
 bool settle_traces(Session &session);
 void publish_altered_defaults(Session &session);
-
-inline void mark_whole_database(TableMarksShm &marks, const CatalogFacts &facts, int64_t time_us) {
-    marks.raise(facts.unknown_change_key(), time_us);
-    marks.raise(facts.any_change_key(), time_us);
-}
 
 // The tables that the transaction on a server connection may have changed; see TableMarksShm. Belongs to the server
 // connection, so that an idle session needs no memory for it.
 struct ChangedTables {
     TableSet tables;
     bool all_databases = false;
-    uint64_t facts_version = 0; // Database::facts_generation when the first change was sent
+    // DDL may end before a statement runs, for example while the statement waits for that DDL's lock. The tables of
+    // these statements are then looked up again.
+    static constexpr size_t kMaxStatements = 32;
+    std::vector<StatementRef> statements;
+    bool lacks_statements = false; // `statements` does not have all that were sent
+    uint64_t facts_version = 0;    // Database::seen_version() at that lookup
 
     void raise_marks(TableMarksShm &marks, const CatalogFacts &facts, int64_t time_us) const {
         marks.raise(facts.any_change_key(), time_us);
@@ -142,7 +143,8 @@ struct ChangedTables {
     }
     void clear() {
         tables.clear();
-        all_databases = false;
+        statements.clear();
+        all_databases = lacks_statements = false;
     }
 };
 
@@ -163,7 +165,7 @@ class TemporaryTables {
         }
         return !facts.has_relation(name) &&
                (created_.contains(name) ||
-                (session_has_temporary_objects && facts.loaded() && name.find('.') == std::string::npos));
+                (session_has_temporary_objects && facts.knows(name) && name.find('.') == std::string::npos));
     }
 
   private:
@@ -187,14 +189,26 @@ class TableChanges {
     void mark_running_commit(Session &session);
     void on_ready(Session &session, char status, bool quiet);
     void assume_committed(Session &session, ServerConnection &server);
-    void publish_ddl(Session &session);
+    // Tells the other sessions of the DDL that was sent. Call it before the client learns of a commit.
+    void publish_ddl(Session &session) {
+        if (of_catalog_) {
+            publish_pending_ddl(session);
+        }
+    }
+    void announce_ddl(Session &session);
 
   private:
     [[gnu::cold]] void note_by_words(Session &session, StatementKind kind, std::string_view text);
-    [[gnu::cold]] void note_ddl(Session &session, const Classification &what, bool calls_ddl);
-    void note_catalog_change(Session &session);
+    [[gnu::cold]] void note_definition(Session &session, const StatementRef &statement, std::string_view text);
+    bool note_ddl(Session &session, const Classification &what, bool runs_hidden_ddl);
+    void note_ddl_change(Session &session, const DdlChange &change, std::string_view text);
+    void note_new_code(Session &session, const DdlChange &change, std::string_view text);
+    [[gnu::cold]] static void publish_pending_ddl(Session &session);
+    static void keep_statement(Session &session, const StatementRef &statement);
     void note_tables(Session &session, const Classification &what, const StatementTables &tables);
     void note_unknown_tables(Session &session);
+    static bool has_temporary_objects(const Session &session);
+    static bool is_temporary(Session &session, const std::string &relation);
     bool has_temporary_code(const Session &session) const;
     void begin(Session &session);
     void end(Session &session, ServerConnection &server);
@@ -202,7 +216,7 @@ class TableChanges {
     bool any_ = false;        // something not proven a read was sent since the last transaction boundary
     bool in_block_ = false;   // the last ReadyForQuery reported an open transaction block
     bool unnoted_ = false;    // something was sent while there was only one node, so its tables were not noted
-    bool of_catalog_ = false; // DDL was sent that concerns other sessions, and they are not notified yet
+    bool of_catalog_ = false; // DDL was sent that concerns other sessions; PendingWork::ddl has it
     bool may_have_defined_code_ = false; // a view, trigger or function may have been created, perhaps a temporary one
 };
 
@@ -257,6 +271,7 @@ void run_own_query(Session &session, std::string_view sql, Purpose purpose);
 void await_own_query(Session &session);
 void count_probe(Session &session);
 void begin_probe(Session &session, ProbedSettings settings);
+void on_snapshot_awaited(Session &session, const Error *error);
 void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body);
 bool is_cancelled_unsent(const Session &session);
 void deliver_cancel(Session &session);
@@ -272,13 +287,14 @@ struct PendingWork {
     // Statements that may have moved a sequence, if the first of them ran while the catalog was unknown. If the catalog
     // later proves that none did, they no longer pin the session.
     std::vector<StatementRef> unproven_sequence_use;
-    std::unique_ptr<UnreadCalls> unread_calls; // the calls that the next probe asks about
-    CodeNames opaque_names;                    // names in statements since the last probe that are opaque or run code
-    std::optional<uint64_t> facts_generation;  // Database::facts_generation when the first kRunsCode was sent
-    std::string probe_cause;                   // probe_cause() of the first statement that needs the next probe
-    bool unread_code = false;                  // since the last probe, a statement was too long to classify
-    bool defines_function = false;             // this transaction's DDL may create or replace a function
-    std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way
+    CodeNames opaque_names;            // names in statements since the last probe that are opaque or run code
+    int64_t code_sent_ms = 0;          // when the transaction's first kRunsCode was sent
+    std::optional<int64_t> awaited_us; // the probe waits for a snapshot that covers the DDL up to this time
+    PendingDdl ddl;
+    std::string probe_cause;      // probe_cause() of the first statement that needs the next probe
+    bool needs_snapshot = false;  // since the last probe, code has run or was defined that `opaque_names` does not show
+    bool defines_code = false;    // this transaction's DDL may have changed what its later statements run
+    std::string dropped_by_force; // the database of a DROP DATABASE … WITH (FORCE) under way
     TemporaryTables temporary_tables;
     std::vector<std::string> transient_tables; // Classification::transient, of this transaction
     std::unique_ptr<std::string> large;        // the tail of a streamed Query, not yet searched for settings

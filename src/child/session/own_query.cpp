@@ -11,26 +11,16 @@ namespace {
 
 void send_probe(Session &session) {
     ServerConnection &server = *session.server();
-    Database &known = session.database();
-    const PendingWork *pending = session.this_lease.pending.get();
-    FunctionCheckQuery &check = server.inspection().question;
-    check = {};
-    if (pending != nullptr && (pending->unread_code || !pending->opaque_names.empty()) &&
-        session.worker.pools().is_on_primary(server)) {
-        const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
-        check = known.functions.check_with_probe(server.node(), session.worker.now_ms(), generation);
-    }
-    const ProbeRequest question{.custom_settings = known.custom_settings,
+    const ProbeRequest question{.custom_settings = session.database().custom_settings,
                                 .role = session.settings.chose_role(),
-                                .calls = pending != nullptr ? pending->unread_calls.get() : nullptr,
                                 .timeout = session.this_lease.own_query.timeout(),
                                 .settings = session.this_lease.own_query.settings(),
                                 .watched = session.pool()->watched_settings()};
-    if (question.is_one_statement() && !check) {
+    if (question.is_one_statement()) {
         const PreparedStatementRef probe = session.worker.own_statement(probe_query(question));
         server.send_internal_batch({&probe, 1}, Purpose::probe);
     } else {
-        server.send_internal_query(probe_query(question) + check.sql(), Purpose::probe);
+        server.send_internal_query(probe_query(question), Purpose::probe);
     }
     await_own_query(session);
 }
@@ -43,33 +33,34 @@ void fail_unsent(Session &session) {
     session.give_up_waiting({"57014", "canceling statement due to user request"});
 }
 
-// Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
-uint16_t pins_for_code(Session &session, const FunctionCheckResult &details) {
-    session.this_lease.pending->unread_code = false;
-    return details.keep_state.is_run_by(std::exchange(session.this_lease.pending->opaque_names, {})) ? kPinnedByUnknown
-                                                                                                     : kNotPinned;
+// Whether the session has run code whose state a probe finds only with a newer snapshot of the catalog.
+bool must_await_snapshot(Session &session) {
+    PendingWork *pending = session.this_lease.pending.get();
+    if (pending == nullptr || (!pending->needs_snapshot && pending->opaque_names.empty()) ||
+        !session.worker.pools().is_on_primary(*session.server())) {
+        return false;
+    }
+    Database &known = session.database();
+    session.worker.pools().follow_catalog(known);
+    if (!pending->awaited_us) { // later DDL does not prolong the wait
+        pending->awaited_us = known.version.hidden_us.load(std::memory_order_acquire);
+    }
+    return !known.covers(*pending->awaited_us);
 }
 
-// Stores the function check's answer. Returns true if functions have changed, so the probe may have missed some state.
-bool take_function_check_result(Session &session, FunctionCheckResult answer) {
-    const FunctionCheckQuery &question = session.server()->inspection().question;
-    const bool changed = answer.digest != question.known_digest;
-    if (question.asks == FunctionCheckQuery::Asks::details) {
-        // These details are newer than the session's statements, so further DDL is no reason to ask again.
-        session.set_pins(session.pins() | pins_for_code(session, answer));
-    }
-    session.worker.pools().take_function_check_result(*session.server(), std::move(answer));
-    return changed;
+// Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
+uint16_t pins_for_code(Session &session) {
+    PendingWork &pending = *session.this_lease.pending;
+    pending.needs_snapshot = false;
+    pending.awaited_us.reset();
+    const uint32_t effects = std::exchange(pending.opaque_names, {}).effects(session.database().facts);
+    return (effects & kPinSession) != 0 ? kPinnedByUnknown : kNotPinned;
 }
 
 void apply_probe(Session &session) {
     ServerConnection &server = *session.server();
     Lease &lease = session.this_lease;
     ProbeResult found = server.take_probe();
-    if (server.inspection().question && take_function_check_result(session, std::move(found.functions))) {
-        begin_probe(session, ProbedSettings::all);
-        return;
-    }
     if (lease.own_query.settings() == ProbedSettings::digest) {
         const std::string *before = server.digest();
         if (before == nullptr || *before != found.digest) {
@@ -78,8 +69,7 @@ void apply_probe(Session &session) {
         }
     }
     if (lease.pending) {
-        lease.pending->unread_calls.reset();
-        found.reasons |= pins_for_code(session, session.database().functions.details());
+        found.reasons |= pins_for_code(session);
     }
     if (found.temp_schema) {
         server.note_temp_schema();
@@ -146,12 +136,27 @@ void count_probe(Session &session) {
 }
 
 void begin_probe(Session &session, ProbedSettings settings) {
+    if (must_await_snapshot(session)) {
+        session.worker.pools().await_snapshot(*session.server());
+        await_own_query(session);
+        return;
+    }
     // The digest does not cover the settings of a library that was loaded after they were listed.
     const PendingWork *pending = session.this_lease.pending.get();
     const bool may_load =
-        pending != nullptr && session.database().functions.details().load_library.is_run_by(pending->opaque_names);
+        pending != nullptr && (pending->opaque_names.effects(session.database().facts) & kPinLoad) != 0;
     session.this_lease.own_query.begin_probe(may_load ? ProbedSettings::all : settings);
     send_probe(session);
+}
+
+// Called when the query of Pools::await_snapshot() has ended.
+void on_snapshot_awaited(Session &session, const Error *error) {
+    if (error != nullptr && error->sqlstate != "57014") { // a late cancel request is no reason to give up
+        // Without the catalog, no probe finds all that the session's code may have left.
+        session.set_pins(session.pins() | kPinnedByUnknown);
+        (void)pins_for_code(session);
+    }
+    begin_probe(session, ProbedSettings::all);
 }
 
 // Called when a query of pgbalancer's own has ended. If it has failed, `report_body` is the body of its ErrorResponse.

@@ -169,7 +169,7 @@ SequenceReads values_read_indirectly(const Session &session, const StatementRef 
     const bool keeps_question = (what.effects & kReadsSequenceState) != 0 && !what.runs_query;
     const SequenceReads asked = is_unread || keeps_question ? sequence_reads_in(text) : SequenceReads::nothing;
     const CatalogFacts &facts = session.database().facts;
-    if (facts.loaded() && (!facts.reads_sequence_values() || sequence_effects(session, statement) == 0)) {
+    if (statement->is_known(facts) && (!facts.reads_sequence_values() || sequence_effects(session, statement) == 0)) {
         return asked;
     }
     const std::string sources = sources_of(what, kOpaque, text, session.settings.lex_rules());

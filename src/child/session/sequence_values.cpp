@@ -73,7 +73,7 @@ uint32_t sequence_effects(const Session &session, const StatementRef &statement)
     const Classification &what = statement->what();
     const CatalogFacts &facts = session.database().facts;
     const uint32_t shown = what.opaque_only_by_schema ? what.effects & ~kOpaque : what.effects;
-    if (facts.loaded()) {
+    if (statement->is_known(facts)) {
         const uint32_t effects = shown == what.effects ? statement->effects(facts) : shown | facts.effects_of(what);
         return (effects & kMayMoveSequences) != 0 ? effects & (kMayMoveSequences | kRunsCode) : kNoEffect;
     }
@@ -188,12 +188,12 @@ SequenceClaim SessionSequences::refresh(Session &session, bool asks, const State
 void SessionSequences::note_statement(Session &session, const StatementRef &statement, uint32_t effects,
                                       std::string_view text) {
     Lease &lease = session.this_lease;
-    note_use(session, statement->what(), effects, text);
+    note_use(session, statement, effects, text);
     if ((effects & kMovesSequences) == 0) {
         return;
     }
     const size_t unproven_sequence_use = lease.pending ? lease.pending->unproven_sequence_use.size() : 0;
-    const bool first = unproven_sequence_use == 0 && !session.database().facts.loaded() &&
+    const bool first = unproven_sequence_use == 0 && !statement->is_known(session.database().facts) &&
                        may_read_sequences(session) && !lease.traces.ever_had(kMovesSequences);
     if (first || (unproven_sequence_use > 0 && unproven_sequence_use < kMaxUnproven)) {
         lease.make_pending().unproven_sequence_use.push_back(statement);
@@ -202,7 +202,9 @@ void SessionSequences::note_statement(Session &session, const StatementRef &stat
 
 // Records the sources that the statement will use. Their values are fetched if another session needs the server
 // connection.
-void SessionSequences::note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+void SessionSequences::note_use(Session &session, const StatementRef &statement, uint32_t effects,
+                                std::string_view text) {
+    const Classification &what = statement->what();
     if (what.kind == StatementKind::discard) {
         session.server()->sequence_state().forget_restored();
         session.server()->sequence_state().note_temporary(false);
@@ -217,7 +219,8 @@ void SessionSequences::note_use(Session &session, const Classification &what, ui
         return;
     }
     const std::string sources = sources_of(what, effects, text, session.settings.lex_rules());
-    const bool hidden = sources.empty() || uses_unnamed_sequences(session, what) || !session.database().facts.loaded();
+    const bool hidden =
+        sources.empty() || uses_unnamed_sequences(session, what) || !statement->is_known(session.database().facts);
     if (!hidden) {
         const auto *known = session.database().sequence_sources.find(sources);
         if (known != nullptr && known->nothing()) {
@@ -386,10 +389,14 @@ bool sequences_pin_session(const Session &session) {
 // sequence, the sequence pin ends, and the probes skipped meanwhile are due. Returns the effects to settle.
 uint32_t release_unproven_pin(Session &session, uint32_t effects) {
     Lease &lease = session.this_lease;
-    if (!lease.pending || lease.pending->unproven_sequence_use.empty() || !current_facts(session).loaded()) {
+    if (!lease.pending || lease.pending->unproven_sequence_use.empty()) {
         return effects;
     }
-    const CatalogFacts &facts = session.database().facts;
+    const CatalogFacts &facts = current_facts(session);
+    const auto is_known = [&facts](const StatementRef &statement) { return statement->is_known(facts); };
+    if (!std::ranges::all_of(lease.pending->unproven_sequence_use, is_known)) {
+        return effects;
+    }
     const std::vector<StatementRef> unproven_sequence_use = std::exchange(lease.pending->unproven_sequence_use, {});
     if (unproven_sequence_use.size() == kMaxUnproven ||
         std::ranges::any_of(unproven_sequence_use, [&facts](const StatementRef &statement) {

@@ -76,7 +76,7 @@ class SessionSequences {
     SequenceClaim refresh(Session &session, bool asks, const StatementRef &statement, std::string_view text);
     SequenceClaim restore(Session &session, SequenceReads asked, std::string unsearched);
     SequenceValueSet still_valid(const Session &session) const;
-    void note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text);
+    void note_use(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
 
     std::unique_ptr<SessionSequenceValues> values_;
     uint32_t uses_ = 0; // how many transactions may have advanced a sequence

@@ -372,9 +372,6 @@ ServerConnection *Session::detach() {
         if (this_lease.changes.any()) {
             this_lease.changes.assume_committed(*this, *server);
         }
-        if (this_lease.traces.may(kDdl)) { // the DDL may have been committed, too
-            this_lease.changes.publish_ddl(*this);
-        }
         publish_altered_defaults(*this); // changed defaults may have been committed, too
     }
     return server;

@@ -437,8 +437,11 @@ void Session::on_command_complete(std::string_view tag) {
     if (tag == "PREPARE TRANSACTION" && this_lease.traces.ever_had(kDdl)) {
         worker.shared().ddl_prepared().store(true, std::memory_order_relaxed);
     }
-    if (tag == "COMMIT" && this_lease.changes.any() && worker.tracks_changes()) {
-        raise_table_marks(*this, *server_, monotonic_now_us()); // a client may act before ReadyForQuery
+    if (tag == "COMMIT" && this_lease.changes.any()) { // a client may act before ReadyForQuery
+        this_lease.changes.publish_ddl(*this);
+        if (worker.tracks_changes()) {
+            raise_table_marks(*this, *server_, monotonic_now_us());
+        }
     }
     if (this_lease.traces.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
         server_->forget_statements();

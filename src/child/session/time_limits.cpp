@@ -278,7 +278,7 @@ void check_limits(Session &session, int64_t now_ms) {
         }
         if (session.this_lease.changes.any()) {
             session.this_lease.changes.mark_running_commit(session);
-            announce_new_code(session);
+            session.this_lease.changes.announce_ddl(session);
         }
         if (is_kept_waiting(session)) {
             limit_waiting(session, now_ms);

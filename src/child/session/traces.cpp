@@ -61,8 +61,6 @@ inline void note_commit_prepared(Session &session, StatementKind kind) {
     if (kind == StatementKind::commit_prepared &&
         session.worker.shared().ddl_prepared().load(std::memory_order_relaxed)) {
         session.this_lease.changes.note_hidden_ddl(session);
-        session.this_lease.make_pending().defines_function = true;
-        announce_new_code(session);
     }
 }
 
@@ -80,50 +78,22 @@ void note_effects_on_others(Session &session, const Classification &what, uint32
     }
 }
 
-// Notes which functions a statement defines, and which it may run (FunctionWatch).
+// Notes which functions and relations a statement with kOpaque or kRunsCode may run.
 void note_code(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
-    Database &known = session.database();
-    PendingWork &pending = session.this_lease.make_pending();
-    const bool calls_ddl = (effects & ~what.effects & kDdl) != 0;
-    const bool may_be_ddl = (effects & kDdl) != 0 || what.kind == StatementKind::unknown;
-    if (calls_ddl || (may_be_ddl && may_define_function(text))) {
-        pending.defines_function = true;
-        // No function check sees a temporary function, or one that is dropped in the same transaction.
-        known.add_settings_of_functions(custom_settings_in_ddl(text));
-        announce_new_code(session);
-    }
-    if ((effects & (kOpaque | kRunsCode)) == 0 ||
-        (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty())) {
+    if (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty()) {
         return;
     }
-    if ((effects & kRunsCode) != 0 && !pending.facts_generation) {
-        pending.facts_generation = known.facts_generation;
+    const Database &known = session.database();
+    PendingWork &pending = session.this_lease.make_pending();
+    if ((effects & kRunsCode) != 0 && pending.code_sent_ms == 0) {
+        pending.code_sent_ms = session.worker.now_ms();
     }
     pending.opaque_names.add_statement(what, text);
+    // The effects of a text that was not parsed lack those of its names.
+    const bool is_unparsed = (what.effects & kResetsInside) != 0;
     if ((effects & kOpaque) != 0 &&
-        (known.too_many_settings || known.functions.details().keep_state.is_run_by(pending.opaque_names))) {
+        (known.too_many_settings || (is_unparsed && (pending.opaque_names.effects(known.facts) & kPinSession) != 0))) {
         session.this_lease.traces.add(kPinSession);
-    }
-}
-
-// Records the called functions for which catalog facts are missing or outdated. The next probe asks about them.
-void note_unread_calls(Session &session, const Classification &what) {
-    if ((session.pins() & ~kProbedReasons) != 0) {
-        return; // the session has a pin that no probe can clear
-    }
-    const CatalogFacts &facts = session.database().facts;
-    const bool sure = facts.loaded() && !session.this_lease.traces.ever_had(kDdl);
-    for (const auto *names : {&what.functions, &what.builtins}) {
-        for (const std::string &name : *names) {
-            if (sure && (names == &what.builtins || facts.knows_function(name))) {
-                continue;
-            }
-            std::unique_ptr<UnreadCalls> &calls = session.this_lease.make_pending().unread_calls;
-            if (!calls) {
-                calls = std::make_unique<UnreadCalls>();
-            }
-            calls->add(name);
-        }
     }
 }
 
@@ -186,13 +156,10 @@ Traces::Passed Traces::pass_boundary() {
 
 // -- Before a statement is sent.
 
-// Returns the catalog facts of the session's database, after dropping them if DDL has outdated them.
+// Returns the catalog facts of the session's database, with all DDL that has ended so far.
 const CatalogFacts &current_facts(Session &session) {
     Database &known = session.database();
-    if (known.facts.loaded() && known.facts_generation != known.version.facts.load(std::memory_order_acquire)) {
-        known.facts.forget(); // outdated by DDL; the facts give cautious answers until they are read again
-        known.sequence_sources.forget();
-    }
+    session.worker.pools().follow_catalog(known);
     return known.facts;
 }
 
@@ -217,19 +184,18 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     }
     note_effects_on_others(session, what, effects);
     Database &known = session.database();
-    if (!known.facts.loaded()) {
-        known.facts_wanted = true;
-        known.run_without_facts++;
+    const bool is_known = statement->is_known(known.facts);
+    if (!is_known && (what.effects & kDdl) == 0) {
+        known.note_unknown_use();
     }
-    note_unread_calls(session, what);
-    if ((effects & (kOpaque | kRunsCode | kDdl)) != 0) {
+    if ((effects & (kOpaque | kRunsCode)) != 0) {
         note_code(session, what, effects, text);
     }
     if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {
         lease.pending->probe_cause = probe_cause(what, effects, known.facts);
     }
     session.sequences.note_statement(session, statement, effects, text);
-    lease.traces.note(what, effects, known.facts.loaded());
+    lease.traces.note(what, effects, is_known);
     constexpr uint32_t kOfSession = kSetsSetting | kResets | kDeallocatesAll | kNamesPrepared;
     if ((effects & kOfSession) != 0 || may_set_indirectly(what.kind)) {
         note_session_state(session, what, effects, text);
@@ -243,17 +209,8 @@ void note_unknown_statement(Session &session, SentKinds kinds) {
     lease.statements.use_private_context();
     session.options.note_statement(Classification{});
     lease.traces.note_unread(kinds);
-    lease.make_pending().unread_code = true;
-    lease.pending->defines_function = true;
+    lease.make_pending().needs_snapshot = true;
     session.sequences.note_hidden_use(session);
-}
-
-// Warns other sessions that a function is being defined. They can run it after the commit, even before publish_ddl().
-void announce_new_code(Session &session) {
-    if (session.this_lease.changes.of_catalog() && session.this_lease.pending &&
-        session.this_lease.pending->defines_function) {
-        session.database().version.defining_ms.store(session.worker.now_ms(), std::memory_order_release);
-    }
 }
 
 // -- When the transaction has ended.
@@ -261,15 +218,9 @@ void announce_new_code(Session &session) {
 // Whether a function that was judged by its text may have been replaced before it ran. Call once per transaction.
 bool may_have_run_new_code(Session &session) {
     constexpr int64_t kAnnouncedMs = 1000; // ten ticks
-    const auto facts_generation =
-        session.this_lease.pending ? std::exchange(session.this_lease.pending->facts_generation, {}) : std::nullopt;
-    if (!facts_generation) {
-        return false;
-    }
-    const CatalogVersionShm &version = session.database().version;
-    return session.this_lease.changes.of_catalog() ||
-           session.worker.now_ms() - version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs ||
-           *facts_generation != version.facts.load(std::memory_order_acquire);
+    const int64_t sent_ms = session.this_lease.pending ? std::exchange(session.this_lease.pending->code_sent_ms, 0) : 0;
+    return sent_ms != 0 &&
+           sent_ms - session.database().version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs;
 }
 
 // Deals with the state that statements have left since the last transaction ended: nothing, replay, probe or pin.
@@ -284,7 +235,7 @@ bool settle_traces(Session &session) {
     }
     const Traces::Passed passed = lease.traces.pass_boundary();
     // After the session's own DDL, a statement may have run a function or trigger that the catalog facts do not know.
-    const bool new_code = lease.pending && lease.pending->defines_function && (passed.effects & kDdl) != 0;
+    const bool new_code = lease.pending && std::exchange(lease.pending->defines_code, false);
     const uint32_t effects =
         session.sequences.forget_transient(session, release_unproven_pin(session, passed.effects)) |
         (new_code ? kOpaque : kNoEffect);
@@ -300,9 +251,6 @@ bool settle_traces(Session &session) {
                          .began_with_role = session.settings.at_start()->find("role") != nullptr,
                          .setting = pending.get()});
     session.set_pins(boundary.pins);
-    if ((effects & kDdl) != 0) {
-        lease.changes.publish_ddl(session);
-    }
     publish_altered_defaults(session);
     session.sequences.end_transaction(session);
     if (passed.used_temporary) {

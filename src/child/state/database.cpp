@@ -2,8 +2,8 @@
 
 #include "child/protocol/wire.h"
 #include "child/state/statement_text.h"
+#include "common/clock.h"
 #include "common/text.h"
-#include "sql/catalog_facts.h"
 
 #include <algorithm>
 #include <cctype>
@@ -13,207 +13,318 @@ namespace pgbalancer {
 
 namespace {
 
-bool is_name_character(char c) { return !is_ascii(c) || std::isalnum(c) != 0 || c == '_'; }
+constexpr int64_t kCheckIntervalMs = 5000;
+constexpr int64_t kStandbyCheckLateMs = 1000;
+constexpr int64_t kCheckOverdueMs = 9000;
 
-// All names with other than ASCII characters get one key, because their bytes depend on the client's encoding.
-std::string code_name_key(std::string_view name) {
-    name.remove_prefix(name.rfind('.') + 1);
-    return std::ranges::all_of(name, is_ascii) ? lower_case(name) : "\x80";
-}
+// Even with constant DDL, the catalog queries that can wait keep this distance, and take a tenth of a server core.
+constexpr int64_t kReadIntervalMs = 500;
+constexpr int64_t kReadTimeShare = 10;
+// A worker that has died, or whose query hangs, holds up the others for this long, or for kReadTimeShare queries.
+constexpr int64_t kReadClaimMs = 2000;
+constexpr int64_t kBudgetRetryMs = 100;
+constexpr int64_t kFailureRetryMs = 1000;
+// On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
+constexpr int64_t kQueryMs = 20;
+constexpr int64_t kRowsPerMs = 40;
+// suspect_facts() ignores facts younger than this. Otherwise a client that calls currval() without having a value would
+// cause constant rereading.
+constexpr int64_t kFactsTrustedMs = 1000;
+constexpr size_t kMaxSettingsOfFunctions = 2000;
+
+bool is_name_character(char c) { return !is_ascii(c) || std::isalnum(c) != 0 || c == '_'; }
 
 } // namespace
 
+// -- CodeNames and PendingDdl.
+
 void CodeNames::add(std::string_view name, bool written) {
-    if (any_use_.size() + written_.size() >= kMaxNames) {
-        overflow_ = true;
-        return;
+    if (const auto known = written_.find(name); known != written_.end()) {
+        known->second |= written;
+    } else if (written_.size() < kMaxNames) {
+        written_.emplace(name, written);
     }
-    (written ? written_ : any_use_).insert(code_name_key(name));
 }
 
 void CodeNames::add_statement(const Classification &what, std::string_view text) {
-    for (const std::string &name : what.functions) {
-        add(name, false);
+    for (const auto *names : {&what.functions, &what.builtins}) {
+        for (const std::string &name : *names) {
+            add(name, false);
+        }
     }
     for (const std::string &name : what.relations) {
         add(name, what.writes_relations);
     }
-    if (what.kind != StatementKind::do_block && what.kind != StatementKind::unknown &&
-        (what.kind != StatementKind::multiple || (what.effects & kResetsInside) == 0)) {
-        return; // a DO block among several statements shows as kResetsInside
+    // A DO block among several statements shows as kResetsInside.
+    if (what.kind == StatementKind::do_block || what.kind == StatementKind::unknown ||
+        (what.kind == StatementKind::multiple && (what.effects & kResetsInside) != 0)) {
+        add_words(text);
     }
+}
+
+void CodeNames::add_words(std::string_view text) {
     while (!text.empty()) {
         const auto length = static_cast<size_t>(std::ranges::find_if_not(text, is_name_character) - text.begin());
         if (length > 0 && (!is_ascii(text[0]) || std::isdigit(text[0]) == 0)) {
-            add(text.substr(0, length), true);
+            add(text.substr(0, length), true); // a quoted name keeps its case
+            add(lower_case(text.substr(0, length)), true);
         }
         text.remove_prefix(std::max<size_t>(length, 1));
     }
 }
 
-bool CodeNames::is_run_by(const CodeNames &used) const {
-    if (empty() || used.empty()) {
-        return false;
-    }
-    const auto always_runs = [this](const std::string &name) { return any_use_.contains(name); };
-    const auto runs_if_written = [&](const std::string &name) { return always_runs(name) || written_.contains(name); };
-    return overflow_ || used.overflow_ || std::ranges::any_of(used.any_use_, always_runs) ||
-           std::ranges::any_of(used.written_, runs_if_written);
-}
-
-std::string FunctionCheckQuery::sql() const {
-    std::string sql(asks == Asks::nothing ? std::string_view() : function_digest_query());
-    if (asks == Asks::details) {
-        sql += function_details_query();
-    }
-    return sql;
-}
-
-bool read_function_row(std::string_view kind, std::string_view name, std::string_view value,
-                       FunctionCheckResult &answer) {
-    if (kind == "functions") {
-        answer.digest = name;
-    } else if (kind == "login trigger") {
-        answer.login_trigger = true;
-        answer.login_trigger_keeps_state |= value == "keeps";
-    } else if (kind == "sets") {
-        answer.custom_settings.emplace_back(name);
-    } else if (kind == "keeps") {
-        answer.keep_state.add(name, value == "w");
-    } else if (kind == "loads") {
-        answer.load_library.add(name, value == "w");
-    } else {
-        return false;
-    }
-    return true;
-}
-
-FunctionWatch::Node &FunctionWatch::node_at(int node) {
-    const auto index = static_cast<size_t>(std::max(node, 0)); // a plain server's database has only kPlainNode
-    nodes_.resize(std::max(nodes_.size(), index + 1));
-    return nodes_[index];
-}
-
-int64_t FunctionWatch::due_ms(int node) const {
-    const auto index = static_cast<size_t>(std::max(node, 0));
-    return index < nodes_.size() ? nodes_[index].due_ms : 0;
-}
-
-FunctionCheckQuery FunctionWatch::ask(bool primary, int64_t now_ms, uint64_t generation) {
-    using Asks = FunctionCheckQuery::Asks;
-    return {.asks = primary && lacks_details_ ? Asks::details : Asks::digest,
-            .sent_ms = now_ms,
-            .generation = generation,
-            .number = ++asked_,
-            .known_digest = details_.digest};
-}
-
-FunctionCheckQuery FunctionWatch::check_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation) {
-    Node &there = node_at(node);
-    if (now_ms < there.due_ms && (!primary || !lacks_details_ || there.failed)) {
-        return {};
-    }
-    if (there.checked) { // other connections can be lent while this one runs the check
-        there.due_ms = std::max(there.due_ms, there.checked_ms + kOverdueMs);
-    }
-    return ask(primary, now_ms, generation);
-}
-
-FunctionCheckQuery FunctionWatch::check_after_ddl(int node, int64_t now_ms, uint64_t generation) {
-    const bool current = !lacks_details_ && generation == names_known_;
-    return current || node_at(node).failed ? FunctionCheckQuery() : ask(true, now_ms, generation);
-}
-
-FunctionCheckQuery FunctionWatch::check_with_probe(int node, int64_t now_ms, uint64_t generation) {
-    const bool current = !lacks_details_ && generation == generation_ && now_ms < node_at(node).checked_ms + kOverdueMs;
-    return current ? FunctionCheckQuery() : ask(true, now_ms, generation);
-}
-
-FunctionWatch::Change FunctionWatch::take_answer(int node, bool primary, const FunctionCheckQuery &question,
-                                                 FunctionCheckResult answer) {
-    Change change;
-    Node &there = node_at(node);
-    if (!there.checked || question.sent_ms >= there.checked_ms + kIntervalMs) {
-        change = {.any = there.checked && there.digest != answer.digest,
-                  .bypassed = there.generation == question.generation,
-                  .after_ms = there.checked_ms};
-        there = {.checked = true,
-                 .digest = answer.digest,
-                 .generation = question.generation,
-                 .checked_ms = question.sent_ms};
-    }
-    there.failed = false;
-    there.due_ms = there.checked_ms + kIntervalMs;
-    if (primary && question.number > answered_) {
-        answered_ = question.number;
-        generation_ = question.generation;
-        names_known_ = std::max(names_known_, generation_);
-        if (question.asks == FunctionCheckQuery::Asks::details) {
-            details_ = std::move(answer);
-            lacks_details_ = false;
-        } else {
-            lacks_details_ = lacks_details_ || answer.digest != details_.digest;
+uint32_t CodeNames::effects(const CatalogFacts &facts) const {
+    uint32_t effects = kNoEffect;
+    if (written_.size() == kMaxNames) {
+        for (const CatalogUse &use : facts.snapshot().uses) {
+            effects |= use.effects;
         }
     }
-    return change;
+    for (const auto &[name, written] : written_) {
+        effects |= facts.effects_of_name(name, written);
+    }
+    return effects;
 }
 
-void FunctionWatch::confirm(int node, int64_t sent_ms, uint64_t generation) {
-    Node &there = node_at(node);
-    if (there.checked && there.generation == generation && sent_ms > there.checked_ms) {
-        there.checked_ms = sent_ms;
-        there.due_ms = sent_ms + kIntervalMs;
+void PendingDdl::add(const DdlChange &change, const CatalogFacts &facts) {
+    const auto add_keys = [&facts](std::vector<TableKey> &keys, const std::vector<std::string> &names) {
+        for (const std::string &name : names) {
+            keys.push_back(facts.key_of(name));
+        }
+    };
+    reach = std::max(reach, change.reach);
+    add_keys(touched, change.touched);
+    add_keys(redefined, change.redefined);
+    add_keys(writes_redefined, change.writes_redefined);
+}
+
+// -- Following the other workers.
+
+Database::Database(uint32_t number, std::string name, std::string qualified_name, const SharedState &shared)
+    : facts(number, qualified_name), version(shared.catalog_version(qualified_name)), name_(std::move(name)),
+      qualified_name_(std::move(qualified_name)), shared_(shared), key_(SharedState::name_key(qualified_name_)) {}
+
+Database::News Database::follow(uint64_t rules) {
+    seen_version_ = version.version.load(std::memory_order_acquire);
+    const int64_t before_us = facts.snapshot().read_us;
+    std::unique_ptr<CatalogSnapshot> newer = std::move(just_read_);
+    const uint64_t position = version.snapshot.load(std::memory_order_acquire);
+    if (std::exchange(seen_snapshot_, position) != position) {
+        if (const std::string bytes = shared_.snapshots().read(position, key_ ^ rules); !bytes.empty()) {
+            newer = std::make_unique<CatalogSnapshot>(CatalogSnapshot::from_bytes(bytes));
+        }
+        // A first snapshot may date from a time when no worker watched the database.
+        if (newer && !facts.loaded() && monotonic_now_us() / 1000 - confirmed_ms(newer->digest) > kCheckOverdueMs) {
+            newer.reset();
+        }
+    }
+    const News news = newer && newer->read_us > before_us ? take(std::move(*newer)) : News();
+    facts.follow_ddl(shared_.definition_marks(), version.unbounded_us.load(std::memory_order_acquire));
+    forget_sequences_since(before_us);
+    wants_read_ = is_outdated_by(version.changed_us) || urgent_ || suspected_;
+    return news;
+}
+
+Database::News Database::take(CatalogSnapshot snapshot) {
+    const bool differs = facts.loaded() && snapshot.digest != facts.snapshot().digest;
+    const bool bypassed = differs && is_outdated_by(version.bypassed_us);
+    const News news{.renew = bypassed || (facts.loaded() && is_outdated_by(version.renewal_us)),
+                    .bypassed = bypassed,
+                    .after_ms = unchanged_ms_,
+                    .probed_settings = custom_settings.size()};
+    if (!is_outdated_by(version.changed_us) || bypassed) {
+        sequence_sources.forget(); // no marks say what has changed
+    }
+    add_settings_of_functions(snapshot.custom_settings);
+    login_trigger_ = snapshot.login_trigger;
+    unchanged_ms_ = snapshot.read_us / 1000;
+    hinders_ = suspected_ = urgent_ = false;
+    facts.take(std::move(snapshot));
+    return news;
+}
+
+// Forgets which sequences are behind the names that DDL has touched since that time.
+void Database::forget_sequences_since(int64_t time_us) {
+    if (version.any_table_us.load() >= time_us || facts.touched_us(kAnySequence) >= time_us) {
+        sequence_sources.forget();
+    } else {
+        sequence_sources.forget_if([&](std::string_view name) { return facts.touched_us(name) >= time_us; });
     }
 }
 
-void FunctionWatch::take_failure(int node, const FunctionCheckQuery &question) {
-    Node &there = node_at(node);
-    there.failed = true;
-    there.due_ms = question.sent_ms + kIntervalMs;
+void Database::publish(const PendingDdl &ddl) {
+    const int64_t now_us = monotonic_now_us();
+    const auto raise = [&](const std::vector<TableKey> &names, std::atomic<int64_t> DefinitionMarkShm::*mark) {
+        for (const TableKey name : names) {
+            raise_time(shared_.definition_marks().of(name).touched_us, now_us);
+            raise_time(shared_.definition_marks().of(name).*mark, now_us);
+        }
+    };
+    raise(ddl.touched, &DefinitionMarkShm::touched_us);
+    raise(ddl.redefined, &DefinitionMarkShm::redefined_us);
+    raise(ddl.writes_redefined, &DefinitionMarkShm::writes_redefined_us);
+    raise_time(version.any_table_us, ddl.reach >= DdlChange::Reach::any_table ? now_us : 0);
+    raise_time(version.unbounded_us, ddl.reach == DdlChange::Reach::any_object ? now_us : 0);
+    raise_time(version.hidden_us, ddl.hides_state ? now_us : 0);
+    raise_time(version.defining_ms, ddl.brings_state ? now_us / 1000 : 0);
+    raise_time(version.changed_us, now_us);
+    version.version.fetch_add(1, std::memory_order_acq_rel);
+    shared_.ddl_generation().fetch_add(1, std::memory_order_acq_rel);
 }
 
-namespace {
+// -- Reading the catalog.
 
-// Even with constant DDL, the catalog queries of one worker and database take at most a tenth of a server core.
-constexpr int64_t kFactsTimeShare = 10;
-// suspect_facts() ignores facts younger than this. Otherwise a client that calls currval() without having a value would
-// cause constant rereading.
-constexpr int64_t kFactsTrustedMs = 1000;
-// On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
-constexpr int64_t kQueryMs = 20;
-constexpr int64_t kRowsPerMs = 40;
-// A probe takes the server about a millisecond.
-constexpr int64_t kProbesPerQueryMs = 4;
-constexpr size_t kMaxSettingsOfFunctions = 2000;
-
-} // namespace
-
-bool Database::facts_wait_for_budget() const { return run_without_facts < kProbesPerQueryMs * cost_ms; }
-
-void Database::finish_facts(int64_t now_ms) {
-    facts.finish();
-    sequence_sources.forget();
-    facts_loading = false;
-    facts_ms = now_ms;
-    cost_ms = std::clamp<int64_t>(now_ms - asked_ms, 1, kQueryMs + static_cast<int64_t>(facts.rows()) / kRowsPerMs);
-    run_without_facts = 0;
-    retry_ms = std::max(retry_ms, asked_ms + kFactsTimeShare * cost_ms);
-    if (facts_generation != version.facts.load(std::memory_order_acquire)) {
-        facts.forget(); // DDL has run meanwhile, and loaded facts would let a waiting session skip the function check
-    }
-}
-
-void Database::abandon_facts() {
-    facts.abandon();
-    facts_loading = false;
+void Database::check_age(int64_t now_ms, int64_t expire_ms) {
+    wants_read_ |= used_ && expire_ms > 0 && now_ms - facts.snapshot().read_us / 1000 > expire_ms;
 }
 
 void Database::suspect_facts(int64_t now_ms) {
-    if (now_ms - facts_ms >= kFactsTrustedMs) {
-        facts_generation = UINT64_MAX;
-        facts_wanted = true;
+    if (now_ms - facts.snapshot().read_us / 1000 >= kFactsTrustedMs) {
+        suspected_ = hinders_ = wants_read_ = true;
     }
 }
+
+bool Database::claim_wanted_read(int64_t now_ms) {
+    if (now_ms < std::max({retry_ms_, failed_until_ms_, version.reading_until_ms.load(std::memory_order_relaxed)}) ||
+        (!facts.loaded() && !used_)) {
+        return false;
+    }
+    if (urgent_ || (used_ && is_outdated_by(version.hidden_us))) { // also if there is no snapshot
+        return claim_read(now_ms);
+    }
+    if (now_ms < version.next_read_ms.load(std::memory_order_relaxed)) {
+        return false;
+    }
+    // A snapshot that has only expired stays in use, and many databases expire together, so its query is charged
+    // double.
+    const int64_t cost_ms = version.read_cost_ms.load() * (is_outdated_by(version.changed_us) ? 1 : 2);
+    if (!hinders_ && !shared_.take_catalog_time(now_ms, cost_ms)) {
+        retry_ms_ = now_ms + kBudgetRetryMs;
+        return false;
+    }
+    return claim_read(now_ms);
+}
+
+bool Database::claim_read(int64_t now_ms) {
+    int64_t until_ms = version.reading_until_ms.load();
+    const int64_t claim_ms = std::max(kReadClaimMs, kReadTimeShare * version.read_cost_ms.load());
+    if (now_ms < until_ms || !version.reading_until_ms.compare_exchange_strong(until_ms, now_ms + claim_ms)) {
+        return false;
+    }
+    if (!is_current()) { // another worker may have just finished
+        version.reading_until_ms.store(0);
+        return false;
+    }
+    reads_under_way_++;
+    used_ = false;
+    return true;
+}
+
+void Database::abandon_read(int64_t now_ms, bool failed) {
+    reads_under_way_--;
+    failed_until_ms_ = failed ? now_ms + kFailureRetryMs : 0;
+    used_ |= !failed;
+    version.reading_until_ms.store(0);
+}
+
+void Database::postpone_read() {
+    abandon_read(0, false);
+    urgent_ = true;
+}
+
+void Database::finish_read(CatalogSnapshot snapshot, uint64_t rules, int64_t now_ms) {
+    const int64_t sent_ms = snapshot.read_us / 1000;
+    const int64_t cost_ms =
+        std::clamp<int64_t>(now_ms - sent_ms, 1, kQueryMs + static_cast<int64_t>(snapshot.rows) / kRowsPerMs);
+    version.read_cost_ms.store(cost_ms);
+    version.next_read_ms.store(sent_ms + std::max(kReadIntervalMs, kReadTimeShare * cost_ms));
+    if (!covers(snapshot.read_us)) {
+        const CatalogSnapshot &before = facts.snapshot();
+        const bool has_new_settings = !std::ranges::includes(before.custom_settings, snapshot.custom_settings);
+        if (facts.loaded() && ((snapshot.digest != before.digest && !is_outdated_by(version.changed_us)) ||
+                               (has_new_settings && !is_outdated_by(version.hidden_us)))) {
+            note_bypass(snapshot.read_us - 1);
+        }
+        if (facts.loaded() && (has_new_settings || facts.has_less_state_than(snapshot))) {
+            raise_time(version.renewal_us, snapshot.read_us - 1);
+        }
+        shared_.function_checks().note(check_key(snapshot.digest), sent_ms);
+        seen_snapshot_ = shared_.snapshots().write(key_ ^ rules, snapshot.to_bytes());
+        shared_.snapshots().release(version.snapshot.exchange(seen_snapshot_));
+        version.version.fetch_add(1, std::memory_order_acq_rel);
+        just_read_ = std::make_unique<CatalogSnapshot>(std::move(snapshot));
+    }
+    reads_under_way_--;
+    version.reading_until_ms.store(0);
+}
+
+// -- The check for DDL that has bypassed pgbalancer.
+
+uint64_t Database::check_key(const std::string &digest) const { return key_ ^ SharedState::name_key(digest); }
+
+// Returns when any worker last found this digest on the primary.
+int64_t Database::confirmed_ms(const std::string &digest) const {
+    return shared_.function_checks().time_of(check_key(digest));
+}
+
+int64_t Database::check_due_ms(bool primary) {
+    if (!checked_once_) {
+        return 0;
+    }
+    if (facts.loaded()) {
+        unchanged_ms_ = std::max(unchanged_ms_, confirmed_ms(facts.snapshot().digest));
+        checked_ms_ = std::max(checked_ms_, unchanged_ms_);
+    }
+    const int64_t last_ms = primary ? checked_ms_ : std::max(checked_ms_ + kStandbyCheckLateMs, standby_checked_ms_);
+    return std::max(last_ms + kCheckIntervalMs, claimed_until_ms_);
+}
+
+bool Database::claim_check(bool primary, int64_t now_ms) {
+    if (now_ms < check_due_ms(primary)) {
+        return false;
+    }
+    claimed_until_ms_ = checked_once_ ? std::max(checked_ms_, standby_checked_ms_) + kCheckOverdueMs : 0;
+    return true;
+}
+
+void Database::take_check(bool primary, int64_t sent_ms, const CatalogDigest *answer) {
+    int64_t &last_ms = primary ? checked_ms_ : standby_checked_ms_;
+    last_ms = std::max(last_ms, sent_ms);
+    checked_once_ = true;
+    claimed_until_ms_ = 0;
+    if (answer == nullptr || covers(sent_ms * 1000)) {
+        return;
+    }
+    login_trigger_ = answer->login_trigger || (!primary && login_trigger_);
+    if (!facts.loaded() || answer->digest == facts.snapshot().digest) {
+        if (primary) {
+            shared_.function_checks().note(check_key(answer->digest), sent_ms);
+        }
+    } else if (primary && is_outdated_by(version.changed_us)) {
+        urgent_ = wants_read_ = true; // DDL through pgbalancer may explain it, but only a new snapshot can tell
+    } else if (primary || sent_ms - confirmed_ms(facts.snapshot().digest) > kCheckIntervalMs) {
+        // A standby's digest also differs while it lags. Reads then go to the primary, which is asked in its place.
+        const int64_t now_us = monotonic_now_us();
+        note_bypass(now_us);
+        version.note_unknown_change(now_us);
+    }
+}
+
+bool Database::login_trigger_keeps_state() const {
+    const CatalogSnapshot &snapshot = facts.snapshot();
+    return login_trigger_ &&
+           (!snapshot.login_trigger || (snapshot.uses[snapshot.login_triggers].effects & kPinSession) != 0);
+}
+
+void Database::note_bypass(int64_t time_us) {
+    raise_time(version.bypassed_us, time_us);
+    raise_time(version.defining_ms, time_us / 1000);
+    // Writes since the DDL may have changed tables that were not marked.
+    shared_.table_marks().raise(facts.unknown_change_key(), monotonic_now_us());
+    shared_.table_marks().raise(facts.any_change_key(), monotonic_now_us());
+}
+
+// -- Custom settings and sequences.
 
 bool Database::add_custom_setting(std::string name) {
     if (std::ranges::find(custom_settings, name) != custom_settings.end()) {

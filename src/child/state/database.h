@@ -1,167 +1,167 @@
-// database.h: what a worker knows about one database: its catalog facts, its functions and its sequences. The pools of
-// all users share it.
+// database.h: what a worker knows about one database: its catalog facts and its sequences. The pools of all users share
+// it. README.md explains how the workers share one snapshot of the catalog.
+//
+// One object per database and worker. No I/O: Pools sends the queries (../pool/pool_catalog.cpp). Times are monotonic.
 #pragma once
 
 #include "child/state/parameter_set.h"
 #include "child/state/sequences.h"
+#include "shm/shared_state.h"
 #include "sql/catalog_facts.h"
 #include "sql/classification.h"
+#include "sql/ddl_change.h"
 
 #include <cstdint>
 #include <functional>
-#include <set>
+#include <map>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <vector>
 
 namespace pgbalancer {
 
-// Names of functions and relations: without schema, in lower case.
+// The functions and relations that some statements have named.
 class CodeNames {
   public:
-    // `written` marks a relation that runs code only when it is written, or that a statement may write.
-    void add(std::string_view name, bool written);
     // Adds the functions and relations that a statement names. For a DO block, adds every word.
     void add_statement(const Classification &what, std::string_view text);
-    // Whether statements that use the names in `used` run any function or relation in this set.
-    bool is_run_by(const CodeNames &used) const;
-    bool empty() const { return any_use_.empty() && written_.empty() && !overflow_; }
+    void add_words(std::string_view text);
+    // Returns the effects of all these names (CatalogFacts::effects_of_name()).
+    uint32_t effects(const CatalogFacts &facts) const;
+    bool empty() const { return written_.empty(); }
 
   private:
-    static constexpr size_t kMaxNames = 10000; // beyond this limit, the set matches every name
+    static constexpr size_t kMaxNames = 10000; // beyond this limit, the names have the effects of any name
 
-    std::set<std::string, std::less<>> any_use_;
-    std::set<std::string, std::less<>> written_;
-    bool overflow_ = false;
+    void add(std::string_view name, bool written);
+
+    std::map<std::string, bool, std::less<>> written_; // for each name: whether a statement may have written it
 };
 
-// The query of one function check (see FunctionWatch), and what the worker knew when it sent the query.
-struct FunctionCheckQuery {
-    enum class Asks : uint8_t { nothing, digest, details };
-    Asks asks = Asks::nothing;
-    int64_t sent_ms = 0;
-    uint64_t generation = 0;       // CatalogVersionShm::functions when the check was sent
-    uint64_t number = 0;           // serial number; answers on different connections may arrive out of order
-    std::string known_digest = {}; // digest of the details that were known when the check was sent
+// The DDL of a transaction, which the other sessions learn of when the transaction ends.
+struct PendingDdl {
+    DdlChange::Reach reach = DdlChange::Reach::nothing;
+    std::vector<TableKey> touched; // CatalogFacts::key_of() of the names in DdlChange
+    std::vector<TableKey> redefined;
+    std::vector<TableKey> writes_redefined;
+    bool brings_state = false; // defines code that may leave state in a session
+    bool hides_state = false;  // and a probe finds that state only with a new snapshot
 
-    explicit operator bool() const { return asks != Asks::nothing; }
-    std::string sql() const;
+    void add(const DdlChange &change, const CatalogFacts &facts);
 };
 
-// The server's answer to a function check.
-struct FunctionCheckResult {
+// The answer to catalog_digest_query().
+struct CatalogDigest {
     std::string digest;
-    // The details, if they were asked for:
     bool login_trigger = false;
-    bool login_trigger_keeps_state = false;
-    std::vector<std::string> custom_settings;
-    CodeNames keep_state;   // functions and relations that leave state which no probe can find
-    CodeNames load_library; // functions and relations that load a library, which may change any setting
 };
-// Adds one row to `answer`. Returns false if the row does not belong to a function check.
-bool read_function_row(std::string_view kind, std::string_view name, std::string_view value,
-                       FunctionCheckResult &answer);
 
-// Knows which session state the functions of one database can leave, and when to check the functions again.
-//
-// PostgreSQL lists custom settings nowhere, so the probe (probe.h) must ask for each by name. The names come from the
-// texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
-// and policies, and for the details (FunctionCheckResult) if the digest is new. It runs
-//   - before the first server connection of the database is lent,
-//   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
-//   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
-//     for the others if it finds the digest that they know.
-//
-// One object per database and worker. No I/O: Pools and Session send the checks. Times are monotonic milliseconds.
-class FunctionWatch {
+class Database {
   public:
-    static constexpr int64_t kIntervalMs = 5000;
-    // After this long without an answer, no server connection is lent or probed before it has run the check itself.
-    static constexpr int64_t kOverdueMs = 9000;
+    // `number` differs for each Database of a worker. `qualified_name` also names the server, if that is a plain one.
+    Database(uint32_t number, std::string name, std::string qualified_name, const SharedState &shared);
+    const std::string &name() const { return name_; }
+    const std::string &qualified_name() const { return qualified_name_; }
 
-    // When the next regular check of a node is due.
-    int64_t due_ms(int node) const;
-    // Returns the check, if any, that a connection must run before it is lent. Details are requested only from the
-    // primary, because a standby's may be older.
-    FunctionCheckQuery check_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation);
-    // Returns a check for a connection to the primary if DDL for a function has passed since the last answer.
-    FunctionCheckQuery check_after_ddl(int node, int64_t now_ms, uint64_t generation);
-    // Notes that a session of this database and worker has raised the generation to this value. The setting names in
-    // its DDL are known from the text, so restoring a dump does not reread all functions after each CREATE FUNCTION.
-    void note_own_ddl(uint64_t generation) { names_known_ += names_known_ + 1 == generation ? 1 : 0; }
-    // Returns the check, if any, that must be sent together with a probe.
-    FunctionCheckQuery check_with_probe(int node, int64_t now_ms, uint64_t generation);
-
-    // Whether a regular check has found the functions changed since the previous check of that node.
-    struct Change {
-        bool any = false;
-        bool bypassed = false; // no DDL for a function has passed through pgbalancer meanwhile
-        int64_t after_ms = 0;  // the change was made after this time
-    };
-    Change take_answer(int node, bool primary, const FunctionCheckQuery &question, FunctionCheckResult answer);
-    // The digest at the last regular check of a node.
-    const std::string &digest(int node) { return node_at(node).digest; }
-    // Counts another worker's check, sent at `sent_ms`, as this worker's own, because it found the same digest.
-    void confirm(int node, int64_t sent_ms, uint64_t generation);
-    // Notes that the check has failed on the server. The query is repeated at the next regular check.
-    void take_failure(int node, const FunctionCheckQuery &question);
-
-    const FunctionCheckResult &details() const { return details_; }
-
-  private:
-    struct Node {
-        bool checked = false;
-        bool failed = false; // the last check has failed
-        std::string digest;
-        uint64_t generation = 0;
-        int64_t checked_ms = 0;
-        int64_t due_ms = 0;
-    };
-    Node &node_at(int node);
-    FunctionCheckQuery ask(bool primary, int64_t now_ms, uint64_t generation);
-
-    std::vector<Node> nodes_;
-    FunctionCheckResult details_;
-    bool lacks_details_ = true; // details_ does not match the primary's newest digest yet
-    uint64_t generation_ = 0;   // the generation of the primary's newest answer
-    uint64_t names_known_ = 0;  // the generation up to which setting names are known; see note_own_ddl()
-    uint64_t asked_ = 0;        // the last FunctionCheckQuery::number that was assigned
-    uint64_t answered_ = 0;
-};
-
-// A worker's state for one database, shared by the pools of all its users.
-struct Database {
-    Database(uint32_t number, std::string_view name, CatalogVersionShm &shared_version)
-        : facts(number, name), version(shared_version) {}
-    CatalogFacts facts;
+    CatalogFacts facts; // up to date only if is_current()
     CatalogVersionShm &version;
-    uint64_t facts_generation = 0; // version.facts when the last catalog query was sent
-    int64_t cost_ms = 0;           // server time of the last catalog query; 0 = there was none
-    int64_t run_without_facts = 0; // statements that have run without facts since that query
-    int64_t facts_ms = 0;          // when the facts were last read
-    int64_t asked_ms = 0;          // when the last catalog query was sent
-    int64_t retry_ms = 0;          // no catalog query is sent before this time
-    bool facts_wanted = true;
-    bool facts_loading = false;
-    bool used = false;                        // a connection was requested since the last catalog query was sent
-    std::vector<std::string> custom_settings; // names (with a dot) that statements or functions set in this database
 
-    // Whether the next catalog query has to wait for the budget that all workers share. The first one does not, nor one
-    // that saves the server more than it costs: without facts, a probe follows most transactions.
-    bool facts_wait_for_budget() const;
-    void finish_facts(int64_t now_ms);         // call after the last row of the catalog query
-    void abandon_facts();                      // call if the remaining rows will not come
-    void suspect_facts(int64_t now_ms);        // the facts seem outdated by an unreported change: read them again
+    // -- Following the other workers.
+    bool is_current() const { return seen_version_ == version.version.load(std::memory_order_acquire); }
+    uint64_t seen_version() const { return seen_version_; }
+    // What a new snapshot means for the server connections.
+    struct News {
+        bool renew = false;         // code may have run on them without the right probe
+        bool bypassed = false;      // that code was changed directly at the server
+        int64_t after_ms = 0;       // and after this time
+        size_t probed_settings = 0; // only so many of custom_settings were probed until now
+    };
+    // Takes the newest shared snapshot, and the DDL since. `rules` is a hash of the configuration that a snapshot
+    // depends on.
+    News follow(uint64_t rules);
+    // Tells all workers of DDL that has ended.
+    void publish(const PendingDdl &ddl);
+
+    // -- Reading the catalog. One worker at a time does so.
+    // Whether the snapshot covers the DDL that had ended at this time.
+    bool covers(int64_t time_us) const { return facts.loaded() && facts.snapshot().read_us > time_us; }
+    // Notes whether a catalog query is wanted. `expire_ms` is relcache_expire.
+    void check_age(int64_t now_ms, int64_t expire_ms);
+    bool wants_read() const { return wants_read_; }
+    // Returns true if the pool is to send the catalog query now. The query may wait for a budget; claim_read() does
+    // not.
+    bool claim_wanted_read(int64_t now_ms);
+    // Returns false if another connection is running the query.
+    bool claim_read(int64_t now_ms);
+    bool is_reading() const { return reads_under_way_ > 0; }
+    bool has_just_failed(int64_t now_ms) const { return now_ms < failed_until_ms_; }
+    // One of these ends each claimed read. Call follow() before and after finish_read().
+    void finish_read(CatalogSnapshot snapshot, uint64_t rules, int64_t now_ms);
+    void abandon_read(int64_t now_ms, bool failed);
+    void postpone_read(); // the next free connection runs the query, without waiting for the budget again
+
+    void note_use() { used_ = true; }            // a session wants a server connection
+    void note_unknown_use() { hinders_ = true; } // a statement runs without facts
+    void suspect_facts(int64_t now_ms);          // the facts seem outdated by an unreported change
+
+    // -- The check for DDL that has bypassed pgbalancer. It compares the catalog's digest with the snapshot's, before a
+    // worker's first lease and then every five seconds. A standby is asked only if no worker asks the primary.
+    int64_t check_due_ms(bool primary);
+    // Returns true if this connection must run the check before it is lent. One connection does so when the check is
+    // due, and each one when the check is overdue.
+    bool claim_check(bool primary, int64_t now_ms);
+    // `answer` is null if the query has failed.
+    void take_check(bool primary, int64_t sent_ms, const CatalogDigest *answer);
+    bool has_login_trigger() const { return login_trigger_; }
+    // Whether the snapshot shows what the login trigger does.
+    bool knows_login_trigger() const { return facts.snapshot().login_trigger && !is_outdated_by(version.hidden_us); }
+    bool login_trigger_keeps_state() const;
+
+    // -- Custom settings. PostgreSQL lists them nowhere, so the probe (probe.h) must ask for each by name.
+    std::vector<std::string> custom_settings;  // names (with a dot) that statements or functions set in this database
     bool add_custom_setting(std::string name); // returns false if there are too many names; no probe asks for this one
-    // Adds the names that a function check has found. They may exceed the limit for the names in clients' statements.
+    // Adds names from the texts of functions. They may exceed the limit for the names in clients' statements.
     void add_settings_of_functions(const std::vector<std::string> &names);
     bool too_many_settings = false; // functions set more than a probe can ask for
-    FunctionWatch functions;
+
     SequenceReaders sequence_readers;
     SequenceSources sequence_sources;
     // Whether a session with these startup settings may call currval() or lastval(): another session with the same
     // settings (the same application) has done so, or an object in the catalog calls them.
     bool reads_sequence_values(const ParameterSetRef &startup) const;
+
+  private:
+    bool is_outdated_by(const std::atomic<int64_t> &time_us) const { return !covers(time_us.load()); }
+    uint64_t check_key(const std::string &digest) const;
+    int64_t confirmed_ms(const std::string &digest) const;
+    News take(CatalogSnapshot snapshot);
+    void note_bypass(int64_t time_us);
+    void forget_sequences_since(int64_t time_us);
+
+    const std::string name_;
+    const std::string qualified_name_;
+    const SharedState &shared_;
+    const uint64_t key_;
+    uint64_t seen_version_ = UINT64_MAX;
+    uint64_t seen_snapshot_ = 0;
+    std::unique_ptr<CatalogSnapshot> just_read_; // from finish_read() until follow()
+
+    bool used_ = false;      // since this worker last read the catalog
+    bool hinders_ = false;   // since the snapshot was taken, a statement has run without facts
+    bool suspected_ = false; // see suspect_facts()
+    bool urgent_ = false;    // the next catalog query waits for nothing
+    bool wants_read_ = true;
+    int reads_under_way_ = 0;
+    int64_t retry_ms_ = 0; // when to ask for the budget again
+    int64_t failed_until_ms_ = 0;
+
+    int64_t checked_ms_ = 0; // when the primary was last asked, by any worker
+    int64_t standby_checked_ms_ = 0;
+    int64_t claimed_until_ms_ = 0;
+    int64_t unchanged_ms_ = 0; // when the catalog was last known to match the snapshot
+    bool checked_once_ = false;
+    bool login_trigger_ = false;
 };
 
 } // namespace pgbalancer

@@ -26,7 +26,7 @@ std::string probe_cause(const Classification &what, uint32_t effects, const Cata
     }
     if ((effects & ~what.effects & kOpaque) != 0) {
         const std::string_view function = facts.opaque_function(what);
-        return !facts.loaded() ? "catalog unknown" : function.empty() ? "other" : "function " + visible(function);
+        return !facts.knows(what) ? "catalog unknown" : function.empty() ? "other" : "function " + visible(function);
     }
     if ((effects & (kSetsSetting | kResets | kPinSetting)) != 0) {
         return "setting";
@@ -35,25 +35,6 @@ std::string probe_cause(const Classification &what, uint32_t effects, const Cata
            : (effects & kOpaque) == 0      ? "session state"
            : (what.effects & kDdl) != 0    ? "DDL"
                                            : "other";
-}
-
-void UnreadCalls::add(std::string_view name) {
-    any |= std::ranges::any_of(name, [](char c) { return static_cast<unsigned char>(c) >= 0x80; });
-    for (;;) {
-        if (any || names.size() == kMaxEntries) {
-            any = true;
-            names.clear();
-            return;
-        }
-        if (std::ranges::find(names, name) == names.end()) {
-            names.emplace_back(name);
-        }
-        const size_t dot = name.find('.');
-        if (dot == std::string_view::npos) {
-            return;
-        }
-        name.remove_prefix(dot + 1);
-    }
 }
 
 namespace {
@@ -174,14 +155,6 @@ std::string probe_query(const ProbeRequest &question) {
     if (!question.watched.empty()) {
         sql.append(digest_query(question)).append(";");
     }
-    if (const UnreadCalls *calls = question.calls; calls != nullptr) {
-        sql += "\nSELECT 'state', '', '' WHERE EXISTS (SELECT 1 FROM " + std::string(state_keeping_functions());
-        for (size_t i = 0; i < calls->names.size(); i++) {
-            sql += i == 0 ? " AND p.proname OPERATOR(pg_catalog.=) ANY (ARRAY[" : ", ";
-            sql += quote_literal(calls->names[i]);
-        }
-        sql += calls->names.empty() ? ");" : "]::pg_catalog.name[]));";
-    }
     return sql;
 }
 
@@ -214,8 +187,6 @@ bool read_probe_row(std::string_view data_row, ProbeResult &result) {
         result.reasons |= kPinnedByPrepare;
     } else if (kind == "advisory") {
         result.reasons |= kPinnedByAdvisoryLock;
-    } else if (kind == "state") {
-        result.reasons |= kPinnedByUnknown;
     } else if (kind == "authorization" || kind == "role" || kind == "foreign setting") {
         // The settings cannot be replayed: the role that they need is not known, and some roles cannot see them all.
         result.reasons |= kPinnedBySetting;
@@ -231,8 +202,10 @@ bool read_probe_row(std::string_view data_row, ProbeResult &result) {
         result.watched = column[2];
     } else if (kind == "digest") {
         result.digest = column[2];
+    } else if (kind == "functions") {
+        result.catalog = {.digest = std::string(column[1]), .login_trigger = column[2] == "login"};
     } else {
-        return read_function_row(kind, column[1], column[2], result.functions);
+        return false;
     }
     return true;
 }

@@ -61,18 +61,7 @@ struct ProbeResult {
     ParameterSet::Entries settings; // name → statement (setting_statement)
     std::string watched;            // names of the settings that a session may change, with commas between
     std::string digest;             // digest of the values of the watched and the custom settings
-    FunctionCheckResult functions;  // filled in if a function check was sent with the probe
-};
-
-// Functions that a session called before the catalog facts described them.
-struct UnreadCalls {
-    static constexpr size_t kMaxEntries = 32;
-
-    // `name` is as in Classification. Too many names, or a non-ASCII name, set `any`: any function may be meant.
-    void add(std::string_view name);
-
-    std::vector<std::string> names; // each name with and without the prefix that may be its schema
-    bool any = false;
+    CatalogDigest catalog;          // the answer to catalog_digest_query(), whose row has the same form
 };
 
 // The probe's time limit. With `of_client`, the client's statement_timeout applies. With `none` there is no limit, but
@@ -86,15 +75,13 @@ enum class ProbedSettings : bool { all, digest };
 struct ProbeRequest {
     const std::vector<std::string> &custom_settings; // names with a dot, which pg_settings does not list
     bool role = false; // the client started with a role, so the probe must also report that no role is set
-    const UnreadCalls *calls = nullptr;
     ProbeTimeout timeout = ProbeTimeout::of_client;
     ProbedSettings settings = ProbedSettings::all;
     std::string_view watched = {}; // ProbeResult::watched of an earlier probe; if set, the probe returns a digest
 
     // Whether the probe is a single statement, and so can be prepared.
     bool is_one_statement() const {
-        return settings == ProbedSettings::digest && !watched.empty() && calls == nullptr &&
-               timeout == ProbeTimeout::of_client;
+        return settings == ProbedSettings::digest && !watched.empty() && timeout == ProbeTimeout::of_client;
     }
 };
 std::string probe_query(const ProbeRequest &question);

@@ -324,6 +324,15 @@ void SequenceSources::confirm(const std::string &sources, const SequenceValueSet
     }
 }
 
+void SequenceSources::forget_if(const std::function<bool(std::string_view)> &has_changed) {
+    std::erase_if(known_, [&has_changed](const auto &entry) {
+        bool changed = false;
+        for_each_source(entry.first,
+                        [&](SourceKind, std::string_view name) { changed = changed || has_changed(name); });
+        return changed;
+    });
+}
+
 void SequenceSources::mark_unreliable(const std::string &sources) {
     if (unreliable_.size() == kMaxEntries) {
         unreliable_.clear();

@@ -12,6 +12,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -108,6 +109,8 @@ class SequenceSources {
     // Clears Known::sure, because a statement with these sources has not used all of their sequences.
     void mark_unreliable(const std::string &sources);
     void forget() { known_.clear(); } // unreliable_ is kept
+    // Forgets each combination of sources that has a name for which `has_changed` returns true.
+    void forget_if(const std::function<bool(std::string_view)> &has_changed);
 
   private:
     static constexpr size_t kMaxEntries = 1000;

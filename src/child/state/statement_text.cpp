@@ -170,17 +170,6 @@ std::vector<std::string> custom_settings_in(const Classification &what, std::str
     return names;
 }
 
-std::vector<std::string> custom_settings_in_ddl(std::string_view text) {
-    std::string body(text);
-    // A body in single quotes has its own quotes doubled.
-    body.erase(std::unique(body.begin(), body.end(), [](char a, char b) { return a == '\'' && b == '\''; }),
-               body.end());
-    std::ranges::replace(body, '$', ' '); // $$SET a.b
-    Classification block;
-    block.kind = StatementKind::do_block;
-    return custom_settings_in(block, body);
-}
-
 bool may_define_function(std::string_view text) {
     static constexpr std::string_view kWords[] = {"function", "procedure", "routine", "extension", "set_config"};
     const std::string lowered = lower_case(text);

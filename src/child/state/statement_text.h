@@ -52,8 +52,6 @@ bool has_options(std::string_view text);
 // Names of custom settings (with a dot) that a statement sets, as far as its text says: `SET app.user = …` and
 // set_config('app.user', …). pg_settings does not list them, so the probe must ask by name.
 std::vector<std::string> custom_settings_in(const Classification &what, std::string_view text);
-// Like custom_settings_in(), for the function bodies in a DDL statement.
-std::vector<std::string> custom_settings_in_ddl(std::string_view text);
 // Whether a DDL statement may create or replace a function or a trigger. May also return true for other statements.
 bool may_define_function(std::string_view text);
 // custom_settings_before() is custom_settings_in() for a long, unparsed text that arrives in parts. It finds each SET

@@ -25,18 +25,19 @@ using TableKey = uint32_t;
 // The key of the mark for changes that affect all databases. Every read checks this mark.
 inline constexpr TableKey kAllDatabases = 0;
 
+// Stores `value` unless `time` is later already. Any number of processes may do so at once.
+inline void raise_time(std::atomic<int64_t> &time, int64_t value) {
+    int64_t before = time.load(std::memory_order_relaxed);
+    while (before < value && !time.compare_exchange_weak(before, value, std::memory_order_release)) {
+    }
+}
+
 // Two tables may hash to the same entry and share a mark. A shared mark can only send more reads to the primary.
 class TableMarksShm {
   public:
     // A mark is rounded up to the end of its millisecond. Most commits then need not write it, so the cache line stays
     // valid in the readers' caches.
-    void raise(TableKey table, int64_t time_us) {
-        std::atomic<int64_t> &mark = marks_[table % kEntries];
-        const int64_t rounded_us = time_us | 1023;
-        int64_t before = mark.load(std::memory_order_relaxed);
-        while (before < rounded_us && !mark.compare_exchange_weak(before, rounded_us, std::memory_order_release)) {
-        }
-    }
+    void raise(TableKey table, int64_t time_us) { raise_time(marks_[table % kEntries], time_us | 1023); }
     // Returns 0 if the table has not been changed since the service started.
     int64_t of(TableKey table) const { return marks_[table % kEntries].load(std::memory_order_acquire); }
 
@@ -87,17 +88,91 @@ class NamedCountsShm {
     std::array<SeqlockShm<Names>, kEntries> names_;
 };
 
-// Counters that workers raise after DDL in one database. Two databases may hash to the same entry and share it.
+// ---- Catalogs ----
+// Each database has one snapshot of its catalog, which one worker reads and all workers use (child/state/database.h).
+// Times in microseconds are of the monotonic clock. A snapshot covers the DDL that ended before its query was sent.
+
+// When DDL last changed an object of some name; see DdlChange. The key is table_key() of the name without schema.
+struct DefinitionMarkShm {
+    std::atomic<int64_t> touched_us; // any change
+    std::atomic<int64_t> redefined_us;
+    std::atomic<int64_t> writes_redefined_us;
+};
+// Two names may hash to the same entry. A shared entry can only make more statements unknown.
+class DefinitionMarksShm {
+  public:
+    DefinitionMarkShm &of(TableKey name) { return marks_[name % kEntries]; }
+    const DefinitionMarkShm &of(TableKey name) const { return marks_[name % kEntries]; }
+
+  private:
+    static constexpr size_t kEntries = 65536;
+
+    std::array<DefinitionMarkShm, kEntries> marks_;
+};
+
+// What has happened to one database's catalog. Any worker writes. Two databases may hash to the same entry. DDL in one
+// of them then has the other's catalog read too, and their workers share fewer snapshots.
 struct CatalogVersionShm {
-    std::atomic<uint64_t> facts;     // the catalog facts must be read again
-    std::atomic<uint64_t> functions; // raised before `facts` if a function or trigger may have been created or replaced
-    // When a session last had DDL on functions or triggers in an open transaction (monotonic). Renewed at each tick.
+    // Grows after a definition mark, a time of DDL or the snapshot has changed. Each statement compares it.
+    std::atomic<uint64_t> version;
+    std::atomic<uint64_t> snapshot; // where SnapshotRingShm has the newest snapshot; 0 if there is none
+
+    // When the last DDL of each kind has ended:
+    std::atomic<int64_t> changed_us;   // any DDL
+    std::atomic<int64_t> any_table_us; // DdlChange::Reach::any_table or wider
+    std::atomic<int64_t> unbounded_us; // DdlChange::Reach::any_object
+    std::atomic<int64_t> hidden_us;    // DDL that brings session state which a probe finds only with a new snapshot
+    std::atomic<int64_t> bypassed_us;  // DDL that has not passed through pgbalancer, when it was noticed
+    // When a snapshot has shown code that may have run without the right probe.
+    std::atomic<int64_t> renewal_us;
+    // When a session last had DDL under way for code that can leave session state. Renewed at each tick.
     std::atomic<int64_t> defining_ms;
+
+    std::atomic<int64_t> reading_until_ms; // a worker is reading the catalog, and the others wait until this time
+    std::atomic<int64_t> next_read_ms;     // no catalog query that can wait is sent before this time
+    std::atomic<int64_t> read_cost_ms;     // the server's time for the last catalog query
+
+    // Notes that anything in the catalog may have changed.
+    void note_unknown_change(int64_t now_us) {
+        for (std::atomic<int64_t> *time : {&changed_us, &any_table_us, &unbounded_us, &hidden_us}) {
+            raise_time(*time, now_us);
+        }
+        version.fetch_add(1, std::memory_order_acq_rel);
+    }
 };
 inline constexpr size_t kCatalogVersions = 16384;
 
-// When any worker last found a certain digest of functions in a database on a node (FunctionWatch,
-// child/state/database.h). `finding` is a hash of those three. Times are monotonic milliseconds.
+// Carries snapshots from one worker to the others, which copy them at once. New snapshots overwrite the oldest ones. A
+// checksum shows a reader that, and also a writer that was killed. Only the pages of current snapshots take memory.
+class SnapshotRingShm {
+  public:
+    // Returns the position for read(), or 0 if the snapshot is too large to share. `key` identifies the database.
+    uint64_t write(uint64_t key, std::string_view snapshot);
+    // Returns an empty string if the position holds no whole snapshot with this key.
+    std::string read(uint64_t position, uint64_t key) const;
+    // Frees the memory of a snapshot that a newer one has replaced.
+    void release(uint64_t position);
+
+  private:
+    static constexpr uint64_t kBytes = uint64_t{128} << 20;
+    static constexpr uint64_t kPageBytes = 4096;
+    struct Header {
+        uint64_t position;
+        uint64_t key;
+        uint64_t size;
+        uint64_t checksum;
+    };
+    static uint64_t span_of(uint64_t size) {
+        return (sizeof(Header) + size + kPageBytes - 1) / kPageBytes * kPageBytes;
+    }
+    bool read_header(uint64_t position, Header &header) const;
+
+    std::atomic<uint64_t> end_; // positions count all bytes ever written, so no position is used twice
+    alignas(kPageBytes) char bytes_[kBytes];
+};
+
+// When any worker last found a certain digest of functions in a database (child/state/database.h).
+// `finding` is a hash of the two. Times are monotonic milliseconds.
 class FunctionChecksShm {
   public:
     void note(uint64_t finding, int64_t time_ms) {

@@ -530,6 +530,7 @@ struct SharedStateSizes {
 struct SegmentLayout {
     uint64_t waits, pool_waits;
     uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
+    uint64_t definition_marks, snapshots;
     uint64_t pool_rows, pool_counters, pool_places, pool_metrics, database_states;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_counts, clients_logging_in,
         failed_logins, operations, events, schedules, role_members, total;
@@ -569,6 +570,9 @@ struct SegmentLayout {
         layout.database_states = place(kMaxFlaggedDatabases * sizeof(DatabaseStateShm));
         layout.waits = place(sizeof(WaitsShm));
         layout.pool_waits = place(uint64_t{sizes.pool_rows()} * sizeof(PoolWaitShm));
+        layout.definition_marks = place(sizeof(DefinitionMarksShm));
+        offset = (offset + alignof(SnapshotRingShm) - 1) / alignof(SnapshotRingShm) * alignof(SnapshotRingShm);
+        layout.snapshots = place(sizeof(SnapshotRingShm));
         layout.total = offset;
         return layout;
     }

@@ -318,6 +318,8 @@ class SharedState {
     CatalogVersionShm &catalog_version(std::string_view database) const {
         return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
     }
+    DefinitionMarksShm &definition_marks() const { return *table<DefinitionMarksShm>(layout_.definition_marks); }
+    SnapshotRingShm &snapshots() const { return *table<SnapshotRingShm>(layout_.snapshots); }
     FunctionChecksShm &function_checks() const { return *table<FunctionChecksShm>(layout_.function_checks); }
     // Charges a catalog query to the workers' shared time budget. Returns false and charges nothing if it is used up.
     [[nodiscard]] bool take_catalog_time(int64_t now_ms, int64_t query_ms) const;

@@ -1,18 +1,19 @@
 // catalog_facts.h: the effects and tables of a statement that only its database's catalog reveals.
 //
 // A statement's text does not show whether its functions, triggers or views change the session, or which tables they
-// use. CatalogFacts loads this with one query on a server connection, and looks up the names of a Classification.
-// Matching is cautious: a name without a schema matches that name in any schema, regardless of search_path. An unlisted
-// function or operator counts as harmful; an unlisted relation or type counts as harmless. Before the facts are loaded,
-// everything that is not certainly builtin counts as harmful.
+// use. One catalog query gives a CatalogSnapshot of that, and CatalogFacts looks up the names of a Classification in
+// it. Matching is cautious: a name without a schema matches that name in any schema, regardless of search_path. An
+// unlisted function or operator counts as harmful; an unlisted relation or type counts as harmless.
+//
+// DDL after the snapshot marks the names that it changes (ddl_change.h). A statement that can reach a redefined name
+// is *unknown*, as every statement is without a snapshot: all that is not certainly builtin in it counts as harmful.
 //
 // All names with non-ASCII characters count as one name, because their bytes depend on the client's encoding.
 //
-// The facts miss catalog changes made after the load, so the owner must reload them periodically and after a statement
-// with kDdl. They also miss functions that are declared stable but act like volatile ones, and per-session values of
-// procedural languages other than PL/pgSQL.
+// The facts miss DDL that bypasses pgbalancer until the next snapshot. They also miss functions that are declared
+// stable but act like volatile ones, and per-session values of procedural languages other than PL/pgSQL.
 //
-// One object per database, owned by a worker, single-threaded, no I/O: the worker runs the query and feeds the rows.
+// One object per database and worker, single-threaded, no I/O.
 #pragma once
 
 #include "shm/catalog_layout.h"
@@ -81,19 +82,20 @@ struct StatementTables {
     // The statement writes a relation that the catalog facts do not list. `changed` omits that relation, because only
     // the session knows whether it is a temporary table.
     bool writes_unlisted = false;
+    int64_t defined_us = 0; // when DDL last changed an object that the statement can reach; a standby needs that DDL
 };
 
 // The effects and tables of one use: calling a function or operator, casting to a type, reading or writing a relation.
 struct CatalogUse {
     uint32_t effects = 0; // Effect bits
-    uint32_t cause = 0;   // index in CatalogNames::causes: what causes kOpaque or kPinSession, else kRunsCode
+    uint32_t cause = 0;   // index in CatalogSnapshot::causes: what causes kOpaque or kPinSession, else kRunsCode
     TableSet read;
     TableSet changed;
 };
 
 // The effects and tables behind each name in one database's catalog. CatalogGraph computes them, and CatalogFacts looks
 // up a statement's names here.
-struct CatalogNames {
+struct CatalogSnapshot {
     struct NameHash {
         using is_transparent = void;
         size_t operator()(std::string_view name) const { return std::hash<std::string_view>{}(name); }
@@ -115,106 +117,163 @@ struct CatalogNames {
     Index relations; // index for reading; the next index is for writing. Temporary relations are not listed
     // Functions that can be called like columns (row.name), keyed by attribute_hash().
     std::unordered_map<uint32_t, uint32_t> attributes;
-    // The effects, on builtin types, of user-defined casts, operator classes and operators with a builtin's name.
-    CatalogUse unnamed;
+
+    // What DDL for a name concerns: the objects of that name, the functions whose text has it, and all their users.
+    struct NamedUse {
+        TableKey name;    // table_key() of the name without schema
+        uint32_t use;     // index in `uses`
+        uint32_t writing; // 1 if the use is writing a relation
+    };
+    std::vector<NamedUse> named_uses; // sorted by name
+    struct Link {
+        uint32_t used;
+        uint32_t user;
+    };
+    std::vector<Link> links; // sorted by `used`
 
     std::unordered_map<TableKey, std::string> table_names; // ASCII names only
     std::vector<std::string> reset_settings;               // lower case
     std::vector<std::string> causes = {""};                // names of functions
-    std::string function_digest;
-    size_t rows = 0; // number of rows that the catalog query returned
+    std::vector<std::string> custom_settings; // the names with a dot that functions and stored expressions set
+    int64_t read_us = 0;                      // when the catalog query was sent (monotonic)
+    std::string digest;                       // the answer to catalog_digest_query() at that time
+    size_t rows = 0;                          // number of rows that the catalog query returned
     bool reads_sequence_values = false;
     bool rules = false;    // some relation has a rule other than the rule that defines a view
     uint32_t defaults = 0; // index in `uses` for all defaults and checks together; a temporary table may use any
     std::optional<uint32_t> event_triggers; // index in `uses` for all event triggers; nullopt if there are none
+    bool login_trigger = false;
+    uint32_t login_triggers = 0; // index in `uses` for all login triggers
+    // Index in `uses` for the user-defined casts, operator classes and operators with a builtin's name, on builtin
+    // types.
+    uint32_t unnamed = 0;
+
+    // A new member must be added to for_each_member() in catalog_snapshot.cpp.
+    std::string to_bytes() const;
+    static CatalogSnapshot from_bytes(std::string_view bytes);
 };
 
 // `database_hash` is attribute_hash() of the database's name. `table` is a name without schema.
 TableKey table_key(uint32_t database_hash, std::string_view table);
 
-// The next two queries belong to the function check (child/state/database.h). Any user may run them, on
-// PostgreSQL 13 to 18, as the last statements of a simple Query outside a transaction.
+// Any user may run these two queries, on PostgreSQL 13 to 18, with any search_path, also on a standby. Each is one
+// simple Query outside a transaction.
 
-// A cheap query for a digest that changes when a function, trigger, view, rule or policy of the database changes.
-std::string_view function_digest_query();
-// Reads the text of every function. It must follow function_digest_query() in the same Query.
-std::string_view function_details_query();
-
-class CatalogGraph;
-
-// Returns the catalog query: some SET LOCAL, then SELECTs whose rows fit CatalogRow. Send it as one simple Query
-// outside a transaction. It works for any user and search_path, also on a standby.
-std::string_view catalog_facts_query();
+// A cheap query for one row ('functions', digest, 'login' if the database has a login trigger). The digest changes when
+// a function, trigger, view, rule, policy, partition or cascading foreign key changes.
+std::string_view catalog_digest_query();
+// The digest query, and a SELECT whose rows fit CatalogRow.
+std::string_view catalog_query();
 // One row of the catalog query; see catalog_queries.cpp. Columns that a row lacks are empty.
 struct CatalogRow {
     std::string_view kind = {}, object = {}, detail = {}, schema = {}, name = {}, text = {};
 };
-// Returns an SQL fragment that selects the functions (pg_proc p) which keep session state that no probe finds. It goes
-// after FROM, and the caller may append AND conditions. Probes use it for calls that the facts do not cover yet.
-std::string_view state_keeping_functions();
 
 // Selects functions by name. The filter is called with the bare name and with "schema.name".
 using FunctionFilter = std::function<bool(std::string_view name)>;
+
+class CatalogGraph;
+
+// Makes a snapshot from the rows of one catalog query.
+class CatalogReader {
+  public:
+    // `is_stateless` selects the functions that the administrator declares free of session state.
+    explicit CatalogReader(std::string_view database, FunctionFilter is_stateless = {});
+    ~CatalogReader();
+
+    void add_row(const CatalogRow &row);
+    // Call this once, after the last row. The caller sets `read_us`.
+    CatalogSnapshot finish();
+
+  private:
+    std::unique_ptr<CatalogGraph> graph_;
+};
 
 class CatalogFacts {
   public:
     // `number` distinguishes the CatalogFacts objects of one worker; it becomes part of stamp().
     explicit CatalogFacts(uint32_t number, std::string_view database = {});
-    ~CatalogFacts();
 
-    // To load the facts, call begin(), add_row() for each row, then finish(), or abandon() on failure. The old facts
-    // apply until finish(). `is_stateless` selects functions that the administrator declares free of session state.
-    void begin(FunctionFilter is_stateless = {});
-    void add_row(const CatalogRow &row);
-    void finish();
-    void abandon();
-    // Makes the facts answer as before the first load. Call it after DDL, when the facts have not been reloaded yet.
-    void forget();
+    // Replaces the snapshot. Call follow_ddl() afterwards, because DDL may have ended since it was read.
+    void take(CatalogSnapshot snapshot);
+    // Takes note of the DDL since the snapshot. `marks` must outlive this object. `unbounded_us` is the time of the
+    // last DDL that may have redefined anything. The time that this takes grows with the number of names in the
+    // catalog.
+    void follow_ddl(const DefinitionMarksShm &marks, int64_t unbounded_us);
 
-    bool loaded() const { return loaded_; }
-    size_t rows() const { return names_.rows; } // number of rows in the last load
-    bool ever_loaded() const { return generation_ != 0; }
-    // The stamp changes whenever the answers of effects_of() may change, and differs between databases.
-    uint64_t stamp() const { return uint64_t{number_} << 32 | generation_ << 1 | (loaded_ ? 1 : 0); }
+    bool loaded() const { return !snapshot_.uses.empty(); }
+    const CatalogSnapshot &snapshot() const { return snapshot_; }
+    // The stamp changes whenever an answer about a statement may change, and differs between databases.
+    uint64_t stamp() const { return uint64_t{number_} << 32 | generation_; }
+
+    // Whether the snapshot shows all that the statement can reach.
+    bool knows(const Classification &what) const { return loaded() && !unbounded_ && !is_redefined(what); }
+    // Whether no DDL since the snapshot may have made or redefined an object of this name.
+    bool knows(std::string_view name) const { return loaded() && !unbounded_ && !is_redefined(name); }
+    // Returns when DDL last changed what writing this relation or calling this function does.
+    int64_t touched_us(std::string_view name) const;
 
     // Returns the effect bits to add to the Classification's: kOpaque, kRunsCode, kSerialInsert, kPinSession,
-    // kNodeBound, kVolatile, kNow, kResetsInside, kDdl. kResetsInside, kPinSession and kDdl are still returned after
-    // forget(), because no probe detects them and a changed function usually keeps these effects.
+    // kNodeBound, kVolatile, kNow, kResetsInside, kDdl. An unknown statement keeps its kResetsInside, kPinSession and
+    // kDdl, because no probe detects them and a changed function usually keeps these effects.
     [[nodiscard]] uint32_t effects_of(const Classification &what) const;
+    // Returns what the snapshot says of calling a function or using a relation of this name, whatever DDL has followed.
+    // kPinLoad among the effects means that a library with settings may be loaded.
+    uint32_t effects_of_name(std::string_view name, bool written) const;
+    // Whether the code of a DdlChange may leave state in the session: kOpaque if a probe follows it, and also any of
+    // kPinSession, kPinLoad and kResetsInside.
+    uint32_t state_effects_of(const Classification &code) const;
     // Returns the function, called directly or indirectly, that makes the statement opaque. Empty if there is none.
     std::string_view opaque_function(const Classification &what) const;
     // Returns a volatile or opaque function that nearly every statement may reach, or "" if there is none. A cast, an
     // operator class or an operator with a builtin's name calls such a function for builtin types.
-    std::string_view implicit_function() const { return names_.causes[names_.unnamed.cause]; }
+    std::string_view implicit_function() const;
     // Whether an operator, a cast or a domain in the statement may advance a sequence.
     bool may_advance_sequence_implicitly(const Classification &what) const {
-        return loaded_ && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;
+        return loaded() && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;
     }
-    // Whether the facts are loaded and list a function of that name.
-    bool knows_function(std::string_view name) const;
     // Whether any default, view or function calls currval() or lastval(). kSerialInsert also covers those calls.
-    bool reads_sequence_values() const { return names_.reads_sequence_values; }
-    // The result of function_digest_query() at the time when the facts were loaded.
-    const std::string &function_digest() const { return names_.function_digest; }
+    bool reads_sequence_values() const { return snapshot_.reads_sequence_values; }
     // The settings that the database's functions reset. The entry "all" means that any setting may be reset.
-    const std::vector<std::string> &reset_settings() const { return names_.reset_settings; }
+    const std::vector<std::string> &reset_settings() const { return snapshot_.reset_settings; }
+    // Whether the statement runs DDL that its own text does not show, in a function or an event trigger.
+    bool runs_hidden_ddl(const Classification &what) const;
     // Whether an unparsed text, such as a DO block, names a function that resets settings.
     bool names_resetting_function(std::string_view text) const;
+    // Whether something in `newer` can leave session state that the same name cannot leave in this snapshot.
+    bool has_less_state_than(const CatalogSnapshot &newer) const;
 
-    // -- Tables. These functions use the last load even after forget(), so the caller must check loaded().
+    // -- Tables.
     // Replaces the contents of `tables` with the tables that the statement reads and changes.
     void tables_of(const Classification &what, StatementTables &tables) const;
-    // Whether a permanent relation has that name.
-    bool has_relation(std::string_view name) const { return names_.has_relation(name); }
+    // The same as the snapshot has it, whatever DDL has followed.
+    void tables_in_snapshot(const Classification &what, StatementTables &tables) const;
+    // Whether the snapshot has a permanent relation of that name, or DDL that names it may have made one.
+    bool has_relation(std::string_view name) const { return snapshot_.has_relation(name) || is_redefined(name); }
     // Returns "" if no table has this key, or if the table's name is not ASCII.
     std::string_view table_name(TableKey key) const;
+    // The key of a name's table mark and definition mark. A schema in the name is ignored.
+    TableKey key_of(std::string_view name) const;
     // Keys of the two marks for the whole database (shm/catalog_layout.h). A change of unknown tables raises the first,
     // and every read checks it. Every change raises the second, and reads of unknown tables check it.
     TableKey unknown_change_key() const { return unknown_change_key_; }
     TableKey any_change_key() const { return any_change_key_; }
 
   private:
-    const CatalogUse *find(const CatalogNames::Index &index, std::string_view name, uint32_t offset = 0) const;
+    // When DDL last changed something that one use can reach.
+    struct UseTimes {
+        int64_t touched_us = 0;
+        int64_t redefined_us = 0;
+    };
+    void raise_times(uint32_t use, UseTimes times);
+    UseTimes times_of(const Classification &what) const;
+    UseTimes times_of(TableKey name, bool writing) const;
+    bool is_newer(int64_t time_us) const { return time_us != 0 && time_us >= snapshot_.read_us; }
+    bool is_redefined(const Classification &what) const { return is_newer(times_of(what).redefined_us); }
+    bool is_redefined(std::string_view name) const { return is_newer(times_of(key_of(name), false).redefined_us); }
+    bool only_reads_listed_relations(const Classification &what) const;
+
+    const CatalogUse *find(const CatalogSnapshot::Index &index, std::string_view name, uint32_t offset = 0) const;
     const CatalogUse *find_attribute(uint32_t hash) const;
     template <class Visit> void for_each_call(const Classification &what, Visit visit) const;
     template <class Visit> void for_each_implicit_call(const Classification &what, Visit visit) const;
@@ -226,10 +285,11 @@ class CatalogFacts {
     uint32_t database_hash_;
     TableKey unknown_change_key_;
     TableKey any_change_key_;
-    uint32_t generation_ = 0; // counts the loads; uses 31 bits
-    bool loaded_ = false;
-    CatalogNames names_;
-    std::unique_ptr<CatalogGraph> loading_;
+    uint32_t generation_ = 0;
+    CatalogSnapshot snapshot_;
+    const DefinitionMarksShm *marks_ = nullptr;
+    std::vector<UseTimes> times_; // for each of the snapshot's uses
+    bool unbounded_ = false;      // DDL since the snapshot may have redefined anything
 };
 
 } // namespace pgbalancer

@@ -12,7 +12,9 @@
 #include <algorithm>
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -29,6 +31,8 @@ template <class Names> void sort_unique(Names &names) {
     names.shrink_to_fit();
 }
 
+constexpr std::string_view name_without_schema(std::string_view name) { return name.substr(name.rfind('.') + 1); }
+
 // -- Classification from tokens, without the grammar (word_classifier.cpp).
 //
 // For the bodies of functions and DO blocks, and for statements that the grammar cannot read. The result errs on the
@@ -42,6 +46,15 @@ template <class Names> void sort_unique(Names &names) {
 [[nodiscard]] Classification classify_body(std::string_view body);
 // Classifies a DO statement. Any block that is not dollar-quoted PL/pgSQL counts as DDL with dynamic SQL.
 [[nodiscard]] Classification classify_block(std::string_view statement);
+
+// What a function's text, in any language, does with settings (setting_calls.cpp). Names are in lower case.
+struct SettingCalls {
+    std::vector<std::string> sets;   // custom settings, which have a dot in their name
+    std::vector<std::string> resets; // "all" if the name is computed
+    // The text leaves state that no probe finds: a setting whose name is computed, a random seed, a dblink connection.
+    bool keeps_state = false;
+};
+[[nodiscard]] SettingCalls setting_calls_in(std::string_view text);
 
 // -- What is known without a catalog about the names in pg_catalog (builtin_names.cpp).
 //

@@ -33,6 +33,8 @@ class CachedStatement {
     // Returns the text's effects together with those that the catalog adds. The result is computed once per version of
     // the facts, and cached for the last two versions or databases.
     uint32_t effects(const CatalogFacts &facts);
+    // Returns CatalogFacts::knows(), cached like effects().
+    bool is_known(const CatalogFacts &facts) { return memo(facts).known; }
     // Returns CatalogFacts::tables_of(), cached like effects(). Valid until the next call with other facts.
     const StatementTables &tables(const CatalogFacts &facts);
     // A value that the caller has derived from the effects, cached as long as they are. `rules` identifies the caller's
@@ -53,6 +55,7 @@ class CachedStatement {
         uint32_t effects = 0;
         uint32_t rules = 0;
         uint32_t verdict = 0;
+        bool known = false;
         bool has_tables = false;
         StatementTables tables;
     };

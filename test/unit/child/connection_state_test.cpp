@@ -146,8 +146,6 @@ TEST(a_write_is_reported_only_to_other_sessions) {
 
 // -- Results of own queries.
 
-CatalogVersionShm catalog_version{};
-
 // Body of a DataRow.
 std::string row(std::initializer_list<std::string_view> values) {
     std::string message;
@@ -161,27 +159,24 @@ std::string row(std::initializer_list<std::string_view> values) {
 }
 
 TEST(columns_are_kept_apart) {
-    Database known(1, "db", catalog_version);
     OwnQueryResult answer;
     answer.begin(Purpose::sequence_values);
-    answer.add_row(Purpose::sequence_values, row({"16384", "7"}), known);
-    answer.add_row(Purpose::sequence_values, row({"16390"}), known);
+    answer.add_row(Purpose::sequence_values, row({"16384", "7"}));
+    answer.add_row(Purpose::sequence_values, row({"16390"}));
     assert_false(answer.take_failed());
     assert_string_equal(answer.take_value().c_str(), "16384\n7\n16390\n");
     assert_true(answer.take_value().empty());
 }
 
-TEST(facts_belong_to_the_database) {
-    Database known(1, "db", catalog_version);
+TEST(catalog_rows_reach_the_reader) {
     OwnQueryResult answer;
     answer.begin(Purpose::facts);
-    known.facts.begin();
-    answer.add_row(Purpose::facts, row({"function", "f1", "sql", "public", "harmless", ""}), known);
-    known.facts.finish();
-    assert_true(known.facts.knows_function("harmless"));
+    answer.begin_catalog(std::make_unique<CatalogReader>("db"), 1);
+    answer.add_row(Purpose::facts, row({"function", "f1", "sql", "public", "harmless", ""}));
     assert_false(answer.take_failed());
-    answer.add_row(Purpose::facts, row({"function", "cut short"}).substr(0, 20), known);
+    answer.add_row(Purpose::facts, row({"function", "cut short"}).substr(0, 20));
     assert_true(answer.take_failed());
+    assert_true(answer.take_catalog_reader()->finish().functions.contains("harmless"));
 }
 
 TEST(a_query_error_is_reported_once) {
@@ -198,10 +193,9 @@ TEST(a_query_error_is_reported_once) {
 }
 
 TEST(a_new_query_clears_the_failure) {
-    Database known(1, "db", catalog_version);
     OwnQueryResult answer;
     answer.begin(Purpose::probe);
-    answer.add_row(Purpose::probe, "nonsense", known);
+    answer.add_row(Purpose::probe, "nonsense");
     answer.begin(Purpose::probe);
     assert_false(answer.take_failed());
 }

@@ -1,128 +1,231 @@
-// When a worker reads a database's catalog and checks its functions, and what follows from the answer.
+// Workers share one snapshot of a database's catalog, and DDL makes only those statements unknown that can reach it.
 #include "child/state/database.h"
 
+#include "common/clock.h"
+#include "sql/classifier.h"
+
+#include <cstdio>
+#include <string>
+
+#include "unit/catalog_rows.h"
 #include "unit/test.h"
 
 using namespace pgbalancer;
 
-int64_t next_after(int64_t took_ms, int rows) {
-    CatalogVersionShm version{};
-    Database database(1, "db", version);
-    database.asked_ms = 1000;
-    database.retry_ms = 1500;
-    database.facts.begin();
-    for (int row = 0; row < rows; row++) {
-        database.facts.add_row({});
+constexpr const char *kCatalog = R"(
+functions|one
+relation|r1|rp|public|orders
+relation|r2|rp|public|other
+relation|r3|vp|public|over_orders
+uses|r3|r1
+relation|r4|rp|public|audited
+function|f1|volatile sql|public|audit|BEGIN PERFORM later(); RETURN NEW; END
+uses|w4|f1
+function|f2|stable sql|public|total|SELECT sum(n) FROM over_orders
+relation|r5|pp|public|parent
+relation|r6|rp|public|part
+inherits|r6|r5
+)";
+
+int64_t now_ms() { return monotonic_now_us() / 1000; }
+
+// Returns a time that is later than all before, and earlier than all after.
+int64_t next_us() {
+    const int64_t time_us = monotonic_now_us() + 1;
+    while (monotonic_now_us() <= time_us) {
     }
-    database.finish_facts(1000 + took_ms);
-    return database.retry_ms;
+    return time_us;
 }
 
-TEST(a_slow_catalog_query_is_not_repeated_soon) {
-    assert_int_equal(next_after(10, 0), 1500);
-    assert_int_equal(next_after(1000, 50000), 11000);
-    assert_int_equal(next_after(1000, 0), 1500); // a small catalog was slow only because the server was busy
+struct TwoWorkers {
+    SharedState shared =
+        std::move(*SharedState::create({.workers = 2, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1}));
+    Database one{1, "db", "db", shared};
+    Database two{2, "db", "db", shared};
+
+    TwoWorkers() { (void)read(kCatalog); }
+
+    // The first worker reads the catalog. Returns what that means for the second.
+    Database::News read(const std::string &rows, int64_t sent_us = next_us()) {
+        (void)one.follow(0);
+        assert_true(one.claim_read(now_ms()));
+        CatalogSnapshot snapshot = test::snapshot_of(rows, '|', "db");
+        snapshot.read_us = sent_us;
+        one.finish_read(std::move(snapshot), 0, now_ms());
+        (void)one.follow(0);
+        return two.follow(0);
+    }
+    void run(const char *ddl) {
+        PendingDdl pending;
+        pending.add(read_ddl_change(classify_text(ddl, {}), ddl), one.facts);
+        (void)next_us();
+        one.publish(pending);
+        (void)two.follow(0);
+    }
+    // Returns one character for each statement: ? if it is unknown, t if a standby needs the DDL, and . otherwise.
+    std::string verdicts() const {
+        std::string all;
+        for (const char *sql :
+             {"TABLE orders", "DELETE FROM orders", "TABLE other", "TABLE over_orders", "SELECT total()",
+              "TABLE audited", "DELETE FROM audited", "TABLE parent", "TABLE made"}) {
+            const Classification what = classify_text(sql, {});
+            StatementTables tables;
+            two.facts.tables_of(what, tables);
+            all += !two.facts.knows(what) ? '?' : tables.defined_us != 0 ? 't' : '.';
+        }
+        return all;
+    }
+};
+
+TEST(ddl_concerns_the_statements_that_can_reach_its_names) {
+    static const std::pair<const char *, const char *> kCases[] = {
+        {"COMMENT ON TABLE orders IS 'a'", "........."},
+        {"CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'TABLE orders'; DROP FUNCTION pg_temp.f",
+         "........."},
+        {"CREATE TABLE made (n int REFERENCES orders); DROP TABLE made", "........?"},
+        {"CREATE TABLE made (n int REFERENCES orders ON DELETE CASCADE)", "t?.tt...?"},
+        {"CREATE TABLE made PARTITION OF parent DEFAULT", ".......??"},
+        {"SELECT 1 INTO s.made", "........?"},
+        {"ALTER TABLE orders ADD a text DEFAULT now(), ALTER n TYPE bigint, DROP b", "tt.tt...."},
+        {"CREATE INDEX CONCURRENTLY ON orders (lower(a))", "tt.tt...."},
+        {"GRANT SELECT ON orders TO a", "tt.tt...."},
+        {"DROP POLICY p ON public.orders", "tt.tt...."},
+        {"DROP VIEW over_orders", "...tt...."},
+        {"ALTER TABLE orders ADD id serial", "t?.tt...."},
+        {"ALTER TABLE orders ALTER n SET DEFAULT f()", "t?.tt...."},
+        {"CREATE TRIGGER t AFTER DELETE ON orders EXECUTE FUNCTION audit()", "t?.tt...."},
+        {"ALTER TABLE orders ADD state own_type", "??.??...."},
+        {"ALTER TABLE orders SET UNLOGGED", "??.??...."},
+        {"CREATE POLICY p ON orders USING (true)", "??.??...."},
+        {"ALTER TABLE other RENAME TO made", "..?.....?"},
+        {"ALTER TABLE parent DETACH PARTITION part", ".......?."},
+        {"CREATE OR REPLACE VIEW over_orders AS TABLE other", "...??...."},
+        {"CREATE OR REPLACE FUNCTION total() RETURNS int LANGUAGE sql AS 'SELECT 1'", "....?...."},
+        {"CREATE FUNCTION later() RETURNS int RETURN 1", "......?.."}, // the trigger's text has named it all along
+        {"CREATE EXTENSION citext", "?????????"},
+        {"CREATE RULE r AS ON DELETE TO other DO NOTHING", "?????????"},
+    };
+    int wrong = 0;
+    for (const auto &[ddl, expected] : kCases) {
+        TwoWorkers workers;
+        workers.run(ddl);
+        const std::string found = workers.verdicts();
+        (void)workers.read(kCatalog);
+        std::string afterwards = found;
+        std::ranges::replace(afterwards, '?',
+                             found == "?????????" ? '.' : 't'); // unbounded DDL marks the whole database
+        if (found != expected || workers.verdicts() != afterwards) {
+            printf("%s\n  expected %s\n  found    %s, then %s\n", ddl, expected, found.c_str(),
+                   workers.verdicts().c_str());
+            wrong++;
+        }
+    }
+    assert_int_equal(wrong, 0);
 }
 
-using Asks = FunctionCheckQuery::Asks;
-
-constexpr int kPrimary = 0;
-constexpr int kStandby = 1;
-constexpr int64_t kStart = 1000;
-constexpr int64_t kDue = kStart + FunctionWatch::kIntervalMs;
-
-FunctionWatch::Change answer(FunctionWatch &watch, int node, const FunctionCheckQuery &question, const char *digest) {
-    FunctionCheckResult found;
-    found.digest = digest;
-    return watch.take_answer(node, node == kPrimary, question, std::move(found));
+TEST(after_unbounded_ddl_only_plain_reads_stay_without_a_probe) {
+    TwoWorkers workers;
+    workers.run("CREATE EXTENSION citext");
+    const auto effects = [&workers](const char *sql) { return workers.two.facts.effects_of(classify_text(sql, {})); };
+    assert_int_equal(effects("SELECT count(*) FROM orders JOIN over_orders USING (n) WHERE n = 1"), kNodeBound);
+    for (const char *sql : {"SELECT total()", "TABLE made", "DELETE FROM orders"}) {
+        assert_true((effects(sql) & kOpaque) != 0);
+    }
 }
 
-Asks before_lease(FunctionWatch &watch, int64_t now_ms) {
-    return watch.check_before_lease(kPrimary, true, now_ms, 0).asks;
+TEST(a_snapshot_does_not_cover_ddl_that_ended_after_its_query_was_sent) {
+    TwoWorkers workers;
+    const int64_t sent_us = next_us();
+    workers.run("CREATE POLICY p ON other USING (true)");
+    (void)workers.read(kCatalog, sent_us);
+    assert_string_equal(workers.verdicts().c_str(), "..?......");
+    assert_true(workers.two.wants_read());
 }
 
-FunctionWatch checked_once() {
-    FunctionWatch watch;
-    answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kStart, 0), "one");
-    return watch;
+TEST(one_worker_reads_the_catalog_at_a_time) {
+    TwoWorkers workers;
+    assert_false(workers.two.wants_read());
+    workers.run("DROP TABLE other");
+    (void)workers.one.follow(0);
+    const int64_t start_ms = now_ms() + 1000;
+    assert_false(workers.one.claim_wanted_read(now_ms())); // the last query was just now
+    assert_true(workers.one.claim_wanted_read(start_ms));
+    assert_false(workers.two.claim_wanted_read(start_ms + 1000));
+    assert_true(workers.two.claim_wanted_read(start_ms + 10000)); // the first worker has died
 }
 
-TEST(every_connection_asks_until_the_first_answer) {
-    FunctionWatch watch;
-    assert_true(before_lease(watch, kStart) == Asks::details);
-    assert_true(before_lease(watch, kStart) == Asks::details);
-    assert_true(watch.check_before_lease(kStandby, false, kStart, 0).asks == Asks::digest);
+TEST(a_snapshot_for_other_rules_or_another_database_is_not_taken) {
+    TwoWorkers workers;
+    Database other_rules(3, "db", "db", workers.shared);
+    (void)other_rules.follow(1);
+    Database other(4, "other", "other", workers.shared);
+    other.version.snapshot.store(workers.one.version.snapshot); // as if both names had one hash
+    (void)other.follow(0);
+    assert_true(workers.two.facts.loaded());
+    assert_false(other_rules.facts.loaded() || other.facts.loaded());
 }
 
-TEST(one_connection_asks_when_it_is_due_and_all_when_it_is_overdue) {
-    FunctionWatch watch = checked_once();
-    assert_true(before_lease(watch, kDue - 1) == Asks::nothing);
-    assert_true(before_lease(watch, kDue) == Asks::digest);
-    assert_true(before_lease(watch, kDue) == Asks::nothing);
-    assert_true(watch.check_with_probe(kPrimary, kDue, 0).asks == Asks::nothing);
-    const int64_t overdue = kStart + FunctionWatch::kOverdueMs;
-    assert_true(before_lease(watch, overdue) == Asks::digest);
-    assert_true(before_lease(watch, overdue) == Asks::digest);
-    assert_true(watch.check_with_probe(kPrimary, overdue, 0).asks == Asks::digest);
+TEST(connections_are_renewed_only_for_new_state_or_unreported_ddl) {
+    TwoWorkers workers;
+    const std::string with_function =
+        std::string(kCatalog) + "functions|two\nfunction|f3|volatile sql|public|g|SELECT 1";
+    workers.run("CREATE FUNCTION g() RETURNS int RETURN 1");
+    assert_false(workers.read(with_function).renew);
+    workers.run("CREATE OR REPLACE FUNCTION g() RETURNS int RETURN 1");
+    const Database::News stateful = workers.read(with_function + "; LISTEN a");
+    assert_true(stateful.renew && !stateful.bypassed);
+    const Database::News unreported = workers.read(kCatalog);
+    assert_true(unreported.renew && unreported.bypassed);
+    assert_false(workers.read(kCatalog).renew);
 }
 
-TEST(ddl_has_details_read_at_once_and_connections_closed_at_the_regular_check) {
-    FunctionWatch watch = checked_once();
-    assert_false(answer(watch, kPrimary, watch.check_with_probe(kPrimary, kStart + 1, 1), "two").any);
-    const FunctionCheckQuery details = watch.check_with_probe(kPrimary, kStart + 2, 1);
-    assert_true(details.asks == Asks::details);
-    assert_false(answer(watch, kPrimary, details, "two").any);
-    assert_true(watch.check_with_probe(kPrimary, kStart + 3, 1).asks == Asks::nothing);
-    const auto change = answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kDue, 1), "two");
-    assert_true(change.any);
-    assert_false(change.bypassed);
+TEST(one_connection_checks_when_it_is_due_and_all_when_it_is_overdue) {
+    TwoWorkers workers;
+    Database &known = workers.two;
+    const CatalogDigest same{.digest = "one"};
+    const int64_t start_ms = now_ms() + 10;
+    assert_true(known.claim_check(true, start_ms) && known.claim_check(true, start_ms)); // until the first answer
+    known.take_check(true, start_ms, &same);
+    assert_false(known.claim_check(true, start_ms + 4999) || known.claim_check(false, start_ms + 5000));
+    assert_true(known.claim_check(true, start_ms + 5000));
+    assert_false(known.claim_check(true, start_ms + 5000));
+    assert_true(known.claim_check(true, start_ms + 9000) && known.claim_check(true, start_ms + 9000));
+    workers.one.take_check(true, start_ms + 9000, &same); // one worker's check counts for all
+    assert_false(known.claim_check(true, start_ms + 9000));
 }
 
-TEST(only_another_workers_ddl_is_checked_before_a_lease) {
-    FunctionWatch watch = checked_once();
-    watch.note_own_ddl(1);
-    assert_true(watch.check_after_ddl(kPrimary, kStart, 1).asks == Asks::nothing);
-    watch.note_own_ddl(3);
-    assert_true(watch.check_after_ddl(kPrimary, kStart, 3).asks == Asks::digest);
+TEST(another_digest_makes_all_workers_distrust_the_snapshot_unless_a_standby_lags) {
+    TwoWorkers workers;
+    const CatalogDigest other{.digest = "two"};
+    workers.one.take_check(false, now_ms() + 10, &other);
+    assert_true(workers.two.is_current());
+    workers.one.take_check(true, now_ms() + 10, &other);
+    (void)workers.two.follow(0);
+    assert_string_equal(workers.verdicts().c_str(), "?????????");
 }
 
-TEST(a_change_without_ddl_has_bypassed_pgbalancer) {
-    FunctionWatch watch = checked_once();
-    const auto change = answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kDue, 0), "two");
-    assert_true(change.any && change.bypassed);
-    assert_int_equal(change.after_ms, kStart);
-    assert_true(before_lease(watch, kDue) == Asks::details);
-}
-
-TEST(an_old_answer_or_a_standbys_does_not_replace_the_details) {
-    FunctionWatch watch;
-    const FunctionCheckQuery first = watch.check_before_lease(kPrimary, true, kStart, 0);
-    answer(watch, kPrimary, watch.check_before_lease(kPrimary, true, kStart, 0), "new");
-    assert_false(answer(watch, kPrimary, first, "old").any);
-    assert_false(answer(watch, kStandby, watch.check_before_lease(kStandby, false, kStart, 0), "old").any);
-    assert_true(watch.details().digest == "new");
-    assert_true(before_lease(watch, kStart) == Asks::nothing);
-}
-
-TEST(a_refused_check_holds_up_no_lease_but_probes_ask_again) {
-    FunctionWatch watch;
-    watch.take_failure(kPrimary, watch.check_before_lease(kPrimary, true, kStart, 0));
-    assert_true(before_lease(watch, kStart) == Asks::nothing);
-    assert_true(watch.check_with_probe(kPrimary, kStart, 0).asks == Asks::details);
-    assert_true(before_lease(watch, kDue) == Asks::details);
+TEST(an_overwritten_or_released_snapshot_is_not_read) {
+    TwoWorkers workers;
+    SnapshotRingShm &ring = workers.shared.snapshots();
+    const std::string large(size_t{50} << 20, 'x');
+    const uint64_t first = ring.write(7, "first");
+    const uint64_t second = ring.write(7, large);
+    assert_true(ring.read(first, 7) == "first" && ring.read(first, 8).empty() && ring.read(second, 7) == large);
+    ring.release(second);
+    assert_true(ring.read(second, 7).empty());
+    ring.release(ring.write(7, large));
+    assert_true(ring.read(ring.write(7, large), 7) == large && ring.read(first, 7).empty());
+    assert_int_equal(ring.write(7, large + large), 0);
 }
 
 TEST(a_trigger_runs_only_when_its_table_is_written) {
-    CodeNames code;
-    code.add("put", false);
-    code.add("visits", true);
-    const auto runs = [&code](std::string_view name, bool written) {
-        CodeNames used;
-        used.add(name, written);
-        return code.is_run_by(used);
+    CatalogFacts facts(1);
+    test::load_rows(facts, "relation|r1|rp|s|visits\nuses|w1|f1\nfunction|f1|volatile sql|s|put|SELECT setseed(0)");
+    const auto keeps = [&facts](const char *sql) {
+        CodeNames names;
+        names.add_statement(classify_text(sql, {}), sql);
+        return (names.effects(facts) & kPinSession) != 0;
     };
-    assert_true(runs("public.Put", false));
-    assert_true(runs("visits", true));
-    assert_false(runs("visits", false));
-    assert_false(runs("other", true));
+    assert_true(keeps("SELECT s.Put()") && keeps("DELETE FROM visits") && keeps("DO $$BEGIN PERFORM PUT(); END$$"));
+    assert_false(keeps("TABLE visits") || keeps("DELETE FROM other"));
 }

@@ -35,6 +35,7 @@ inline std::shared_ptr<SocketRing> make_ring() {
 
 class Peer : public Endpoint {
   public:
+    virtual ~Peer() = default;
     Peer() {
         int pair[2];
         const int small = 4096;

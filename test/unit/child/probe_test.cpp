@@ -224,30 +224,3 @@ TEST(custom_settings_are_asked_by_name) {
     assert_true(asked.starts_with(plain));
     assert_true(mentions("unnest(ARRAY['app.user', E'x.it''s\\\\'])"));
 }
-
-TEST(calls_are_asked_about_by_name) {
-    UnreadCalls calls;
-    calls.add("public.it's.one");
-    calls.add("one");
-    const std::string asked = probe_query({.custom_settings = kNone, .calls = &calls});
-    assert_true(asked.ends_with("ANY (ARRAY['public.it''s.one', 'it''s.one', 'one']::pg_catalog.name[]));"));
-    const std::string none = probe_query({.custom_settings = kNone});
-    assert_true(asked.starts_with(none));
-    assert_true(none.find("'state'") == std::string::npos);
-}
-
-TEST(too_many_calls_stand_for_any_function) {
-    UnreadCalls many, foreign;
-    for (size_t i = 0; i < 10 * UnreadCalls::kMaxEntries; i++) {
-        many.add("f" + std::to_string(i));
-    }
-    foreign.add("one");
-    foreign.add("beh\xc3\xa4lt");
-    foreign.add("other");
-    for (const UnreadCalls *calls : {&many, &foreign}) {
-        const std::string asked = probe_query({.custom_settings = kNone, .calls = calls});
-        assert_true(calls->names.empty());
-        assert_true(asked.find("'state'") != std::string::npos);
-        assert_true(asked.find("p.proname OPERATOR(pg_catalog.=) ANY") == std::string::npos);
-    }
-}

@@ -5,6 +5,7 @@
 
 #include <cstdio>
 #include <cstring>
+#include <memory>
 #include <span>
 #include <string>
 #include <string_view>
@@ -23,15 +24,14 @@ function|f2|sql|a|mixed|SELECT 1
 function|f3|volatile sql|b|mixed|LISTEN a
 function|f4|volatile sql|public|opaque|LISTEN a
 function|f5|volatile compiled extension=uuid-ossp|public|uuid_generate_v4
-function|f6|volatile compiled keeping extension=dblink|public|dblink_connect
+function|f6|volatile compiled library extension=dblink|public|dblink_connect
 function|f7|volatile sql|public|format|LISTEN a
 function|f8|sql|public|lower|SELECT 1
 function|f9|volatile sql attribute|public|computed|LISTEN a
 function|f11|volatile sql attribute|public|\303\251t\303\251|LISTEN a
 function|f12|stable sql|public|stable|SELECT 1
 function|f13|stable sql|public|bound|SELECT pg_backend_pid()
-function|f14|stable sql|public|stable_resetting|SELECT 1
-resets|f14|||work_mem
+function|f14|stable sql|public|stable_resetting|SELECT set_config('work_mem', NULL, true)
 function|f15|volatile sql|public|asks|SELECT CURRVAL('s')
 function|f16|stable sql|public|calls_asking|SELECT asks()
 function|f17|volatile compiled support extension=postgis|public|selectivity
@@ -126,7 +126,7 @@ TEST(loaded_facts_judge_by_name) {
         {"SELECT b.mixed(1)", "Opaque Volatile"},
         {"SELECT stable()", "Now"},
         {"SELECT bound()", "NodeBound"},
-        {"SELECT stable_resetting()", "ResetsInside Now"},
+        {"SELECT stable_resetting()", "ResetsInside RunsCode Volatile"},
         {"SELECT calls_asking()", "RunsCode Now Volatile SerialInsert"},
         {"SELECT * FROM clockview", "Now"},
         {"SELECT uuid_generate_v4()", "Volatile"},
@@ -243,10 +243,8 @@ TEST(event_triggers_and_casts_affect_other_statements) {
 TEST(resets_are_remembered) {
     CatalogFacts facts(1);
     test::load_rows(facts, R"(
-function|f1|volatile sql|s|resets|RESET work_mem
-resets|f1|||Work_Mem
-resets|f1|||time
-function|f2|volatile sql keeping|s|keeps|SELECT resets()
+function|f1|volatile sql|s|resets|RESET Work_Mem; RESET TIME ZONE
+function|f2|volatile sql|s|keeps|SELECT resets(), setseed(0)
 function|f3|volatile sql|s|opaque|LISTEN a
 operator|o1||s|@#@
 uses|o1|f1
@@ -273,7 +271,8 @@ uses|r2|f1
     const bool named = facts.names_resetting_function("DO $$ PERFORM s.Resets() $$") &&
                        facts.names_resetting_function("resets") &&
                        !facts.names_resetting_function("DO $$ PERFORM resets_not(); opaque() $$");
-    facts.forget();
+    const auto marks = std::make_unique<DefinitionMarksShm>();
+    facts.follow_ddl(*marks, 1);
     static const Row kForgotten[] = {
         {"SELECT keeps()", "PinSession ResetsInside Opaque Volatile"},
         {"SELECT resets()", "ResetsInside Opaque Volatile"},
@@ -287,35 +286,14 @@ uses|r2|f1
     assert_true(named);
 }
 
-TEST(a_load_counts_when_it_is_finished) {
+TEST(the_stamp_changes_with_the_snapshot_and_with_ddl) {
+    const auto marks = std::make_unique<DefinitionMarksShm>();
     CatalogFacts facts(1);
     const uint64_t unloaded = facts.stamp();
-    facts.begin();
-    facts.add_row({.kind = "function", .object = "f1", .detail = "sql", .name = "f"});
-    const std::string meanwhile = added(facts, "SELECT f()");
-    const uint64_t loading = facts.stamp();
-    facts.finish();
-    const std::string finished = added(facts, "SELECT f()");
-    const uint64_t first = facts.stamp();
-    facts.begin();
-    facts.add_row({.kind = "function", .object = "f1", .detail = "volatile sql", .name = "f"});
-    facts.abandon();
-    const std::string abandoned = added(facts, "SELECT f()");
-    const uint64_t same = facts.stamp();
-    facts.begin();
-    facts.finish();
-    const std::string emptied = added(facts, "SELECT f()");
-    const uint64_t second = facts.stamp();
-    facts.forget();
-    const uint64_t forgotten = facts.stamp();
-    assert_string_equal(meanwhile.c_str(), "Opaque Volatile");
-    assert_string_equal(finished.c_str(), "");
-    assert_string_equal(abandoned.c_str(), "");
-    assert_string_equal(emptied.c_str(), "Opaque Volatile");
-    assert_int_equal(unloaded, loading);
-    assert_int_equal(first, same);
-    assert_int_not_equal(unloaded, first);
-    assert_int_not_equal(first, second);
-    assert_int_not_equal(second, forgotten);
+    load(facts);
+    const uint64_t loaded = facts.stamp();
+    facts.follow_ddl(*marks, 0);
+    assert_int_not_equal(unloaded, loaded);
+    assert_int_not_equal(loaded, facts.stamp());
     assert_int_not_equal(CatalogFacts(1).stamp(), CatalogFacts(2).stamp());
 }

@@ -141,15 +141,12 @@ TEST(effects_follow_the_facts) {
     }
     test::load_rows(one, "function|f1|volatile sql|s|f|LISTEN a");
     const uint32_t reloaded = statement->effects(one);
-    one.forget();
-    const uint32_t forgotten = statement->effects(one);
     assert_int_equal(unloaded & kOpaque, kOpaque);
     for (size_t i = 0; i < loaded.size(); ++i) {
         assert_int_equal((loaded[i] & kOpaque) != 0, i % 3 != 0);
         assert_int_equal(loaded[i] & kPinSequence, kPinSequence);
     }
     assert_int_equal(reloaded & kOpaque, kOpaque);
-    assert_int_equal(forgotten & kOpaque, kOpaque);
 }
 
 const FingerprintKey kKey({4711, 815});

@@ -67,7 +67,7 @@ struct Case {
 };
 
 template <class Classify> int count_wrong(std::span<const Case> cases, Classify classify) {
-    CatalogFacts facts(1, "shop");
+    CatalogFacts facts(1);
     test::load_rows(facts, kCatalog);
     int wrong = 0;
     StatementTables tables;

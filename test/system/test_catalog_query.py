@@ -1,29 +1,34 @@
-"""The query of the function check finds all callers of code that keeps state, with work in proportion to the catalog."""
-
-import re
+"""The catalog query shows all callers of code that keeps state, with work in proportion to the catalog."""
 
 import pytest
 
+from support.balancer import PgBalancer
+from support.raw_client import connected
+from support.routing_facts import catalog_query
+
 pytestmark = pytest.mark.pooler_only
 
-
-@pytest.fixture(scope="module")
-def queries(cluster, transaction_balancer):
-    """The statements for the digest, and the query for the details, as a server has logged them."""
-    with cluster.database("function_check") as dbname:
-        cluster.primary.query(f"ALTER DATABASE {dbname} SET log_statement = 'all'")
-        transaction_balancer.query("SELECT 1", dbname=dbname)
-    logged = re.findall(r"LOG:  statement: (.*(?:\n\t.*)*)", cluster.primary.log_text())
-    text = [text for text in logged if "SELECT 'login trigger'" in text][-1].replace("\n\t", "\n")
-    start = text.index("WITH RECURSIVE")
-    return text[:start], text[start:]
+DIGEST_QUERY, _, ROWS_QUERY = catalog_query().partition("/* pgbalancer: catalog */")
 
 
-def ask(cluster, dbname, queries, prefix=""):
-    digest, details = queries
-    with cluster.primary.connect(dbname=dbname, user="app", autocommit=False) as connection:
-        connection.execute(digest)
-        return connection.execute(prefix + details).fetchall()
+def pinning(balancer, dbname, statements) -> set[str]:
+    """Returns the statements after which their session is pinned for good."""
+    found = set()
+    for statement in statements:
+        with connected(balancer, dbname) as client:
+            client.query(statement)
+            if client.rows("EXPLAIN ROUTE SELECT 1")[0][4] == b"pinned":
+                found.add(statement)
+    return found
+
+
+@pytest.fixture
+def balanced(session_directory, pair):
+    """A pgbalancer with a standby, and a database. Only with a standby does EXPLAIN ROUTE show a pin."""
+    balancer = PgBalancer(session_directory, pair, num_init_children=1)
+    with pair.database("callers") as dbname:
+        yield balancer, dbname
+        balancer.stop()
 
 
 def function(name, body, returns="int"):
@@ -50,25 +55,25 @@ SPELLINGS = [
 ]
 
 
-def test_callers_are_found_whatever_the_name(queries, cluster, dbname):
-    ddl = function("seed", SEED) + function("near_miss", "PERFORM plain2(), replain(), init(), words() FROM pkg, two")
-    callers = set()
+def test_callers_are_found_whatever_the_name(balanced, pair):
+    balancer, dbname = balanced
+    ddl = function("near_miss", "PERFORM plain2(), replain(), init(), words() FROM pkg, two") + function("mentions", "PERFORM 1 AS plain")
     for n, (name, written) in enumerate(SPELLINGS):
         ddl += function(name, SEED) + function(f"calls{n}", f"PERFORM {written}()")
-        callers.add(f"calls{n}")
-    cluster.primary.query(ddl + function("mentions", "PERFORM plain, pkg$init"), dbname=dbname, user="app")
-    found = {name for kind, name, _ in ask(cluster, dbname, queries) if kind == "keeps"}
-    assert callers <= found and len(found) == 1 + 2 * len(SPELLINGS)
+    pair.primary.query(ddl, dbname=dbname, user="app")
+    callers = {f"SELECT calls{n}()" for n in range(len(SPELLINGS))}
+    assert pinning(balancer, dbname, callers | {"SELECT near_miss()", "SELECT mentions()"}) == callers
 
 
-def test_writers_are_found_whatever_the_tables_name(queries, cluster, dbname):
+def test_writers_are_found_whatever_the_tables_name(balanced, pair):
+    balancer, dbname = balanced
     ddl = function("seed", SEED)
     for n, (name, written) in enumerate(SPELLINGS):
         ddl += f"CREATE TABLE {name} (n int DEFAULT seed());"
         ddl += function(f"writes{n}", f"INSERT INTO {written} DEFAULT VALUES") + function(f"reads{n}", f"PERFORM FROM {written}")
-    cluster.primary.query(ddl, dbname=dbname, user="app")
-    found = {name for kind, name, value in ask(cluster, dbname, queries) if (kind, value) == ("keeps", "")}
-    assert found == {"seed"} | {f"writes{n}" for n in range(len(SPELLINGS))}
+    pair.primary.query(ddl, dbname=dbname, user="app")
+    writers, readers = ({f"SELECT {verb}{n}()" for n in range(len(SPELLINGS))} for verb in ("writes", "reads"))
+    assert pinning(balancer, dbname, writers | readers) == writers
 
 
 def rows_handled(plan) -> float:
@@ -88,20 +93,21 @@ def tenant(n: int) -> str:
     )
 
 
-def test_ten_times_the_objects_take_at_most_twelve_times_the_rows(queries, cluster, dbname):
+def test_ten_times_the_objects_take_at_most_twelve_times_the_rows(cluster, dbname):
     work = []
     for first, end in (0, 30), (30, 300):
         cluster.primary.query("".join(map(tenant, range(first, end))), dbname=dbname, user="app")
-        assert ("keeps", f"link{end - 1}", "") in ask(cluster, dbname, queries)
-        [([explained],)] = ask(cluster, dbname, queries, "EXPLAIN (ANALYZE, TIMING off, FORMAT json) ")
+        with cluster.primary.connect(dbname=dbname, user="app", autocommit=False) as connection:
+            connection.execute(DIGEST_QUERY)
+            [([explained],)] = connection.execute("EXPLAIN (ANALYZE, TIMING off, FORMAT json) " + ROWS_QUERY).fetchall()
         work.append(rows_handled(explained["Plan"]))
     assert work[1] <= 12 * work[0]
 
 
-def test_temporary_objects_do_not_change_the_digest(queries, cluster, dbname):
+def test_temporary_objects_do_not_change_the_digest(cluster, dbname):
     objects = """CREATE TABLE t (n int); CREATE VIEW v AS TABLE t; CREATE POLICY p ON t USING (true);
                  CREATE TRIGGER fire BEFORE INSERT ON t EXECUTE FUNCTION public.fire();"""
-    select = queries[0][queries[0].index("SELECT 'functions'") :]
+    select = DIGEST_QUERY[DIGEST_QUERY.index("SELECT 'functions'") : DIGEST_QUERY.rindex("SET LOCAL")]
     with cluster.primary.connect(dbname=dbname) as maker, cluster.primary.connect(dbname=dbname) as other:
         maker.execute(function("fire", "NULL", "trigger"))
         before = maker.execute(select).fetchone()

@@ -1,0 +1,147 @@
+// pool_catalog.cpp: reading a database's catalog on one of the pool's server connections, and what a new snapshot means
+// for the other connections. Database (../state/database.h) decides when to read.
+#include "child/base/worker_state.h"
+#include "child/pool/pool.h"
+#include "child/server/server_connection.h"
+#include "child/session/session.h"
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/text.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// Keeps a connection busy for a moment while another one reads the catalog. So pauses, failovers and disconnects treat
+// the wait like any other query of pgbalancer's own.
+constexpr std::string_view kShortWait = "SET LOCAL statement_timeout TO 0; SELECT pg_catalog.pg_sleep(0.02)";
+
+// Returns a hash of the parameters that a snapshot depends on.
+uint64_t snapshot_rules(const Config &config) {
+    uint64_t hash = 0;
+    for (const std::string &expression : config.stateless_function_list) {
+        hash = hash * 31 + SharedState::name_key(expression);
+    }
+    return hash;
+}
+
+FunctionFilter name_filter(const std::vector<std::string> &expressions) {
+    // Shared, because std::function must be able to copy it.
+    const auto patterns = std::make_shared<const PatternList>(expressions, Pattern::Case::matters);
+    return [patterns](std::string_view name) { return patterns->matches(name); };
+}
+
+} // namespace
+
+void Pools::take_catalog_news(Database &known) {
+    const std::string implicit_function(known.facts.implicit_function());
+    const bool had_too_many = known.too_many_settings;
+    const Database::News news = known.follow(snapshot_rules(worker_.config()));
+    if (news.renew) {
+        renew_after_change(known, news);
+    }
+    if (const std::string_view now = known.facts.implicit_function(); !now.empty() && now != implicit_function) {
+        log_at(LogLevel::warning,
+               "database {}: all statements run on the primary, because a cast or operator for builtin types calls the "
+               "volatile function {}",
+               known.name(), visible(now));
+    }
+    if (known.too_many_settings && !had_too_many) {
+        log_at(LogLevel::warning,
+               "database {}: functions set more than {} custom settings; sessions that call a function are pinned",
+               known.name(), known.custom_settings.size());
+    }
+}
+
+// Renews the connections to one database, on which changed functions may have run without a probe. Each connection gets
+// DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed sooner: after a
+// password change no new connection could be opened, and open sessions would be disconnected.
+void Pools::renew_after_change(const Database &known, const Database::News &news) {
+    log_at(LogLevel::debug, "database {}: functions have changed; renewing server connections", known.name());
+    for (const auto &server : slots_) {
+        if (server == nullptr || &server->pool().database_state() != &known || server->is_opening()) {
+            continue;
+        }
+        Inspection &inspection = server->inspection();
+        inspection.discard_due = true;
+        inspection.next_ms = 0;
+        inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
+        if (server->connection_settings().has_login_settings()) {
+            server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
+        }
+        if (news.bypassed && server->idle_since_ms() >= news.after_ms) {
+            server->connection_settings().distrust_settings_after(news.probed_settings);
+        }
+    }
+}
+
+void Pools::outdate_facts() {
+    for (const auto &[name, known] : databases_) {
+        known->version.note_unknown_change(monotonic_now_us());
+    }
+}
+
+void Pools::read_catalog(ServerConnection &server) {
+    server.send_catalog_query(std::make_unique<CatalogReader>(server.pool().database_state().qualified_name(),
+                                                              name_filter(worker_.config().stateless_function_list)));
+    worker_.to_servers().flush();
+}
+
+// Reads the catalog on a free connection if that is due. Only the primary is normally asked: a standby's catalog may
+// lag.
+void Pools::use_idle_for_facts(ServerConnection &server) {
+    Database &known = server.pool().database_state();
+    follow_catalog(known);
+    if (!known.wants_read() || !may_query_catalog_on(server.node()) || !known.claim_wanted_read(worker_.now_ms())) {
+        return;
+    }
+    // Save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile.
+    if (save_sequences(server, nullptr)) {
+        known.postpone_read();
+    } else {
+        read_catalog(server);
+    }
+}
+
+void Pools::await_snapshot(ServerConnection &server) {
+    if (server.pool().database_state().claim_read(worker_.now_ms())) {
+        read_catalog(server);
+    } else {
+        run_query(server, kShortWait, Purpose::facts);
+    }
+}
+
+void Pools::on_catalog_read(ServerConnection &server, std::optional<CatalogSnapshot> snapshot, const Error *error) {
+    Database &known = server.pool().database_state();
+    if (error != nullptr) {
+        known.abandon_read(worker_.now_ms(), true);
+        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", known.name(),
+               error->message);
+        return;
+    }
+    follow_catalog(known); // the new snapshot is compared with the newest one
+    known.finish_read(std::move(*snapshot), snapshot_rules(worker_.config()), worker_.now_ms());
+    follow_catalog(known);
+}
+
+// Follows the other workers, and reads catalogs that are outdated or have expired, even if only reads are running.
+void Pools::watch_catalogs(int64_t now_ms) {
+    for (const auto &[key, pool] : pools_) {
+        Database &known = pool->database_state();
+        follow_catalog(known);
+        known.check_age(now_ms, worker_.config().relcache_expire.count());
+        Subpool &subpool = pool->subpool(primary_);
+        if (known.wants_read() && subpool.node != -1 && !is_held(subpool) && !subpool.idle.empty()) {
+            ServerConnection &server = *subpool.idle.back();
+            use_idle_for_facts(server);
+            if (!server.is_idle()) {
+                subpool.idle.pop_back();
+            }
+        }
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,195 @@
+// catalog_changes.cpp: recording what a session's DDL changes, and telling all workers when its transaction ends.
+//
+// Another session can run the new definition as soon as the server has committed it, a moment before it is told. So DDL
+// also counts as a write to the tables that its code can change, and it announces code that can leave session state.
+#include "child/session/serving_worker.h"
+#include "child/state/statement_text.h"
+#include "sql/catalog_facts.h"
+#include "sql/classifier.h"
+#include "sql/ddl_change.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+DdlChange unbounded_change() { return read_ddl_change({}, {}); }
+
+// Returns the tables that a change affects besides those that it names: the ones that its code may write, and the
+// parents of dropped partitions.
+TableSet tables_affected_by(const DdlChange &change, const CatalogFacts &facts) {
+    StatementTables tables;
+    if (!change.redefined.empty() || !change.writes_redefined.empty() || !change.functions.empty()) {
+        facts.tables_in_snapshot(change.code, tables);
+        const auto is_known = [&facts](const std::string &name) { return facts.knows(name); };
+        if (!std::ranges::all_of(change.code.functions, is_known) ||
+            !std::ranges::all_of(change.code.written, is_known)) {
+            tables.changed.add_unknown();
+        }
+    }
+    TableSet affected = tables.changed;
+    for (const std::string &name : change.dropped_tables) {
+        Classification read;
+        read.relations = {name};
+        facts.tables_in_snapshot(read, tables);
+        for (const TableKey key : tables.read.keys()) {
+            affected.add(key);
+        }
+    }
+    if (change.reach >= DdlChange::Reach::any_table ||
+        (!change.dropped_tables.empty() && !facts.knows(kAnyPartition))) {
+        affected.add_unknown();
+    }
+    return affected;
+}
+
+} // namespace
+
+// Records changes by a DO block or unparsable text, judging by its words. Such a text's command tags are checked, too.
+void TableChanges::note_by_words(Session &session, StatementKind kind, std::string_view text) {
+    const CatalogFacts &facts = session.database().facts;
+    const bool block = kind == StatementKind::do_block;
+    const Classification words = block ? classify_block(text) : classify_words(text, session.settings.lex_rules());
+    StatementTables tables;
+    facts.tables_in_snapshot(words, tables);
+    // Assume DDL if the block's tables are unknown: dynamic SQL in a DO block is mostly a migration's DDL.
+    if (note_ddl(session, words, (block && tables.changed.unknown()) || facts.runs_hidden_ddl(words))) {
+        note_ddl_change(session, unbounded_change(), text);
+    }
+    facts.tables_of(words, tables);
+    note_tables(session, words, tables);
+    session.server()->changed_tables().lacks_statements |= !tables.changed.empty();
+    // The words do not show whether a function is called now, or is the default of a new temporary table.
+    may_have_defined_code_ |= !words.temporary.empty() && !tables.changed.empty();
+}
+
+// Records a parsed text that has or runs DDL, or names a temporary object.
+void TableChanges::note_definition(Session &session, const StatementRef &statement, std::string_view text) {
+    const CatalogFacts &facts = session.database().facts;
+    const Classification &what = statement->what();
+    const bool runs_hidden_ddl = facts.runs_hidden_ddl(what);
+    if (!note_ddl(session, what, runs_hidden_ddl)) {
+        if (session.worker.tracks_changes() &&
+            session.worker.routing().need_of(*statement, facts, text, nullptr).changes) {
+            note_tables(session, what, statement->tables(facts));
+            keep_statement(session, statement);
+        }
+        return;
+    }
+    const DdlChange change = runs_hidden_ddl ? unbounded_change() : read_ddl_change(what, text);
+    // The change's code stands for the functions that the text both defines and calls.
+    Classification rest = what;
+    std::erase_if(rest.functions, [&change](const std::string &name) {
+        return std::ranges::find(change.functions, name) != change.functions.end();
+    });
+    StatementTables tables;
+    facts.tables_of(rest, tables);
+    note_tables(session, rest, tables);
+    if (what.kind != StatementKind::ddl && rest.functions.size() == what.functions.size()) {
+        keep_statement(session, statement);
+    }
+    note_ddl_change(session, change, text);
+}
+
+// Returns whether the statement may change the catalog for other sessions, and not only its session's temporary tables.
+bool TableChanges::note_ddl(Session &session, const Classification &what, bool runs_hidden_ddl) {
+    const CatalogFacts &facts = session.database().facts;
+    may_have_defined_code_ |= what.temporary_code;
+    if (!what.transient.empty()) {
+        std::ranges::copy(what.transient, std::back_inserter(session.this_lease.make_pending().transient_tables));
+    }
+    if (what.ddl_scope == DdlScope::shared_objects || what.ddl_scope == DdlScope::both) {
+        begin(session);
+        session.server()->changed_tables().all_databases = true;
+    }
+    const auto stays_temporary = [&](const std::string &name) {
+        const bool created_here = std::ranges::find(what.temporary, name) != what.temporary.end();
+        return (created_here && !facts.has_relation(name)) || is_temporary(session, name);
+    };
+    // DROP … IF EXISTS may mean a table that DDL has made since the snapshot without naming it.
+    const auto may_be_permanent = [&](const std::string &name) {
+        return facts.has_relation(name) || (!facts.knows(name) && !stays_temporary(name));
+    };
+    if (runs_hidden_ddl || what.ddl_scope == DdlScope::database || what.ddl_scope == DdlScope::both ||
+        !std::ranges::all_of(what.altered, stays_temporary) ||
+        (what.by_words ? std::ranges::any_of(what.dropped, [&](const auto &name) { return facts.has_relation(name); })
+                       : std::ranges::any_of(what.dropped, may_be_permanent))) {
+        return true;
+    }
+    for (const std::string &name : what.temporary) {
+        session.this_lease.make_pending().temporary_tables.add(name);
+    }
+    return false;
+}
+
+void TableChanges::note_ddl_change(Session &session, const DdlChange &change, std::string_view text) {
+    const CatalogFacts &facts = session.database().facts;
+    PendingWork &pending = session.this_lease.make_pending();
+    begin(session);
+    session.server()->changed_tables().tables.add(tables_affected_by(change, facts));
+    may_have_defined_code_ |= change.keeps_temporary_function;
+    if (change.reach != DdlChange::Reach::nothing) {
+        of_catalog_ = may_have_defined_code_ = true;
+        session.this_lease.traces.add(kDdl);
+        pending.ddl.add(change, facts);
+    }
+    if (change.reach == DdlChange::Reach::any_object || !change.redefined.empty() || !change.writes_redefined.empty() ||
+        change.has_temporary_function) {
+        note_new_code(session, change, text);
+    }
+}
+
+// Decides what state the new definitions can leave in a session, and whether a probe finds it with today's snapshot.
+void TableChanges::note_new_code(Session &session, const DdlChange &change, std::string_view text) {
+    Database &known = session.database();
+    PendingWork &pending = session.this_lease.make_pending();
+    const SettingCalls settings = setting_calls_in(text);
+    known.add_settings_of_functions(settings.sets); // no snapshot has a function that is temporary, or dropped at once
+    uint32_t effects = known.facts.state_effects_of(change.code) | (settings.keeps_state ? kPinSession : kNoEffect);
+    bool hides = change.hides_code || !settings.resets.empty() ||
+                 !std::ranges::includes(known.facts.snapshot().custom_settings, settings.sets);
+    if (change.reach == DdlChange::Reach::any_object) {
+        // Reads of listed relations are not probed after such DDL, so its state must be in the snapshot soon.
+        CodeNames words;
+        words.add_words(text);
+        const uint32_t named = words.effects(known.facts);
+        hides |= may_define_function(text) || ((named & kOpaque) != 0 && (named & kDdl) == 0);
+        effects = (effects & ~kOpaque) | ((named & kDdl) != 0 ? kOpaque : kNoEffect);
+    }
+    if ((effects & kPinSession) != 0 && (change.has_temporary_function || change.drops_own_function)) {
+        session.this_lease.traces.add(kPinSession);
+    }
+    hides |= (effects & (kPinSession | kPinLoad | kResetsInside)) != 0;
+    pending.defines_code |= hides || (effects & kOpaque) != 0;
+    if (change.reach != DdlChange::Reach::nothing) {
+        pending.ddl.brings_state |= hides || (effects & kOpaque) != 0;
+        pending.ddl.hides_state |= hides;
+        pending.needs_snapshot |= hides;
+        announce_ddl(session);
+    }
+}
+
+// Records DDL that was not recognized when it was sent. It may have changed a role, which concerns all databases.
+void TableChanges::note_hidden_ddl(Session &session) {
+    DdlChange change = unbounded_change();
+    // The words of a text that was read have been judged already.
+    change.hides_code = !of_catalog_ || session.this_lease.pending->needs_snapshot;
+    note_ddl_change(session, change, {});
+    session.server()->changed_tables().all_databases = true;
+}
+
+// Warns other sessions that code with state is being defined. Called when the DDL is sent, and at each tick.
+void TableChanges::announce_ddl(Session &session) {
+    if (of_catalog_ && session.this_lease.pending->ddl.brings_state) {
+        raise_time(session.database().version.defining_ms, session.worker.now_ms());
+    }
+}
+
+void TableChanges::publish_pending_ddl(Session &session) {
+    session.database().publish(session.this_lease.pending->ddl);
+}
+
+} // namespace pgbalancer
