@@ -261,6 +261,13 @@ def test_a_later_statement_of_a_query(client, routes):
     assert routes.nodes(again) == PRIMARY
 
 
+def test_an_error_on_the_primary_is_not_withheld_after_a_show_ran_there_as_a_read(client):
+    for sql in "BEGIN", "SHOW shared_buffers", "ROLLBACK":
+        client.rows(sql)
+    reply = client.query("/*NO LOAD BALANCE*/ SELECT 1; SELECT * FROM missing")
+    assert (told(reply), errors(reply)) == ("TDCEZ", ["42P01"])
+
+
 def test_a_later_statement_of_a_batch(client, routes):
     read, refused, last = tag(), tag(), tag()
     reply = client.ask(

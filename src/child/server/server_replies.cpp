@@ -172,7 +172,7 @@ void ServerConnection::take_whole(char type, std::string_view message, bool for_
     if (on_message(type, message.substr(kHeaderBytes), for_client) && session_ != nullptr) {
         pass(type, message);
     }
-    if (guard_ != nullptr && for_client && ends_statement(type)) {
+    if (guard_ != nullptr && guard_->active() && for_client && ends_statement(type)) {
         guard_->complete();
     }
     if (session_ != nullptr && session_->this_lease.ends) {
