@@ -99,6 +99,8 @@ class Runner:
     def balancer(self, cluster: PostgresCluster, mode: str, label: str):
         routing = {"read_your_writes": "global", "backend_weight0": 0, "sr_check_period": "50ms"}
         settings = {"pool_mode": mode} if mode != "routing" else {"pool_mode": "transaction"} | routing
+        if mode == "session":
+            settings["schema_change_wait"] = "0"  # the isolation tests expect locks to be granted in the order of arrival
         balancer = PgBalancer(self._session, cluster, max_pool=40, query_wait_timeout="60s", **settings)
         try:
             yield balancer

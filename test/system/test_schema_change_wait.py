@@ -1,7 +1,9 @@
 """schema_change_wait: a statement that waits for a strong lock lets the table's other users pass, and nothing else changes."""
 
 import contextlib
+import random
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -458,6 +460,53 @@ def test_a_statement_between_attempts_runs_on_the_new_primary_after_a_failover(m
         moving.primary.kill()
         assert outcome(client) == ("ALTER TABLE", "I")
         assert client.rows("TABLE items") == [[b"1", None]]
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 21))])
+def test_each_of_many_concurrent_changes_happens_once_or_reports_its_error(make_balancer, scene, seed):
+    """Clients compete for one table and few connections. Some of them cancel, time out or disconnect."""
+    balancer = make_balancer(schema_change_wait="5ms", max_pool=3)
+    workers, done = balancer.worker_pids(), threading.Event()
+
+    def read():
+        with connected(balancer, scene.dbname, timeout=60) as client:
+            while not done.is_set():
+                assert client.rows("SELECT current_setting('lock_timeout'), pg_sleep(0.02) FROM items")[0][0] == b"0"
+
+    def change(rng: random.Random, column: str) -> bool | None:
+        """Whether the column was added; None if the client cannot know."""
+        trouble, in_transaction = rng.choice(["", "", "cancel", "timeout", "disconnect"]), rng.random() < 0.5
+        sql = f"ALTER TABLE items ADD {column} int"
+        with connected(balancer, scene.dbname, timeout=60) as client:
+            client.rows(rng.choice(["SELECT", "SELECT pg_advisory_lock_shared(1)"]))
+            if in_transaction:
+                client.rows("BEGIN")
+            if trouble == "timeout" and in_transaction:
+                client.rows("SET LOCAL statement_timeout = 150")
+            client.send(rng.choice([frontend.query(sql), frontend.extended(sql) + SYNC]))
+            if trouble in ("cancel", "disconnect") and client.is_silent(rng.uniform(0.001, 0.04)):
+                if trouble == "disconnect":
+                    return False if in_transaction else None
+                cancel(balancer, client.key)
+            result = outcome(client)[0]
+            assert result == "ALTER TABLE" or (result == "57014" and trouble)
+            if in_transaction:
+                assert client.query("COMMIT")[0].tag == ("COMMIT" if result == "ALTER TABLE" else "ROLLBACK")
+            assert client.value("SHOW lock_timeout") == "0"
+            return result == "ALTER TABLE"
+
+    with ThreadPoolExecutor(7) as threads:
+        readers = [threads.submit(read) for _ in range(3)]
+        changes = {f"c{n}": threads.submit(change, random.Random(f"{seed} {n}"), f"c{n}") for n in range(40)}
+        try:
+            added = {column: future.result() for column, future in changes.items()}
+        finally:
+            done.set()
+        for reader in readers:
+            reader.result()
+    columns = {name for (name,) in scene.run("SELECT attname FROM pg_attribute WHERE attrelid = 'items'::regclass")}
+    assert [column for column, told in added.items() if told not in (None, column in columns)] == []
+    assert scene.timeouts() > 0 and balancer.worker_pids() == workers
 
 
 # What waits as in PostgreSQL
