@@ -33,7 +33,7 @@ QUICK = """
     pgbouncer_ini console_protocol
     peers::* switchover recovery nodes
     routing_table routing_news table_freshness_seeded read_your_writes
-    catalog_cost schema_change_wait::readers_pass*
+    catalog_cost schema_change_wait::requests_behind* schema_change_wait::each_of_many*
     settings pinning function_state_seeded own_statements
     prepared differential deferred_begin cancel psql
     limits fair_pools
