@@ -30,16 +30,19 @@ AREAS: dict[str, str] = {
 
 # What `make check` runs. Together these tests may take about a minute on two cores.
 QUICK = """
-    pgbouncer_ini console_protocol
-    peers::* switchover recovery nodes
-    routing_table routing_news table_freshness_seeded read_your_writes
-    catalog_cost schema_change_wait::requests_behind* schema_change_wait::each_of_many*
-    settings pinning function_state_seeded own_statements
-    prepared differential deferred_begin cancel psql
-    limits fair_pools
-    auth lessons tls
-    rest_read rest_strangers bctl show_commands
-    init checked_files reloaded_files
+    pgbouncer_ini::includes* console_protocol::the_columns* console_protocol::drivers*
+    peers::all_start* peers::a_node_is_detached* watchdog::another_machine*
+    failover::a_standby_takes_the_place*crash* failover::with_synchronous* switchover::they_change_places* recovery::the_old_primary*
+    nodes::a_detached* nodes::decisions*
+    routing_table routing_news table_freshness_seeded::*[[]0]
+    migrations::*pgjdbc*same* migrations::*parameter_types* schema_change_wait::readers_pass* busy_application::*[[]7]
+    catalog_cost::a_migration* catalog_cost::*one_catalog_query*2*
+    settings function_state_seeded::*[[]0] sequences::more_sessions* pinning::*listen*
+    prepared deferred_begin cancel
+    limits::max_client_conn limits::limit_per_user* limits::waiters_are_served*
+    auth::methods* auth::unknown_users_look* lessons tls::every_mode* ldap::*password*
+    rest_read::health* rest_read::statements* rest_strangers bctl::all_that_shows*
+    init::one_command* checked_files supervisor::daemon_serves* supervisor::a_broken_configuration*
 """
 
 # These tests look for lost data, stale reads, state that reaches another client, or access without the right to it.
