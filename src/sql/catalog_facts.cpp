@@ -4,6 +4,8 @@
 #include "sql/classifier.h"
 
 #include <algorithm>
+#include <iterator>
+#include <set>
 #include <utility>
 
 namespace pgbalancer {
@@ -153,11 +155,13 @@ CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const 
     return all;
 }
 
-int64_t CatalogFacts::touched_us(std::string_view name) const {
+Classification CatalogFacts::any_use_of(std::string_view name) {
     Classification use;
     use.functions = use.written = {std::string(name)};
-    return times_of(use).touched_us;
+    return use;
 }
+
+int64_t CatalogFacts::touched_us(std::string_view name) const { return times_of(any_use_of(name)).touched_us; }
 
 // Whether the statement is a query that calls no user's function by name, and names nothing that may be new.
 bool CatalogFacts::only_reads_listed_relations(const Classification &what) const {
@@ -268,6 +272,42 @@ bool CatalogFacts::has_less_state_than(const CatalogSnapshot &newer) const {
     };
     return has_gained(&CatalogSnapshot::functions, 0) || has_gained(&CatalogSnapshot::relations, 0) ||
            has_gained(&CatalogSnapshot::relations, kForWriting);
+}
+
+SequenceUse CatalogFacts::sequence_use_behind(const std::vector<std::string> &relations,
+                                              const std::vector<std::string> &functions) const {
+    std::set<uint32_t> seen;
+    std::vector<uint32_t> reached;
+    const auto reach = [&](const CatalogUse *use) {
+        if (use != nullptr && seen.insert(static_cast<uint32_t>(use - snapshot_.uses.data())).second) {
+            reached.push_back(static_cast<uint32_t>(use - snapshot_.uses.data()));
+        }
+    };
+    for (const std::string &name : relations) {
+        reach(find(snapshot_.relations, name));
+        reach(find(snapshot_.relations, name, kForWriting));
+    }
+    for (const std::string &name : functions) {
+        reach(find(snapshot_.functions, name));
+    }
+    SequenceUse all;
+    while (!reached.empty()) {
+        const uint32_t next = reached.back();
+        reached.pop_back();
+        if (const auto own = snapshot_.sequence_uses.find(next); own != snapshot_.sequence_uses.end()) {
+            std::ranges::copy(own->second.filled, std::back_inserter(all.filled));
+            std::ranges::copy(own->second.touched, std::back_inserter(all.touched));
+            all.unnamed |= own->second.unnamed;
+            all.asked = std::max(all.asked, own->second.asked);
+        }
+        for (auto link = std::ranges::lower_bound(snapshot_.sequence_links, next, {}, &CatalogSnapshot::Link::user);
+             link != snapshot_.sequence_links.end() && link->user == next; ++link) {
+            reach(&snapshot_.uses[link->used]);
+        }
+    }
+    sort_unique(all.filled);
+    sort_unique(all.touched);
+    return all;
 }
 
 std::string_view CatalogFacts::implicit_function() const {

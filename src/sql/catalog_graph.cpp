@@ -242,7 +242,7 @@ void CatalogGraph::classify_last_function() {
         }
         edges_.push_back({known->second, function_->vertex, kOpaque | kRunsCode | kPinSequence});
     }
-    if (!function_->text.empty()) {
+    if (!traits.compiled && !traits.system) {
         bodies_.emplace_back(function_->vertex, std::move(verdict));
     }
     function_.reset();
@@ -271,6 +271,11 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
     } else if ((effects & (kReadsSequenceState | kPinSequence)) != 0) {
         use.effects |= of_relation ? kSerialInsert : kPinSequence;
         snapshot_.reads_sequence_values |= (effects & kReadsSequenceState) != 0;
+        if (row.object.starts_with('f')) { // an SQL-standard body, or the default of an argument
+            SequenceUse &sequences = snapshot_.sequence_uses[vertex];
+            sequences.unnamed = true;
+            sequences.asked = std::max(sequences.asked, sequence_reads_in(row.name));
+        }
     } else if (is_shown) {
         use.effects |= row.detail == "v" || (effects & kVolatile) != 0 ? kNodeBound : effects & (kNodeBound | kNow);
     }
@@ -308,7 +313,11 @@ void CatalogGraph::add_stored_set_config(const CatalogRow &row) {
 // -- After the last row.
 
 // A function's text is resolved when it runs, so DDL for any of its names concerns it, even if no such object exists.
-void CatalogGraph::note_mentions(Vertex function, const Classification &body) {
+void CatalogGraph::note_mentions(Vertex function, const FunctionEffects &verdict) {
+    const Classification &body = verdict.body;
+    for (const std::string &name : verdict.sequences.filled) {
+        note_name(name, function);
+    }
     for (const std::string &name : body.relations) {
         note_name(name, function);
     }
@@ -452,6 +461,41 @@ void CatalogGraph::finish_effects() {
     }
 }
 
+// Keeps the names through which a function that may move a sequence does so.
+void CatalogGraph::note_sequence_use(Vertex function, FunctionEffects &verdict) {
+    if ((snapshot_.uses[function].effects & kMayMoveSequences) == 0) {
+        return;
+    }
+    SequenceUse &use = snapshot_.sequence_uses[function];
+    use.filled = std::move(verdict.sequences.filled);
+    use.unnamed |= verdict.sequences.unnamed;
+    use.asked = std::max(use.asked, verdict.sequences.asked);
+    // A literal that names no relation is a part of a computed name.
+    use.unnamed |= std::erase_if(use.filled, [this](const auto &name) { return !snapshot_.has_relation(name); }) > 0;
+    const bool says_default = std::ranges::binary_search(verdict.body.relations, "default");
+    std::ranges::copy(says_default ? verdict.body.written : verdict.body.filled, std::back_inserter(use.filled));
+    use.touched = verdict.body.written;
+    std::ranges::copy_if(verdict.body.relations, std::back_inserter(use.touched), [this](const std::string &name) {
+        const auto known = snapshot_.relations.find(name);
+        return known != snapshot_.relations.end() && (snapshot_.uses[known->second].effects & kMovesSequences) != 0;
+    });
+    for (std::vector<std::string> *names : {&use.filled, &use.touched}) { // other names depend on the encoding
+        use.unnamed |=
+            std::erase_if(*names, [](const auto &name) { return CatalogSnapshot::key_of(name) != name; }) > 0;
+    }
+}
+
+void CatalogGraph::keep_links() {
+    snapshot_.links.reserve(edges_.size());
+    for (const Edge &edge : edges_) { // propagate() has sorted them
+        snapshot_.links.push_back({.used = edge.used, .user = edge.user});
+        if ((edge.effects & kMayMoveSequences) != 0 && (snapshot_.uses[edge.used].effects & kMayMoveSequences) != 0) {
+            snapshot_.sequence_links.push_back(snapshot_.links.back());
+        }
+    }
+    std::ranges::sort(snapshot_.sequence_links, {}, &CatalogSnapshot::Link::user);
+}
+
 CatalogSnapshot CatalogGraph::finish() {
     classify_last_function();
     snapshot_.unnamed = vertex_of("x");
@@ -462,7 +506,7 @@ CatalogSnapshot CatalogGraph::finish() {
     }
     for (const auto &[function, verdict] : bodies_) {
         link_body(function, verdict);
-        note_mentions(function, verdict.body);
+        note_mentions(function, verdict);
     }
     mark_tables();
     propagate();
@@ -470,10 +514,10 @@ CatalogSnapshot CatalogGraph::finish() {
     sort_unique(snapshot_.custom_settings);
     sort_unique(snapshot_.reset_settings);
     std::ranges::sort(snapshot_.named_uses, {}, &CatalogSnapshot::NamedUse::name);
-    snapshot_.links.reserve(edges_.size());
-    for (const Edge &edge : edges_) { // propagate() has sorted them
-        snapshot_.links.push_back({.used = edge.used, .user = edge.user});
+    for (auto &[function, verdict] : bodies_) {
+        note_sequence_use(function, verdict);
     }
+    keep_links();
     return std::move(snapshot_);
 }
 

@@ -50,6 +50,7 @@ struct FunctionEffects {
     bool creates_objects = false; // its text has CREATE, ALTER or IMPORT for something that the catalog facts describe
     Classification body;          // see classify_body()
     SettingCalls settings;
+    SequenceUse sequences; // `filled` has only the sequences that the text names, and `touched` is empty
 };
 [[nodiscard]] FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name,
                                                 std::string_view text);
@@ -101,11 +102,13 @@ class CatalogGraph {
     void classify_last_function();
     void link_body(Vertex function, const FunctionEffects &verdict);
     void note_name(std::string_view name, Vertex vertex, bool writing = false);
-    void note_mentions(Vertex function, const Classification &body);
+    void note_mentions(Vertex function, const FunctionEffects &verdict);
     void mark_tables();
     uint32_t effects_along(const Edge &edge) const;
     void propagate();
     void finish_effects();
+    void note_sequence_use(Vertex function, FunctionEffects &verdict);
+    void keep_links();
 
     // Flags that describe a vertex for the later steps.
     enum Role : uint8_t {

@@ -12,8 +12,9 @@ namespace {
 // Passes each member to an archive, which writes or reads it.
 template <class Archive, class Snapshot> void for_each_member(Archive &archive, Snapshot &s) {
     archive(s.read_us, s.digest, s.rows, s.uses, s.functions, s.operators, s.types, s.relations, s.attributes, s.links,
-            s.named_uses, s.table_names, s.custom_settings, s.reset_settings, s.causes, s.reads_sequence_values,
-            s.rules, s.unnamed, s.defaults, s.event_triggers, s.login_trigger, s.login_triggers);
+            s.sequence_links, s.sequence_uses, s.named_uses, s.table_names, s.custom_settings, s.reset_settings,
+            s.causes, s.reads_sequence_values, s.rules, s.unnamed, s.defaults, s.event_triggers, s.login_trigger,
+            s.login_triggers);
 }
 
 class SnapshotWriter {
@@ -40,6 +41,7 @@ class SnapshotWriter {
         (*this)(entry.first, entry.second);
     }
     void put(const TableSet &tables) { (*this)(tables.unknown(), tables.keys()); }
+    void put(const SequenceUse &use) { (*this)(use.filled, use.touched, use.unnamed, use.asked); }
     void put(const CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed); }
 
     std::string out_;
@@ -83,6 +85,7 @@ class SnapshotReader {
             tables.add(next<TableKey>());
         }
     }
+    void get(SequenceUse &use) { (*this)(use.filled, use.touched, use.unnamed, use.asked); }
     void get(CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed); }
 
     std::string_view rest_;

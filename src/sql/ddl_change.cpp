@@ -253,10 +253,8 @@ void DdlChangeReader::drop(const PgQuery__DropStmt &stmt) {
             touches(string_of(object->list->items[object->list->n_items - 2]));
         } else if (is_relation(stmt.remove_type)) {
             touches(object_name(object));
-            if (stmt.remove_type == PG_QUERY__OBJECT_TYPE__OBJECT_SEQUENCE) {
-                touches(kAnySequence);
-            } else if (stmt.remove_type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE ||
-                       stmt.remove_type == PG_QUERY__OBJECT_TYPE__OBJECT_FOREIGN_TABLE) {
+            if (stmt.remove_type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE ||
+                stmt.remove_type == PG_QUERY__OBJECT_TYPE__OBJECT_FOREIGN_TABLE) {
                 change_.dropped_tables.push_back(object_name(object));
             }
         } else {
@@ -273,7 +271,6 @@ void DdlChangeReader::rename(PgQuery__ObjectType type, const PgQuery__RangeVar *
         touches(name);
     } else if (is_relation(type) || is_routine(type)) {
         redefines(name);
-        touches(kAnySequence); // a function's text can name a sequence in a literal
         (is_routine(type) ? change_.code.functions : change_.code.written).emplace_back(name_without_schema(name));
     } else {
         reaches(Reach::any_object);
@@ -305,11 +302,7 @@ void DdlChangeReader::select(const PgQuery__SelectStmt *stmt) {
 bool DdlChangeReader::definition(const PgQuery__Node &node) {
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_CREATE_TABLE_AS_STMT: (void)creates(node.create_table_as_stmt->into->rel); return true;
-    case PG_QUERY__NODE__NODE_CREATE_SEQ_STMT:
-        if (creates(node.create_seq_stmt->sequence)) {
-            touches(kAnySequence);
-        }
-        return true;
+    case PG_QUERY__NODE__NODE_CREATE_SEQ_STMT: (void)creates(node.create_seq_stmt->sequence); return true;
     case PG_QUERY__NODE__NODE_VIEW_STMT:
         if (creates(node.view_stmt->view)) {
             const Classification query = add_stored_code(node.view_stmt->query->base);

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <iterator>
 #include <span>
 #include <string>
 #include <vector>
@@ -186,6 +187,15 @@ FunctionEffects classify_source(const FunctionTraits &traits, std::string_view t
     }
     if (contains_any(lowered, kSequenceWords)) {
         verdict.effects |= kRunsCode | kPinSequence | kReadsSequenceState;
+    }
+    const auto calls = std::ranges::count(words, "nextval") + std::ranges::count(words, "setval");
+    verdict.sequences.filled = calls > 0 ? sequences_named(text, {}) : std::vector<std::string>();
+    // An SQL-standard body has no text.
+    verdict.sequences.unnamed =
+        text.empty() || body.uses_unnamed_tables || std::ssize(verdict.sequences.filled) < calls;
+    verdict.sequences.asked = sequence_reads_in(lowered);
+    if (verdict.sequences.asked == SequenceReads::any) {
+        std::ranges::move(sequences_named(text, {}, true), std::back_inserter(verdict.sequences.filled));
     }
     verdict.creates_objects = creates_objects(words);
     if (body.uses_unnamed_tables) {

@@ -176,13 +176,14 @@ SequenceReads sequence_reads_in(std::string_view text) {
     return names("currval") ? SequenceReads::any : names("lastval") ? SequenceReads::last : SequenceReads::nothing;
 }
 
-std::vector<std::string> sequences_named(std::string_view sql, LexRules rules) {
+std::vector<std::string> sequences_named(std::string_view sql, LexRules rules, bool read) {
     std::vector<std::string> names;
     for (const Call &call : calls_in(sql, rules)) {
         const std::string_view arguments(call.arguments, static_cast<size_t>(call.end - call.arguments));
         const size_t begin = arguments.find('\'');
         const size_t end = begin == std::string_view::npos ? begin : arguments.find('\'', begin + 1);
-        if (end == std::string_view::npos || (call.name != "nextval" && call.name != "setval")) {
+        if (end == std::string_view::npos ||
+            (read ? call.name != "currval" : call.name != "nextval" && call.name != "setval")) {
             continue;
         }
         std::string_view name = arguments.substr(begin + 1, end - begin - 1);

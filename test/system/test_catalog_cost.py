@@ -385,7 +385,7 @@ EVENT_TRIGGER = """
     CREATE EVENT TRIGGER note ON ddl_command_end EXECUTE FUNCTION note()"""
 # name: (schema, steps through pgbalancer, a read whose answer the last step changes)
 CHANGED_ANSWERS = {
-    "event trigger of REFRESH": ("CREATE MATERIALIZED VIEW stored AS SELECT 1;" + EVENT_TRIGGER, ["REFRESH MATERIALIZED VIEW stored"], READ),
+    "event trigger of REFRESH": ("CREATE MATERIALIZED VIEW m AS SELECT 1;" + EVENT_TRIGGER, ["REFRESH MATERIALIZED VIEW m"], READ),
     "event trigger of DDL": (EVENT_TRIGGER, ["CREATE TABLE made ()"], READ),
     "view without a table": ("CREATE VIEW v AS SELECT 1 AS n", ["CREATE OR REPLACE VIEW v AS SELECT 2 AS n"], "TABLE v"),
     "function behind a view": (

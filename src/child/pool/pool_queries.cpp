@@ -261,7 +261,11 @@ void Pools::read_sequence_values(ServerConnection &server, const Session &owner,
     std::string sql;
     if (hidden || search || !known->complete) {
         query.in_open_transaction = server.transaction_status() != 'I';
-        sql = search_sequences_query(search ? query.sources : std::string_view(), query.in_open_transaction);
+        const CatalogFacts &facts = server.pool().database_state().facts;
+        const SequenceSearch plan = search ? plan_sequence_search(query.sources, facts) : SequenceSearch();
+        query.asked = plan.asked;
+        query.facts_stamp = facts.stamp();
+        sql = search_sequences_query(plan, query.in_open_transaction);
     } else if (known->sure && server.transaction_status() == 'I') {
         query.sequences = known->sequences;
         query.sure = true;
@@ -382,7 +386,10 @@ bool Pools::on_sequence_values(ServerConnection &server, const std::string *text
         }
     }
     if (query.searched) {
-        sources.learn(query.sources, saved.value_or(SavedSequenceValues()));
+        SavedSequenceValues found = saved.value_or(SavedSequenceValues());
+        found.asked = std::max(found.asked, query.asked);
+        found.missing |= query.facts_stamp != server.pool().database_state().facts.stamp(); // search again after DDL
+        sources.learn(query.sources, found);
     } else if (saved && !query.sure) {
         sources.confirm(query.sources, saved->values);
     }

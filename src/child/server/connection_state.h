@@ -109,6 +109,8 @@ struct SequenceQuery {
     std::string sources = {};
     std::vector<uint32_t> sequences = {}; // the sequences to read, if `sure` is set or the query was sent ahead
     bool searched = false;
+    SequenceReads asked = SequenceReads::nothing; // of the search, as is the next member
+    uint64_t facts_stamp = 0;
     bool sure = false;
     bool in_open_transaction = false; // runs in a transaction; a read omits sequences advanced only before it began
     SequenceReads restored =

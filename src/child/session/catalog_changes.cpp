@@ -149,7 +149,7 @@ void TableChanges::note_new_code(Session &session, const DdlChange &change, std:
     const SettingCalls settings = setting_calls_in(text);
     known.add_settings_of_functions(settings.sets); // no snapshot has a function that is temporary, or dropped at once
     uint32_t effects = known.facts.state_effects_of(change.code) | (settings.keeps_state ? kPinSession : kNoEffect);
-    bool hides = change.hides_code || !settings.resets.empty() ||
+    bool hides = change.hides_code || !settings.resets.empty() || sequence_reads_in(text) != SequenceReads::nothing ||
                  !std::ranges::includes(known.facts.snapshot().custom_settings, settings.sets);
     if (change.reach == DdlChange::Reach::any_object) {
         // Reads of listed relations are not probed after such DDL, so its state must be in the snapshot soon.

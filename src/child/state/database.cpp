@@ -145,7 +145,7 @@ Database::News Database::take(CatalogSnapshot snapshot) {
 
 // Forgets which sequences are behind the names that DDL has touched since that time.
 void Database::forget_sequences_since(int64_t time_us) {
-    if (version.any_table_us.load() >= time_us || facts.touched_us(kAnySequence) >= time_us) {
+    if (version.any_table_us.load() >= time_us) {
         sequence_sources.forget();
     } else {
         sequence_sources.forget_if([&](std::string_view name) { return facts.touched_us(name) >= time_us; });

@@ -1,6 +1,7 @@
 #include "child/state/sequences.h"
 
 #include "child/state/parameter_set.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <charconv>
@@ -30,23 +31,20 @@ BEGIN
   EXCEPTION WHEN OTHERS THEN NULL;
   END;)sql";
 
-// The catalog search. Regular expressions find what a function does: inserting into a relation, using a named sequence,
-// changing rows, and calling other functions.
+// The catalog search follows the dependencies of relations. The snapshot supplies what the texts of functions add.
 constexpr std::string_view kSearch = R"sql(
   DECLARE
     path pg_catalog.text := pg_catalog.current_setting('search_path');
     compiled pg_catalog.text := pg_catalog.current_setting('jit');
-    words pg_catalog.text := E'(?:only\\s+)?"?(?:\\w+"?\\s*\\.\\s*"?)?(\\w+)';
   BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog', true), pg_catalog.set_config('jit', 'off', true);
     FOR one IN
       WITH RECURSIVE given AS (SELECT ARRAY[)sql";
 constexpr std::string_view kTouched = R"sql(]::name[] AS filled, ARRAY[)sql";
-constexpr std::string_view kCalled = R"sql(]::name[] AS touched),
+constexpr std::string_view kFunctionsKnown = R"sql(]::name[] AS touched, )sql";
+constexpr std::string_view kReached = R"sql( AS functions_known),
       reached(class, object, fills) AS (
         SELECT 1259::oid, oid, relname = ANY (filled) FROM pg_class, given WHERE relname = ANY (filled || touched)
-        UNION SELECT 1255, oid, true FROM pg_proc WHERE oid >= 16384 AND proname = ANY (ARRAY[)sql";
-constexpr std::string_view kReached = R"sql(]::name[])
         UNION SELECT n.* FROM reached r CROSS JOIN LATERAL (
           SELECT d.refclassid, d.refobjid, true
             FROM (SELECT 2604::oid, oid FROM pg_attrdef WHERE r.fills AND adrelid = r.object
@@ -61,38 +59,24 @@ constexpr std::string_view kReached = R"sql(]::name[])
           UNION ALL SELECT 1259, inhrelid, false FROM pg_inherits WHERE r.class = 1259 AND inhparent = r.object
           UNION ALL SELECT 1259, conrelid, false FROM pg_constraint
            WHERE r.class = 1259 AND confrelid = r.object AND contype = 'f' AND concat(confdeltype, confupdtype) ~ '[cnd]'
-          UNION ALL SELECT 1259, c.oid, said.fills
-            FROM pg_proc p
-           CROSS JOIN (VALUES (E'(?:\\minto\\s+|\\mcopy\\s+|val\\s*\\(\\s*'')', true), (E'\\m(?:update|from)\\s+', false)) said(verb, fills)
-           CROSS JOIN LATERAL regexp_matches(p.prosrc, said.verb || words, 'gi') m(its)
-            JOIN pg_class c ON c.relname = ANY (ARRAY[its[1], lower(its[1])]::name[])
-           WHERE r.class = 1255 AND p.oid = r.object AND c.oid >= 16384
-          UNION ALL SELECT 1255, q.oid, true
-            FROM pg_proc p
-           CROSS JOIN LATERAL regexp_matches(p.prosrc, E'(\\w+)"?\\s*\\(', 'g') m(its)
-            JOIN pg_proc q ON q.proname = ANY (ARRAY[its[1], lower(its[1])]::name[])
-           WHERE r.class = 1255 AND p.oid = r.object AND q.oid >= 16384
-          UNION ALL SELECT refclassid, refobjid, true FROM pg_depend -- of those whose texts are parsed
-           WHERE r.class = 1255 AND classid = 1255 AND objid = r.object AND refclassid IN (1255, 1259) AND refobjid >= 16384
         ) n
       )
       SELECT DISTINCT c.oid FROM reached r JOIN pg_class c ON c.oid = r.object WHERE r.class = 1259 AND c.relkind = 'S'
       UNION ALL
-      SELECT 1 WHERE NOT EXISTS (
-        SELECT FROM reached r JOIN pg_proc p ON p.oid = r.object JOIN pg_language l ON l.oid = p.prolang
-         WHERE r.class = 1255 AND l.lanname NOT IN ('c', 'internal')
-           AND (l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc = ''
-                OR regexp_replace(p.prosrc, E'"\\w+"', 'x', 'g') ~* E'"|\\mexecute\\M|\\m(?:next|set)val\\s*\\(\\s*[^''[:space:]]'))
+      SELECT 1 FROM given
+       WHERE functions_known AND NOT EXISTS (SELECT FROM reached r JOIN pg_class c ON r.class = 1259 AND c.oid = r.object
+                                              WHERE c.relpersistence = 't' AND c.relhastriggers)
+          OR functions_known IS NOT NULL AND NOT EXISTS (SELECT FROM reached r JOIN pg_proc p ON r.class = 1255 AND p.oid = r.object
+                                                          WHERE p.prolang > 13)
       UNION ALL
       SELECT 2 FROM given, unnest(filled) name WHERE NOT EXISTS (SELECT FROM pg_class WHERE relname = name)
       UNION ALL
       SELECT DISTINCT asks.for_what
-        FROM (SELECT concat(p.prosrc, to_jsonb(p.*) ->> 'prosqlbody') FROM reached r JOIN pg_proc p ON r.class = 1255 AND p.oid = r.object
-              UNION ALL SELECT concat(w.ev_action, w.ev_qual) FROM reached r JOIN pg_rewrite w ON r.class = 1259 AND w.ev_class = r.object
+        FROM (SELECT concat(w.ev_action, w.ev_qual) FROM reached r JOIN pg_rewrite w ON r.class = 1259 AND w.ev_class = r.object
               UNION ALL SELECT concat(d.adbin) FROM reached r JOIN pg_attrdef d ON r.class = 1259 AND r.fills AND d.adrelid = r.object
               UNION ALL SELECT concat(q.polqual, q.polwithcheck) FROM reached r JOIN pg_policy q ON r.class = 1259 AND q.polrelid = r.object
               UNION ALL SELECT concat(c.conbin) FROM reached r JOIN pg_constraint c ON r.class = 1259 AND c.conrelid = r.object) said(text)
-        JOIN (VALUES (3, 'lastval|:funcid 2559 '), (4, 'currval|:funcid 1575 ')) asks(for_what, pattern) ON said.text ~* asks.pattern
+        JOIN (VALUES (3, ':funcid 2559 '), (4, ':funcid 1575 ')) asks(for_what, pattern) ON strpos(said.text, asks.pattern) > 0
     LOOP
       found := found || one.oid || ' ';
       complete := complete OR one.oid = 1;
@@ -147,21 +131,46 @@ template <class Number> bool take(std::string_view &text, Number &value, char en
 
 } // namespace
 
-std::string search_sequences_query(std::string_view sources, bool in_transaction) {
-    const auto names = [sources](SourceKind kind) {
-        std::string list;
-        for_each_source(sources, [&list, kind](SourceKind its, std::string_view name) {
-            if (its == kind) {
-                list.append(list.empty() ? "" : ", ").append(quote_literal(name));
+SequenceSearch plan_sequence_search(std::string_view sources, const CatalogFacts &facts) {
+    std::vector<std::string> filled;
+    std::vector<std::string> touched;
+    std::vector<std::string> relations;
+    std::vector<std::string> functions;
+    bool calls_unknown = false;
+    bool lists_all = true;
+    for_each_source(sources, [&](SourceKind kind, std::string_view name) {
+        const bool known = facts.knows_all_behind(name);
+        if (kind == SourceKind::called) {
+            functions.emplace_back(name);
+            const bool listed = facts.snapshot().functions.contains(CatalogSnapshot::key_of(name));
+            calls_unknown |= !builtin_function_effects(name) && (!known || !listed);
+        } else {
+            relations.emplace_back(name);
+            (kind == SourceKind::filled ? filled : touched).emplace_back(name);
+            lists_all = lists_all && known && (facts.has_relation(name) || kind == SourceKind::touched);
+        }
+    });
+    const SequenceUse use = facts.sequence_use_behind(relations, functions);
+    const auto list = [](const std::vector<std::string> &own, const std::vector<std::string> &of_functions) {
+        std::string text;
+        for (const auto *names : {&own, &of_functions}) {
+            for (const std::string &name : *names) {
+                text.append(text.empty() ? "" : ", ").append(quote_literal(name));
             }
-        });
-        return list;
+        }
+        return text;
     };
+    // With NULL the search is incomplete. With false it is incomplete if it meets a function.
+    const char *functions_known = use.unnamed || calls_unknown ? "NULL::bool" : lists_all ? "true" : "false";
+    SequenceSearch search{.asked = calls_unknown && facts.reads_sequence_values() ? SequenceReads::any : use.asked};
+    search.sql.append(kSearch).append(list(filled, use.filled)).append(kTouched).append(list(touched, use.touched));
+    search.sql.append(kFunctionsKnown).append(functions_known).append(kReached);
+    return search;
+}
+
+std::string search_sequences_query(const SequenceSearch &search, bool in_transaction) {
     std::string sql(kBegin);
-    if (!sources.empty()) {
-        sql.append(kSearch).append(names(SourceKind::filled)).append(kTouched).append(names(SourceKind::touched));
-        sql.append(kCalled).append(names(SourceKind::called)).append(kReached);
-    }
+    sql.append(search.sql);
     return sql.append(kEverywhere).append(in_transaction ? kLocked : "").append(kEach).append(kEnd);
 }
 

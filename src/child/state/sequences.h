@@ -6,6 +6,7 @@
 #pragma once
 
 #include "child/state/parameter_set.h"
+#include "sql/catalog_facts.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 #include "sql/sequence_calls.h"
@@ -22,14 +23,21 @@
 
 namespace pgbalancer {
 
-// The first two functions each return one Query that yields one row and then runs DISCARD SEQUENCES. The Query waits
+// A search of the catalog for the sequences that `sources` (see below) may have used through defaults, triggers, rules
+// and functions. It also finds out whether these call currval() or lastval(), and takes a few milliseconds.
+struct SequenceSearch {
+    std::string sql = {};                         // a part of search_sequences_query(); empty for no search
+    SequenceReads asked = SequenceReads::nothing; // what the functions ask for; the server's answer has the rest
+};
+SequenceSearch plan_sequence_search(std::string_view sources, const CatalogFacts &facts);
+
+// The next two functions each return one Query that yields one row and then runs DISCARD SEQUENCES. The Query waits
 // only briefly for locks, and leaves an open transaction as it was.
 
-// Searches the catalog for the sequences that `sources` (see below) may have used through defaults, triggers,
-// rules and function texts, and finds out whether these call currval() or lastval(). Takes a few milliseconds. If the
-// search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction, this
-// fallback tries only the sequences that the transaction has locked.
-std::string search_sequences_query(std::string_view sources, bool in_transaction);
+// Reads the values of the sequences that the search finds. If the search is incomplete or empty, the query tries every
+// sequence (up to 1000). In an open transaction, this fallback tries only the sequences that the transaction has
+// locked.
+std::string search_sequences_query(const SequenceSearch &search, bool in_transaction);
 // Reads the values of `sequences`. Catches each error, so that errors neither fill the log nor abort a transaction.
 std::string safe_sequence_query(const std::vector<uint32_t> &sequences);
 // Returns a much cheaper statement, to be prepared. It fails if the process has no value for one of the sequences, so

@@ -18,6 +18,7 @@
 
 #include "shm/catalog_layout.h"
 #include "sql/classification.h"
+#include "sql/sequence_calls.h"
 
 #include <algorithm>
 #include <cstddef>
@@ -93,6 +94,14 @@ struct CatalogUse {
     TableSet changed;
 };
 
+// How the texts of some functions use sequences. The search for sequences (child/state/sequences.h) starts from this.
+struct SequenceUse {
+    std::vector<std::string> filled;  // sequences, and relations whose defaults may be evaluated
+    std::vector<std::string> touched; // other relations that may lead to a sequence
+    bool unnamed = false;             // a function may use a sequence that these names do not lead to
+    SequenceReads asked = SequenceReads::nothing;
+};
+
 // The effects and tables behind each name in one database's catalog. CatalogGraph computes them, and CatalogFacts looks
 // up a statement's names here.
 struct CatalogSnapshot {
@@ -130,6 +139,10 @@ struct CatalogSnapshot {
         uint32_t user;
     };
     std::vector<Link> links; // sorted by `used`
+
+    // The same only among the uses that may move a sequence, sorted by `user`; and the functions among these.
+    std::vector<Link> sequence_links;
+    std::unordered_map<uint32_t, SequenceUse> sequence_uses;
 
     std::unordered_map<TableKey, std::string> table_names; // ASCII names only
     std::vector<std::string> reset_settings;               // lower case
@@ -210,6 +223,8 @@ class CatalogFacts {
     bool knows(const Classification &what) const { return loaded() && !unbounded_ && !is_redefined(what); }
     // Whether no DDL since the snapshot may have made or redefined an object of this name.
     bool knows(std::string_view name) const { return loaded() && !unbounded_ && !is_redefined(name); }
+    // The same for all that calling a function, or reading and writing a relation, of this name can reach.
+    bool knows_all_behind(std::string_view name) const { return knows(any_use_of(name)); }
     // Returns when DDL last changed what writing this relation or calling this function does.
     int64_t touched_us(std::string_view name) const;
 
@@ -232,6 +247,9 @@ class CatalogFacts {
     bool may_advance_sequence_implicitly(const Classification &what) const {
         return loaded() && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;
     }
+    // Returns how the functions behind these names use sequences: called functions, triggers, and all that they call.
+    SequenceUse sequence_use_behind(const std::vector<std::string> &relations,
+                                    const std::vector<std::string> &functions) const;
     // Whether any default, view or function calls currval() or lastval(). kSerialInsert also covers those calls.
     bool reads_sequence_values() const { return snapshot_.reads_sequence_values; }
     // The settings that the database's functions reset. The entry "all" means that any setting may be reset.
@@ -271,6 +289,7 @@ class CatalogFacts {
     bool is_newer(int64_t time_us) const { return time_us != 0 && time_us >= snapshot_.read_us; }
     bool is_redefined(const Classification &what) const { return is_newer(times_of(what).redefined_us); }
     bool is_redefined(std::string_view name) const { return is_newer(times_of(key_of(name), false).redefined_us); }
+    static Classification any_use_of(std::string_view name);
     bool only_reads_listed_relations(const Classification &what) const;
 
     const CatalogUse *find(const CatalogSnapshot::Index &index, std::string_view name, uint32_t offset = 0) const;

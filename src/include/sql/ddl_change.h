@@ -38,8 +38,7 @@ struct DdlChange {
     bool drops_own_function = false;       // the text drops one of `functions`
 };
 
-// Two names that no object can have. Their marks say that sequences, or the partitions of some table, have changed.
-inline constexpr std::string_view kAnySequence = "\x01sequence";
+// A name that no object can have. Its mark says that the partitions of some table have changed.
 inline constexpr std::string_view kAnyPartition = "\x01partition";
 
 // `what` is the Classification of `text`, with the effect kDdl.

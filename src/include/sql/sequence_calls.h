@@ -49,6 +49,7 @@ enum class SequenceReads : uint8_t {
 SequenceReads sequence_reads_in(std::string_view text);
 
 // Returns the sequences, without schema, that calls of nextval() and setval() in the text name with a literal.
-std::vector<std::string> sequences_named(std::string_view sql, LexRules rules);
+// With `read`, returns those of currval() instead.
+std::vector<std::string> sequences_named(std::string_view sql, LexRules rules, bool read = false);
 
 } // namespace pgbalancer

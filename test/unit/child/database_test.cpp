@@ -218,6 +218,26 @@ TEST(an_overwritten_or_released_snapshot_is_not_read) {
     assert_int_equal(ring.write(7, large + large), 0);
 }
 
+TEST(the_snapshot_names_the_tables_that_functions_fill) {
+    CatalogFacts facts(1);
+    test::load_rows(facts, R"(
+relation|r1|rp|s|orders
+uses|w1|f1
+function|f1|volatile sql|s|fires|BEGIN UPDATE counted SET n = 1; PERFORM logs(); END
+function|f2|volatile sql|s|logs|INSERT INTO log VALUES (nextval('s.numbers'), lastval())
+function|f3|volatile sql|s|computes|SELECT nextval(name || '_seq')
+relation|r2|rp|s|counted
+calls|w2|v||nextval
+relation|r3|rp|s|log
+relation|r4|Sp|s|numbers
+)");
+    const SequenceUse use = facts.sequence_use_behind({"orders"}, {});
+    assert_true(use.filled == (std::vector<std::string>{"log", "numbers"}) && !use.unnamed);
+    assert_true(use.asked == SequenceReads::last);
+    assert_true(facts.sequence_use_behind({"counted"}, {}).filled.empty());
+    assert_true(facts.sequence_use_behind({}, {"computes"}).unnamed);
+}
+
 TEST(a_trigger_runs_only_when_its_table_is_written) {
     CatalogFacts facts(1);
     test::load_rows(facts, "relation|r1|rp|s|visits\nuses|w1|f1\nfunction|f1|volatile sql|s|put|SELECT setseed(0)");
