@@ -3,6 +3,7 @@
 //
 // The input is what the clients send, after a login, on one server connection between them. Where FE ED stands in it
 // the stream is cut, and the byte behind says what happens there: see act(). The first byte chooses the settings.
+#include "common/clock.h"
 #include "support/worker_fuzzing.h"
 
 #include <cstdint>
@@ -88,7 +89,7 @@ class Scene {
         case 'd': harness_.shared().renew(Renewal::role); break;
         case 'f':
             harness_.shared().ddl_generation()++;
-            harness_.shared().catalog_version("fuzz").facts++;
+            harness_.shared().catalog_version("fuzz").note_unknown_change(monotonic_now_us());
             break;
         case 'b': squeeze(); break;
         case 'q':
