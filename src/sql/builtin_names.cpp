@@ -245,6 +245,14 @@ std::optional<uint32_t> builtin_function_effects(std::string_view name) {
     return std::ranges::binary_search(kTypes, name) ? std::optional<uint32_t>(kNoEffect) : std::nullopt;
 }
 
+bool builtin_reads_catalog(std::string_view name) {
+    constexpr std::string_view kPrefixes[] = {"to_reg", "has_", "current_schema", "format_type", "row_security", "acl"};
+    const bool is_named_so = std::ranges::any_of(kPrefixes, [name](auto prefix) { return name.starts_with(prefix); }) ||
+                             name.starts_with("pg_") || name.ends_with("_description") ||
+                             (name.starts_with("reg") && !name.starts_with("regexp") && !name.starts_with("regr_"));
+    return is_named_so && (builtin_function_effects(name) || is_builtin_type(name));
+}
+
 bool builtin_runs_queries(std::string_view name) { return builtin_function_effects(name) == kRunsAnything; }
 
 bool is_builtin_operator(std::string_view name) { return std::ranges::binary_search(kOperators, name); }

@@ -2,6 +2,7 @@
 
 #include "sql/catalog_graph.h"
 #include "sql/classifier.h"
+#include "sql/ddl_change.h"
 
 #include <algorithm>
 #include <iterator>
@@ -137,7 +138,10 @@ CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const 
         }
     }
     for (const uint32_t hash : what.attributes) {
-        add({.redefined_us = times_of(key_of_hash(database_hash_, hash), false).redefined_us});
+        add(times_of(key_of_hash(database_hash_, hash), false));
+    }
+    if (what.reads_catalog) {
+        add(times_of(key_of(kAnyObject), false));
     }
     for_each_call(what, add_reached);
     for_each_implicit_call(what, add_reached);
@@ -239,7 +243,7 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
 }
 
 uint32_t CatalogFacts::effects_of_name(std::string_view name, bool written) const {
-    uint32_t effects = kNoEffect;
+    uint32_t effects = builtin_function_effects(name).value_or(kNoEffect);
     for (const CatalogUse *use : {find(snapshot_.functions, name), find(snapshot_.relations, name),
                                   written ? find(snapshot_.relations, name, kForWriting) : nullptr}) {
         effects |= use != nullptr ? use->effects : kNoEffect;

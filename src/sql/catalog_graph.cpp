@@ -2,6 +2,7 @@
 
 #include "common/text.h"
 #include "sql/classifier.h"
+#include "sql/ddl_change.h"
 
 #include <algorithm>
 #include <deque>
@@ -159,6 +160,8 @@ void CatalogGraph::add_row(const CatalogRow &row) {
     } else if (row.kind == "functions") {
         snapshot_.digest = row.object;
         snapshot_.login_trigger = row.detail == "login";
+    } else if (row.kind == "names" && !row.object.empty()) {
+        note_name(row.name.empty() ? std::string(kAnyObject) : unescaped(row.name), vertex_of(row.object));
     } else if (row.kind == "rules") {
         snapshot_.rules = true;
     }
@@ -279,6 +282,9 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
     } else if (is_shown) {
         use.effects |= row.detail == "v" || (effects & kVolatile) != 0 ? kNodeBound : effects & (kNodeBound | kNow);
     }
+    if (is_shown && builtin_reads_catalog(row.name)) {
+        note_name(kAnyObject, vertex);
+    }
     if (builtin_runs_queries(row.name)) {
         use.read.add_unknown();
         use.changed.add_unknown();
@@ -319,7 +325,7 @@ void CatalogGraph::note_mentions(Vertex function, const FunctionEffects &verdict
         note_name(name, function);
     }
     for (const std::string &name : body.relations) {
-        note_name(name, function);
+        note_name(builtin_reads_catalog(name) ? kAnyObject : name, function);
     }
     for (const std::string &name : body.uses_unnamed_tables ? body.functions : std::vector<std::string>()) {
         note_name(name, function);

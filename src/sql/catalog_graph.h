@@ -55,6 +55,9 @@ struct FunctionEffects {
 [[nodiscard]] FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name,
                                                 std::string_view text);
 
+// Computes FunctionEffects::creates_objects.
+bool creates_objects(std::string_view text);
+
 class CatalogGraph {
   public:
     // `database_hash`: see table_key().

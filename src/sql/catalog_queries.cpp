@@ -19,7 +19,8 @@
 //   calls      any     provolatile                      a builtin function in a stored expression
 //   shows      any                                      a system relation in a stored expression
 //   sets       any     the bytes of set_config()'s first argument in a stored expression; empty if it is no constant
-//   rules      (the database has a rule that is not a view's own)
+//   names      any                                      a relation whose row type it has; empty for a type such as
+//   regclass rules      (the database has a rule that is not a view's own)
 //
 // Schema, name and text are sent as escaped bytes in the database's encoding, because the connection may have a
 // client_encoding that cannot hold them. The query runs on PostgreSQL 13 to 18; it reaches prosqlbody, which 13 lacks,
@@ -31,11 +32,12 @@ namespace pgbalancer {
 namespace {
 
 // Temporary objects are left out: only their own session can use them, and some applications create them constantly.
+// The file's path tells databases apart.
 // OIDs: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace; functions 1646 to 1653 perform foreign key actions. Keep
 // this query short: the catalog query follows it, and pg_stat_activity shows only the first kilobyte of both.
 constexpr std::string_view kDigestQuery = R"sql(
 SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
-SELECT 'functions', concat_ws(' ', count(*), sum(version::text::bigint), (SELECT oid FROM pg_database WHERE datname = current_database())),
+SELECT 'functions', concat_ws(' ', count(*), sum(version::text::bigint), pg_relation_filepath(1255)),
   coalesce((SELECT min(evtevent::text) FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'), '')
 FROM (SELECT xmin, 1255::oid, oid FROM pg_proc WHERE oid >= 16384
   UNION ALL SELECT xmin, 1259::oid, tgrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid BETWEEN 1646 AND 1653
@@ -111,7 +113,7 @@ found(kind, object, detail, schema, name, text) AS (
            CASE WHEN 'internal'::regtype = ANY (p.proargtypes) THEN 'support' END,
            CASE WHEN p.pronargs >= 1 AND p.pronargs - p.pronargdefaults <= 1
                  AND (SELECT typtype IN ('c', 'p', 'd') FROM pg_type WHERE oid = p.proargtypes[0]) THEN 'attribute' END,
-           (SELECT concat('extension=', (SELECT extname FROM pg_extension WHERE oid = d.refobjid AND extname ~ '^[a-z0-9_-]+$'))
+           (SELECT concat('extension=', substring((pg_identify_object(d.refclassid, d.refobjid, 0)).identity FROM '^"?([a-z0-9_-]+)"?$'))
               FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = p.oid AND d.deptype = 'e')),
          p.pronamespace, p.proname,
          substr(CASE WHEN p.prolang > 13 AND p.oid >= 16384 THEN p.prosrc ELSE '' END,
@@ -172,7 +174,28 @@ found(kind, object, detail, schema, name, text) AS (
   SELECT 'calls', object, 's', 0, 'now', '' -- current_timestamp and its relatives
     FROM stored WHERE CASE WHEN strpos(tree, '{SQLVALUEFUNCTION ') > 0 THEN tree ~ '[{]SQLVALUEFUNCTION :op [0-8] ' END
   UNION ALL
-  SELECT 'calls', 'w' || attrelid, 'v', 0, 'nextval', '' FROM pg_attribute WHERE attidentity <> '' AND NOT attisdropped
+  -- The OIDs are those of regproc, regclass and their relatives, and of the arrays of these. 14 is current_schema.
+  SELECT CASE attidentity WHEN '' THEN 'names' ELSE 'calls' END, CASE attidentity WHEN '' THEN 'r' ELSE 'w' END || attrelid,
+         'v', 0, CASE attidentity WHEN '' THEN '' ELSE 'nextval' END, ''
+    FROM pg_attribute
+   WHERE (attidentity <> '' OR atttypid IN (24, 1008, 4089, 4090) OR atttypid BETWEEN 2202 AND 2211)
+     AND attrelid >= 16384 AND NOT attisdropped
+  UNION ALL
+  SELECT 'names', object, '', 0, '', '' FROM stored
+   WHERE CASE WHEN object !~ '^w' THEN tree ~ 'type (24|4089|220[2-6]) |[{]SQLVALUEFUNCTION :op 14 ' END
+  UNION ALL
+  SELECT 'names',
+         CASE d.classid
+           WHEN 'pg_proc'::regclass THEN 'f' || d.objid
+           WHEN 'pg_type'::regclass THEN 'c' || d.objid
+           WHEN 'pg_class'::regclass THEN (SELECT CASE relkind WHEN 'c' THEN 'c' || reltype ELSE 'r' || oid END FROM pg_class WHERE oid = d.objid)
+           WHEN 'pg_rewrite'::regclass THEN (SELECT 'r' || ev_class FROM pg_rewrite WHERE oid = d.objid)
+         END, '', 0, c.relname, ''
+    FROM pg_depend d, LATERAL (
+      SELECT relname FROM pg_class
+       WHERE oid = (SELECT coalesce(nullif(typrelid, 0), (SELECT typrelid FROM pg_type WHERE oid = t.typelem))
+                      FROM pg_type t WHERE oid = d.refobjid) OFFSET 0) c
+   WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid >= 16384 AND d.deptype = 'n'
   UNION ALL
   SELECT 'shows', s.object, '', 0, c.relname, ''
     FROM stored s, unnest((string_to_array(s.tree, ':relid '))[2:]) rest,

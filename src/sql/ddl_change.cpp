@@ -2,6 +2,7 @@
 // object.
 #include "sql/ddl_change.h"
 
+#include "sql/catalog_graph.h"
 #include "sql/classifier.h"
 #include "sql/parse_tree.h"
 
@@ -225,16 +226,21 @@ void DdlChangeReader::create_function(const PgQuery__CreateFunctionStmt &stmt) {
         return; // an SQL-standard body is a part of the tree
     }
     const std::string_view written_in = language != nullptr ? string_of(language->arg) : "";
-    if ((written_in == "sql" || written_in == "plpgsql") && is_kind(body->arg, PG_QUERY__NODE__NODE_LIST)) {
-        add_code(classify_body(string_of(body->arg->list->items[0])));
+    const std::string_view text =
+        is_kind(body->arg, PG_QUERY__NODE__NODE_LIST) ? string_of(body->arg->list->items[0]) : "";
+    if (written_in == "sql" || written_in == "plpgsql") {
+        const Classification code = classify_body(text);
+        add_code(code);
+        change_.code_has_ddl |= code.ddl_scope != DdlScope::none || !code.altered.empty() || !code.dropped.empty() ||
+                                (code.uses_unnamed_tables && creates_objects(text));
     } else {
+        change_.code_has_ddl |= creates_objects(text);
         change_.code.uses_unnamed_tables = true;
         change_.hides_code |= written_in == "c" || written_in == "internal";
     }
 }
 
 void DdlChangeReader::drop_function(const std::string &name) {
-    change_.drops_own_function |= std::ranges::find(change_.functions, name) != change_.functions.end();
     std::erase(temporary_functions_, name);
     if (!name.starts_with("pg_temp.")) {
         touches(name);

@@ -110,7 +110,7 @@ std::vector<std::string_view> every_word(std::string_view text) {
     return words;
 }
 
-bool creates_objects(const std::vector<std::string_view> &words) {
+bool has_defining_command(const std::vector<std::string_view> &words) {
     bool in_command = false;
     for (const std::string_view word : words) {
         if (in_command && is_listed(kObjectKinds, word)) {
@@ -197,7 +197,7 @@ FunctionEffects classify_source(const FunctionTraits &traits, std::string_view t
     if (verdict.sequences.asked == SequenceReads::any) {
         std::ranges::move(sequences_named(text, {}, true), std::back_inserter(verdict.sequences.filled));
     }
-    verdict.creates_objects = creates_objects(words);
+    verdict.creates_objects = has_defining_command(words);
     if (body.uses_unnamed_tables) {
         body.functions.insert(body.functions.end(), words.begin(), words.end());
         for (const std::string_view word : every_word(text)) {
@@ -234,6 +234,8 @@ FunctionTraits::FunctionTraits(std::string_view words) {
 }
 
 bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtensions, extension); }
+
+bool creates_objects(std::string_view text) { return has_defining_command(every_word(lower_case(text))); }
 
 FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
     // Ignore support functions of indexes and the planner: they often declare no volatility, and so look volatile.

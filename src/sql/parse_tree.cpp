@@ -218,6 +218,7 @@ class Collector {
             what_.effects |= kLocks;
         } else if (type == &pg_query__sqlvalue_function__descriptor) {
             const PgQuery__SQLValueFunctionOp op = as<PgQuery__SQLValueFunction>(message).op;
+            what_.reads_catalog |= op == PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_SCHEMA;
             if (op <= PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_LOCALTIMESTAMP_N) {
                 what_.effects |= kNow;
             }
@@ -313,6 +314,7 @@ class Collector {
             if (const auto effects = builtin_function_effects(function.name)) {
                 what_.effects |= *effects;
                 what_.uses_unnamed_tables |= builtin_runs_queries(function.name);
+                what_.reads_catalog |= builtin_reads_catalog(function.name);
                 if (function.name == "lo_get") { // a hint may send lo_get() to a standby, so note what it reads
                     what_.relations.emplace_back("pg_catalog.pg_largeobject");
                 }
@@ -343,6 +345,7 @@ class Collector {
     void on_type(const PgQuery__TypeName &type) {
         what_.computes = true;
         const DottedName name = dotted_name(type.names, type.n_names);
+        what_.reads_catalog |= builtin_reads_catalog(name.name);
         // Skip x.y%TYPE: it names a column, not a type, and occurs only in function declarations, which run nothing.
         if (name.name.empty() || type.pct_type || (name.may_be_builtin() && is_builtin_type(name.name))) {
             return;

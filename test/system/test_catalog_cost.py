@@ -408,6 +408,26 @@ CHANGED_ANSWERS = {
         ["BEGIN", "CREATE TRIGGER f AFTER DELETE ON t EXECUTE FUNCTION f()", "DELETE FROM t", "COMMIT"],
         READ,
     ),
+    "built-in function that reads the catalog": ("", ["CREATE TABLE made ()"], "SELECT to_regclass('made')"),
+    "the same in a view": ("CREATE VIEW v AS SELECT obj_description('resting'::regclass)", ["COMMENT ON TABLE resting IS 'a'"], "TABLE v"),
+    "current_schema": ("", ["CREATE SCHEMA app AUTHORIZATION app"], "SELECT current_schema"),
+    "regclass column": ("CREATE TABLE t (); CREATE TABLE names AS SELECT 't'::regclass", ["ALTER TABLE t RENAME TO u"], "TABLE names"),
+    "composite type": (
+        "CREATE TYPE pair AS (a int, b int); CREATE TABLE pairs AS SELECT ARRAY[ROW(1, 2)::pair]",
+        ["ALTER TYPE pair DROP ATTRIBUTE b"],
+        "TABLE pairs",
+    ),
+    "row type": ("CREATE TABLE kept AS SELECT resting FROM resting", ["ALTER TABLE resting ADD b int"], "TABLE kept"),
+    "dropped function of a row": (
+        "CREATE FUNCTION twice(resting) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2'",
+        ["DROP FUNCTION twice"],
+        "SELECT r.twice FROM resting r",
+    ),
+    "DDL in a temporary function": (
+        "CREATE VIEW v AS SELECT 1 AS n",
+        ["CREATE FUNCTION pg_temp.m() RETURNS void LANGUAGE sql AS 'CREATE OR REPLACE VIEW v AS SELECT 2 AS n'", "SELECT pg_temp.m()"],
+        "TABLE v",
+    ),
     "revoked right": ("CREATE VIEW v AS SELECT 1", ["REVOKE SELECT ON v FROM app"], "TABLE v"),
 }
 

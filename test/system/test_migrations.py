@@ -1,4 +1,4 @@
-"""Prepared statements meet a migration as they do on a direct connection, whichever server connection runs them."""
+"""Prepared statements and session state meet a migration as on a direct connection, whichever server connection is used."""
 
 import struct
 
@@ -6,6 +6,7 @@ import pytest
 
 from support import frontend as fe
 from support.comparison import query, say
+from support.waiting import await_condition
 
 ITEMS = "CREATE TABLE items (id int, name varchar(20)); INSERT INTO items VALUES (7, 'seven')"
 BINARY = [1]
@@ -110,3 +111,64 @@ def test_sessions_from_before_and_after_a_migration_do_not_replace_each_others_s
 
     prepared_after_both_ran()
     assert prepared_after_both_ran() == prepared_after_both_ran() != []
+
+
+# Session state that new code leaves
+
+VISITS = """
+    CREATE TABLE visits (n int); CREATE TABLE log (id serial); CREATE VIEW entrance AS SELECT true AS entered;
+    CREATE FUNCTION sets() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.a', '42', false); RETURN NULL; END $$;
+    CREATE FUNCTION logs() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO log DEFAULT VALUES; RETURN NULL; END $$"""
+TRIGGER = "CREATE TRIGGER fires AFTER INSERT ON visits EXECUTE FUNCTION {}()"
+MIGRATE = f"CREATE FUNCTION migrate() RETURNS void LANGUAGE plpgsql AS $$ BEGIN {TRIGGER.format('sets')}; END $$"
+VISIT = "INSERT INTO visits VALUES (1)"
+SETTING = "SELECT concat(current_setting('app.a', true))"
+# name: (what session a runs, a question about the state)
+NEW_CODE = {
+    "DDL in a new function": ([MIGRATE, "SELECT migrate()", VISIT], SETTING),
+    "the same in one query": ([f"{MIGRATE}; SELECT migrate()", VISIT], SETTING),
+    "the same in a transaction": (["BEGIN", MIGRATE, "SELECT migrate()", "COMMIT", VISIT], SETTING),
+    "a view made by a block": (
+        ["DO $$ BEGIN CREATE OR REPLACE VIEW entrance AS SELECT nextval('log_id_seq') > 0 AS entered; END $$", "TABLE entrance"],
+        "SELECT lastval()",
+    ),
+    "the transaction's own trigger": (["BEGIN", TRIGGER.format("logs"), VISIT, "COMMIT"], "SELECT lastval()"),
+}
+
+
+@pytest.mark.parametrize("way", NEW_CODE)
+def test_state_that_new_code_leaves_belongs_to_its_session(one_server, same, way):
+    steps, question = NEW_CODE[way]
+
+    def caught(sql):  # the error's fields differ if pgbalancer raises it
+        return f"DO $$ BEGIN RAISE NOTICE '%', ({sql}); EXCEPTION WHEN object_not_in_prerequisite_state THEN NULL; END $$"
+
+    replies = same(one_server, *map(query, steps), query(caught(question), who="b"), query(question), setup=VISITS)
+    assert replies[-1][1].values[0]
+
+
+@pytest.mark.pooler_only
+def test_a_statement_that_waits_for_a_new_trigger_keeps_what_the_trigger_sets(make_balancer, cluster, dbname, raw):
+    cluster.primary.query(VISITS, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=2)
+    migration, writer, other = (raw(balancer) for _ in range(3))
+    migration.rows(f"BEGIN; {TRIGGER.format('sets')}")
+    writer.send(fe.query(VISIT))
+    await_condition(lambda: cluster.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the INSERT waits")
+    migration.rows("COMMIT")
+    writer.receive_ready()
+    assert [client.value(f"BEGIN; {SETTING}") for client in (other, migration)] == ["", ""]
+    other.rows("COMMIT")
+    assert writer.value(SETTING) == "42"
+
+
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("revoked", ["SELECT ON pg_extension", "EXECUTE ON FUNCTION pg_sleep"])
+def test_the_catalog_is_read_without_optional_rights(make_balancer, cluster, dbname, raw, revoked):
+    cluster.primary.query(f"CREATE EXTENSION citext; REVOKE {revoked} FROM PUBLIC", dbname=dbname)
+    cluster.primary.query(VISITS, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=1)
+    writer, other = raw(balancer), raw(balancer)
+    for statement in TRIGGER.format("sets"), VISIT:
+        writer.rows(statement)
+    assert [client.value(SETTING) for client in (other, writer)] == ["", "42"]

@@ -110,8 +110,12 @@ void Pools::await_snapshot(ServerConnection &server) {
     if (server.pool().database_state().claim_read(worker_.now_ms())) {
         read_catalog(server);
     } else {
-        run_query(server, kShortWait, Purpose::facts);
+        wait_briefly(server);
     }
+}
+
+void Pools::wait_briefly(ServerConnection &server) {
+    run_query(server, server.pool().database_state().may_sleep ? kShortWait : "SELECT", Purpose::facts);
 }
 
 void Pools::on_catalog_read(ServerConnection &server, std::optional<CatalogSnapshot> snapshot, const Error *error) {

@@ -631,6 +631,8 @@ void ServerConnection::on_facts(bool failed) {
             snapshot->read_us = own_result_.catalog_sent_us();
         }
         pools_.on_catalog_read(*this, std::move(snapshot), error);
+    } else if (std::exchange(error, nullptr) != nullptr && own_result_.error().sqlstate != "57014") {
+        pool_.database_state().may_sleep = false;
     }
     if (session_ != nullptr) {
         on_snapshot_awaited(*session_, error);

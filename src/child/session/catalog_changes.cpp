@@ -56,7 +56,9 @@ void TableChanges::note_by_words(Session &session, StatementKind kind, std::stri
     StatementTables tables;
     facts.tables_in_snapshot(words, tables);
     // Assume DDL if the block's tables are unknown: dynamic SQL in a DO block is mostly a migration's DDL.
-    if (note_ddl(session, words, (block && tables.changed.unknown()) || facts.runs_hidden_ddl(words))) {
+    if (note_ddl(session, words,
+                 (block && tables.changed.unknown()) || facts.runs_hidden_ddl(words) ||
+                     may_call_own_ddl(session, words))) {
         note_ddl_change(session, unbounded_change(), text);
     }
     facts.tables_of(words, tables);
@@ -70,7 +72,7 @@ void TableChanges::note_by_words(Session &session, StatementKind kind, std::stri
 void TableChanges::note_definition(Session &session, const StatementRef &statement, std::string_view text) {
     const CatalogFacts &facts = session.database().facts;
     const Classification &what = statement->what();
-    const bool runs_hidden_ddl = facts.runs_hidden_ddl(what);
+    const bool runs_hidden_ddl = facts.runs_hidden_ddl(what) || may_call_own_ddl(session, what);
     if (!note_ddl(session, what, runs_hidden_ddl)) {
         if (session.worker.tracks_changes() &&
             session.worker.routing().need_of(*statement, facts, text, nullptr).changes) {
@@ -79,7 +81,14 @@ void TableChanges::note_definition(Session &session, const StatementRef &stateme
         }
         return;
     }
-    const DdlChange change = runs_hidden_ddl ? unbounded_change() : read_ddl_change(what, text);
+    DdlChange change = read_ddl_change(what, text);
+    if (change.code_has_ddl || facts.runs_hidden_ddl(change.code)) {
+        // Other sessions must see in the snapshot that this code runs DDL. This session may call it sooner.
+        change.hides_code = has_code_with_ddl_ = true;
+    }
+    if (runs_hidden_ddl || may_call_own_ddl(session, what)) {
+        change.reach = DdlChange::Reach::any_object;
+    }
     // The change's code stands for the functions that the text both defines and calls.
     Classification rest = what;
     std::erase_if(rest.functions, [&change](const std::string &name) {
@@ -92,6 +101,15 @@ void TableChanges::note_definition(Session &session, const StatementRef &stateme
         keep_statement(session, statement);
     }
     note_ddl_change(session, change, text);
+}
+
+// Whether the statement may call a function with DDL that this session has defined, and that the snapshot lacks.
+bool TableChanges::may_call_own_ddl(Session &session, const Classification &what) const {
+    const CatalogFacts &facts = session.database().facts;
+    const auto is_listed = [&facts](const std::string &name) { return facts.snapshot().functions.contains(name); };
+    return has_code_with_ddl_ && !what.functions.empty() &&
+           (of_catalog_ || (what.effects & kDdl) != 0 || !facts.knows(what) ||
+            !std::ranges::all_of(what.functions, is_listed));
 }
 
 // Returns whether the statement may change the catalog for other sessions, and not only its session's temporary tables.
@@ -156,10 +174,12 @@ void TableChanges::note_new_code(Session &session, const DdlChange &change, std:
         CodeNames words;
         words.add_words(text);
         const uint32_t named = words.effects(known.facts);
-        hides |= may_define_function(text) || ((named & kOpaque) != 0 && (named & kDdl) == 0);
+        hides |= (named & kPinSession) != 0 || may_define_function(text) ||
+                 ((named & (kOpaque | kPinAdvisoryLock | kPinSequence)) != 0 && (named & kDdl) == 0);
         effects = (effects & ~kOpaque) | ((named & kDdl) != 0 ? kOpaque : kNoEffect);
     }
-    if ((effects & kPinSession) != 0 && (change.has_temporary_function || change.drops_own_function)) {
+    pending.ddl.keeps_state |= (effects & kPinSession) != 0;
+    if ((effects & kPinSession) != 0 && change.has_temporary_function) {
         session.this_lease.traces.add(kPinSession);
     }
     hides |= (effects & (kPinSession | kPinLoad | kResetsInside)) != 0;
@@ -184,7 +204,7 @@ void TableChanges::note_hidden_ddl(Session &session) {
 // Warns other sessions that code with state is being defined. Called when the DDL is sent, and at each tick.
 void TableChanges::announce_ddl(Session &session) {
     if (of_catalog_ && session.this_lease.pending->ddl.brings_state) {
-        raise_time(session.database().version.defining_ms, session.worker.now_ms());
+        session.database().announce(session.this_lease.pending->ddl);
     }
 }
 

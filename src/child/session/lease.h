@@ -200,6 +200,7 @@ class TableChanges {
   private:
     [[gnu::cold]] void note_by_words(Session &session, StatementKind kind, std::string_view text);
     [[gnu::cold]] void note_definition(Session &session, const StatementRef &statement, std::string_view text);
+    bool may_call_own_ddl(Session &session, const Classification &what) const;
     bool note_ddl(Session &session, const Classification &what, bool runs_hidden_ddl);
     void note_ddl_change(Session &session, const DdlChange &change, std::string_view text);
     void note_new_code(Session &session, const DdlChange &change, std::string_view text);
@@ -213,10 +214,11 @@ class TableChanges {
     void begin(Session &session);
     void end(Session &session, ServerConnection &server);
 
-    bool any_ = false;        // something not proven a read was sent since the last transaction boundary
-    bool in_block_ = false;   // the last ReadyForQuery reported an open transaction block
-    bool unnoted_ = false;    // something was sent while there was only one node, so its tables were not noted
-    bool of_catalog_ = false; // DDL was sent that concerns other sessions; PendingWork::ddl has it
+    bool any_ = false;               // something not proven a read was sent since the last transaction boundary
+    bool in_block_ = false;          // the last ReadyForQuery reported an open transaction block
+    bool unnoted_ = false;           // something was sent while there was only one node, so its tables were not noted
+    bool of_catalog_ = false;        // DDL was sent that concerns other sessions; PendingWork::ddl has it
+    bool has_code_with_ddl_ = false; // the session has defined a function that runs DDL
     bool may_have_defined_code_ = false; // a view, trigger or function may have been created, perhaps a temporary one
 };
 
@@ -293,6 +295,7 @@ struct PendingWork {
     PendingDdl ddl;
     std::string probe_cause;      // probe_cause() of the first statement that needs the next probe
     bool needs_snapshot = false;  // since the last probe, code has run or was defined that `opaque_names` does not show
+    bool met_ddl = false;         // a statement was unknown because of DDL with state that may still be under way
     bool defines_code = false;    // this transaction's DDL may have changed what its later statements run
     std::string dropped_by_force; // the database of a DROP DATABASE … WITH (FORCE) under way
     TemporaryTables temporary_tables;

@@ -136,6 +136,12 @@ void count_probe(Session &session) {
 }
 
 void begin_probe(Session &session, ProbedSettings settings) {
+    // A statement that has waited for the lock of DDL can end before that DDL's worker has seen the commit.
+    if (PendingWork *pending = session.this_lease.pending.get(); pending && std::exchange(pending->met_ddl, false)) {
+        session.worker.pools().wait_briefly(*session.server());
+        await_own_query(session);
+        return;
+    }
     if (must_await_snapshot(session)) {
         session.worker.pools().await_snapshot(*session.server());
         await_own_query(session);
@@ -151,7 +157,8 @@ void begin_probe(Session &session, ProbedSettings settings) {
 
 // Called when the query of Pools::await_snapshot() has ended.
 void on_snapshot_awaited(Session &session, const Error *error) {
-    if (error != nullptr && error->sqlstate != "57014") { // a late cancel request is no reason to give up
+    // A late cancel request and the session's lock_timeout are no reason to give up.
+    if (error != nullptr && error->sqlstate != "57014" && error->sqlstate != "55P03") {
         // Without the catalog, no probe finds all that the session's code may have left.
         session.set_pins(session.pins() | kPinnedByUnknown);
         (void)pins_for_code(session);

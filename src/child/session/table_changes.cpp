@@ -20,7 +20,7 @@ void TableChanges::note_statement(Session &session, const StatementRef &statemen
                                   std::string_view text) {
     const Classification &what = statement->what();
     const bool by_words = what.kind == StatementKind::unknown || what.kind == StatementKind::do_block;
-    const bool defines = !by_words && (effects & (kDdl | kPinTempObject)) != 0;
+    const bool defines = !by_words && ((effects & (kDdl | kPinTempObject)) != 0 || has_code_with_ddl_);
     if (by_words) {
         note_by_words(session, what.kind, text);
     } else if (defines) {

@@ -14,6 +14,9 @@ namespace pgbalancer {
 
 namespace {
 
+// DDL with state may be under way for this long after CatalogVersionShm::defining_ms: ten ticks.
+constexpr int64_t kAnnouncedMs = 1000;
+
 // Hashes a portal name; never returns 0. Two portals with the same key are treated as one.
 uint32_t portal_key(std::string_view name) { return static_cast<uint32_t>(std::hash<std::string_view>{}(name)) | 1U; }
 
@@ -76,6 +79,21 @@ void note_effects_on_others(Session &session, const Classification &what, uint32
     if ((effects & (kAltersDefaults | kNeedsIdleDatabase)) != 0) {
         session.this_lease.make_pending().altered_defaults.merge(defaults_keys(what));
     }
+}
+
+// Handles a statement in a transaction with DDL, which the facts do not show yet. Returns whether it may run new code.
+[[gnu::cold]] bool may_run_own_ddl(Session &session, const Classification &what) {
+    const PendingDdl &ddl = session.this_lease.pending->ddl;
+    const bool runs = what.kind == StatementKind::multiple
+                          ? !what.written.empty() || what.verbs[static_cast<size_t>(StatementVerb::select)] > 0 ||
+                                (what.effects & kRunsCode) != 0
+                          : what.kind != StatementKind::ddl || what.runs_query;
+    if (!ddl.redefines() || !runs || (what.relations.empty() && what.functions.empty() && what.builtins.empty())) {
+        return false;
+    }
+    session.sequences.note_hidden_use(session);
+    session.this_lease.traces.add(ddl.keeps_state ? kPinSession : kNoEffect);
+    return true;
 }
 
 // Notes which functions and relations a statement with kOpaque or kRunsCode may run.
@@ -179,6 +197,8 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     if (what.writes_relations || (effects & kRunsCode) != 0) {
         session.server()->sequence_state().note_writer(session.identity());
     }
+    const bool after_own_ddl = lease.changes.of_catalog() && may_run_own_ddl(session, what);
+    effects |= after_own_ddl ? kOpaque : kNoEffect;
     if (effects == 0) {
         return;
     }
@@ -187,6 +207,9 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     const bool is_known = statement->is_known(known.facts);
     if (!is_known && (what.effects & kDdl) == 0) {
         known.note_unknown_use();
+        if ((effects & kOpaque) != 0 && session.worker.now_ms() - known.version.defining_ms.load() < kAnnouncedMs) {
+            lease.make_pending().met_ddl = !lease.changes.of_catalog();
+        }
     }
     if ((effects & (kOpaque | kRunsCode)) != 0) {
         note_code(session, what, effects, text);
@@ -217,7 +240,6 @@ void note_unknown_statement(Session &session, SentKinds kinds) {
 
 // Whether a function that was judged by its text may have been replaced before it ran. Call once per transaction.
 bool may_have_run_new_code(Session &session) {
-    constexpr int64_t kAnnouncedMs = 1000; // ten ticks
     const int64_t sent_ms = session.this_lease.pending ? std::exchange(session.this_lease.pending->code_sent_ms, 0) : 0;
     return sent_ms != 0 &&
            sent_ms - session.database().version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs;

@@ -152,21 +152,32 @@ void Database::forget_sequences_since(int64_t time_us) {
     }
 }
 
+void Database::mark_redefined(const PendingDdl &ddl, int64_t now_us) {
+    for (const TableKey name : ddl.redefined) {
+        raise_time(shared_.definition_marks().of(name).redefined_us, now_us);
+    }
+    for (const TableKey name : ddl.writes_redefined) {
+        raise_time(shared_.definition_marks().of(name).writes_redefined_us, now_us);
+    }
+    raise_time(version.defining_ms, ddl.brings_state ? now_us / 1000 : 0);
+}
+
+void Database::announce(const PendingDdl &ddl) {
+    mark_redefined(ddl, monotonic_now_us());
+    version.version.fetch_add(1, std::memory_order_acq_rel);
+}
+
 void Database::publish(const PendingDdl &ddl) {
     const int64_t now_us = monotonic_now_us();
-    const auto raise = [&](const std::vector<TableKey> &names, std::atomic<int64_t> DefinitionMarkShm::*mark) {
-        for (const TableKey name : names) {
-            raise_time(shared_.definition_marks().of(name).touched_us, now_us);
-            raise_time(shared_.definition_marks().of(name).*mark, now_us);
-        }
-    };
-    raise(ddl.touched, &DefinitionMarkShm::touched_us);
-    raise(ddl.redefined, &DefinitionMarkShm::redefined_us);
-    raise(ddl.writes_redefined, &DefinitionMarkShm::writes_redefined_us);
+    const auto touch = [&](TableKey name) { raise_time(shared_.definition_marks().of(name).touched_us, now_us); };
+    for (const std::vector<TableKey> *names : {&ddl.touched, &ddl.redefined, &ddl.writes_redefined}) {
+        std::ranges::for_each(*names, touch);
+    }
+    touch(facts.key_of(kAnyObject));
+    mark_redefined(ddl, now_us);
     raise_time(version.any_table_us, ddl.reach >= DdlChange::Reach::any_table ? now_us : 0);
     raise_time(version.unbounded_us, ddl.reach == DdlChange::Reach::any_object ? now_us : 0);
     raise_time(version.hidden_us, ddl.hides_state ? now_us : 0);
-    raise_time(version.defining_ms, ddl.brings_state ? now_us / 1000 : 0);
     raise_time(version.changed_us, now_us);
     version.version.fetch_add(1, std::memory_order_acq_rel);
     shared_.ddl_generation().fetch_add(1, std::memory_order_acq_rel);

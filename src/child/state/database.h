@@ -46,8 +46,12 @@ struct PendingDdl {
     std::vector<TableKey> redefined;
     std::vector<TableKey> writes_redefined;
     bool brings_state = false; // defines code that may leave state in a session
+    bool keeps_state = false;  // state that no probe finds
     bool hides_state = false;  // and a probe finds that state only with a new snapshot
 
+    bool redefines() const {
+        return reach == DdlChange::Reach::any_object || !redefined.empty() || !writes_redefined.empty();
+    }
     void add(const DdlChange &change, const CatalogFacts &facts);
 };
 
@@ -80,6 +84,8 @@ class Database {
     // Takes the newest shared snapshot, and the DDL since. `rules` is a hash of the configuration that a snapshot
     // depends on.
     News follow(uint64_t rules);
+    // Makes the statements unknown that can reach DDL under way. They may wait for its lock, and then run its code.
+    void announce(const PendingDdl &ddl);
     // Tells all workers of DDL that has ended.
     void publish(const PendingDdl &ddl);
 
@@ -95,6 +101,7 @@ class Database {
     // Returns false if another connection is running the query.
     bool claim_read(int64_t now_ms);
     bool is_reading() const { return reads_under_way_ > 0; }
+    bool may_sleep = true; // false once the server has refused pg_sleep()
     bool has_just_failed(int64_t now_ms) const { return now_ms < failed_until_ms_; }
     // One of these ends each claimed read. Call follow() before and after finish_read().
     void finish_read(CatalogSnapshot snapshot, uint64_t rules, int64_t now_ms);
@@ -136,6 +143,7 @@ class Database {
     uint64_t check_key(const std::string &digest) const;
     int64_t confirmed_ms(const std::string &digest) const;
     News take(CatalogSnapshot snapshot);
+    void mark_redefined(const PendingDdl &ddl, int64_t now_us);
     void note_bypass(int64_t time_us);
     void forget_sequences_since(int64_t time_us);
 

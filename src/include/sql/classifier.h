@@ -66,6 +66,8 @@ struct SettingCalls {
 [[nodiscard]] std::optional<uint32_t> builtin_function_effects(std::string_view name);
 // Whether this builtin function runs a query or reads relations that its arguments name, as query_to_xml() does.
 [[nodiscard]] bool builtin_runs_queries(std::string_view name);
+// Whether a builtin function or type of this name looks objects up in the catalog, as to_regclass() and regclass do.
+[[nodiscard]] bool builtin_reads_catalog(std::string_view name);
 [[nodiscard]] bool is_builtin_operator(std::string_view name);
 // Also returns true for the pseudo-types that only CREATE TABLE accepts (serial …).
 [[nodiscard]] bool is_builtin_type(std::string_view name);

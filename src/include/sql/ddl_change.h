@@ -35,10 +35,12 @@ struct DdlChange {
     std::vector<std::string> functions;    // functions that the text defines, named as in Classification
     bool has_temporary_function = false;   // one of them is temporary
     bool keeps_temporary_function = false; // and the text does not drop it again
-    bool drops_own_function = false;       // the text drops one of `functions`
+    bool code_has_ddl = false;             // a function's body has DDL
 };
 
-// A name that no object can have. Its mark says that the partitions of some table have changed.
+// Two names that no object can have. Their marks say that any DDL has run, and that some table's partitions have
+// changed.
+inline constexpr std::string_view kAnyObject = "\x01object";
 inline constexpr std::string_view kAnyPartition = "\x01partition";
 
 // `what` is the Classification of `text`, with the effect kDdl.
