@@ -137,6 +137,33 @@ def test_the_first_question_after_many_numbers(one_server, cluster, tables):
         assert told(b, fe.query("SELECT currval('serials_id_seq')")) == drawn_by(cluster, tables, "serials", 499)
 
 
+def test_the_search_for_sequences_reads_few_rows_of_a_catalog_without_statistics(make_balancer, cluster, dbname):
+    def run(sql):
+        return cluster.primary.query(sql, dbname=dbname, user="app")
+
+    def rows_read():
+        return run("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_sys_tables WHERE relname = 'pg_depend'")[0][0]
+
+    def await_statistics():
+        others = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND usename = 'app' AND pid <> pg_backend_pid()"
+        await_condition(lambda: not run(others), what="the server connections have ended")
+
+    schema = """CREATE SCHEMA s{0}; CREATE TABLE s{0}.users (id serial PRIMARY KEY);
+                CREATE TABLE s{0}.orders (id serial PRIMARY KEY, buyer int REFERENCES s{0}.users ON DELETE CASCADE);
+                CREATE TRIGGER touch BEFORE UPDATE ON s{0}.users FOR EACH ROW EXECUTE FUNCTION draw();"""
+    run(TABLES + "".join(map(schema.format, range(40))))
+    await_statistics()
+    before = rows_read()
+    balancer = make_balancer(num_init_children=1, max_pool=1)
+    with two(balancer, dbname) as (a, b):
+        a.rows("INSERT INTO s1.users DEFAULT VALUES")
+        b.rows("INSERT INTO serials (a) VALUES (1)")
+        assert a.value("SELECT lastval()") == "1"
+    balancer.stop()
+    await_statistics()
+    assert rows_read() - before < 5 * run("SELECT count(*) FROM pg_depend")[0][0]
+
+
 def test_a_table_made_past_pgbalancer(one_server, cluster, tables):
     """No catalog that was read knows of it."""
     with two(one_server, tables) as (a, b):

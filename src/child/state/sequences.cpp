@@ -52,7 +52,8 @@ constexpr std::string_view kReached = R"sql( AS functions_known),
                   UNION ALL SELECT 2618, oid FROM pg_rewrite WHERE ev_class = r.object
                   UNION ALL SELECT 3256, oid FROM pg_policy WHERE polrelid = r.object
                   UNION ALL SELECT 2606, oid FROM pg_constraint WHERE conrelid = r.object AND contype = 'c') own(class, object)
-            JOIN pg_depend d ON d.classid = own.class AND d.objid = own.object
+            -- OFFSET keeps this an index lookup while the catalog has no statistics
+            CROSS JOIN LATERAL (SELECT * FROM pg_depend WHERE classid = own.class AND objid = own.object OFFSET 0) d
            WHERE r.class = 1259 AND d.refclassid IN (1255, 1259) AND d.refobjid >= 16384 AND d.refobjid <> r.object
           UNION ALL SELECT classid, objid, true FROM pg_depend -- of identity columns
            WHERE r.class = 1259 AND r.fills AND refclassid = 1259 AND refobjid = r.object AND classid = 1259 AND deptype = 'i'
