@@ -100,7 +100,8 @@ AFTERWARDS = [query("SHOW lock_timeout"), query("RELEASE _pgb_schema_change"), q
 CONVERSATIONS = {
     "a Query": [query(ALTER)],
     "a Query in a transaction": [BEGIN, query(ALTER)],
-    "after a write": [BEGIN, query("INSERT INTO others VALUES (2)"), query("TRUNCATE items")],
+    "after a write to a new table": [BEGIN, query("CREATE TABLE made (id int)"), query("DELETE FROM made"), query("TRUNCATE items")],
+    "after the tool's own write": [query("CREATE TABLE migrations (id int)"), BEGIN, query("DELETE FROM migrations"), query(ALTER)],
     "under the client's savepoint": [BEGIN, query("SAVEPOINT own"), query("LOCK items")],
     "pinned": [query(PIN), query(ALTER)],
     "with the session's own zero": [query("SET lock_timeout = 0"), query("SET statement_timeout = '1min'"), query(ALTER)],
@@ -151,10 +152,10 @@ def test_readers_pass_and_the_client_gets_postgresqls_replies(target, cluster, s
 def test_requests_behind_the_statement_keep_their_order(balancer, scene, raw):
     client = raw(balancer)
     with scene.reader() as reader:
-        client.send(*map(frontend.query, ["BEGIN", "INSERT INTO others VALUES (2)", ALTER, "UPDATE items SET note = 'x'", "COMMIT"]))
+        client.send(*map(frontend.query, ["BEGIN", "CREATE TABLE made AS SELECT", ALTER, "UPDATE items SET note = 'x'", "COMMIT"]))
         assert kinds(await_notice(client, reader)) == "CZCZ"
     assert [outcome(client) for _ in range(3)] == [("ALTER TABLE", "T"), ("UPDATE 1", "T"), ("COMMIT", "I")]
-    assert scene.run("SELECT count(*) FROM others") == [(2,)]
+    assert scene.run("SELECT count(*) FROM made") == [(1,)]
 
 
 def test_a_batch_with_earlier_work_stays_one_transaction(same, balancer):
@@ -175,9 +176,9 @@ def test_lock_takes_no_snapshot(balancer, scene, raw):
 
 def test_an_error_releases_the_transactions_earlier_locks(balancer, scene, raw):
     client = raw(balancer)
-    client.rows("BEGIN; UPDATE others SET id = 2")
+    client.rows("BEGIN; SELECT FROM others")
     assert kinds(client.query("ALTER TABLE items ADD id int")) == "EZ"
-    assert scene.run("SELECT id FROM others FOR UPDATE NOWAIT") == [(1,)]
+    assert scene.run("SELECT mode FROM pg_locks WHERE relation = 'others'::regclass") == []
 
 
 def test_copy_freeze_follows_truncate(same, balancer):
@@ -309,27 +310,54 @@ def test_client_min_messages_hides_the_notice(balancer, scene, raw):
     assert kinds(client.receive_ready()) == "CZ"
 
 
+def test_attempts_grow_if_some_partition_is_always_in_use(balancer, scene, raw):
+    parts = [f"part{n}" for n in range(4)]
+    scene.run("CREATE TABLE whole (id int) PARTITION BY LIST (id)", "app")
+    for n, part in enumerate(parts):
+        scene.run(f"CREATE TABLE {part} PARTITION OF whole FOR VALUES IN ({n})", "app")
+    client = raw(balancer)
+    with contextlib.ExitStack() as stack:
+        readers = [stack.enter_context(scene.reader(f"SELECT FROM {part}")) for part in parts]
+        client.send(frontend.query("ALTER TABLE whole ADD note text"))
+        for reader in readers[:3]:
+            await_notice(client, reader)
+            reader.rows("SELECT pg_sleep(1); COMMIT" if reader is readers[2] else "COMMIT")
+        scene.await_plain_wait()
+    assert outcome(client) == ("ALTER TABLE", "I")
+
+
+def test_a_statement_joins_the_queue_before_its_statement_timeout_is_used_up(balancer, scene, raw):
+    client = raw(balancer, statement_timeout="6s")
+    with scene.reader() as first:
+        client.send(frontend.query(ALTER))
+        await_notice(client, first)
+        with scene.reader():
+            first.rows("COMMIT")
+            scene.await_plain_wait()
+    assert outcome(client) == ("ALTER TABLE", "I")
+
+
 # Deadlocks
 
 
 def test_a_deadlock_with_the_blocker_is_detected(balancer, scene, raw):
     client = raw(balancer)
-    client.rows("BEGIN; UPDATE others SET id = 2")
+    client.rows("BEGIN; SELECT FROM others")
     with scene.reader() as reader:
         client.send(frontend.query(ALTER))
         await_notice(client, reader)
-        reader.send(frontend.query("UPDATE others SET id = 3"))
-        assert [outcome(reader)[0], outcome(client)[0]] in (["40P01", "ALTER TABLE"], ["UPDATE 1", "40P01"])
+        reader.send(frontend.query("LOCK others"))
+        assert [outcome(reader)[0], outcome(client)[0]] in (["40P01", "ALTER TABLE"], ["LOCK TABLE", "40P01"])
 
 
 def test_a_deadlock_between_two_schema_changes_is_detected(balancer, scene, raw):
     clients = [raw(balancer, timeout=40), raw(balancer, timeout=40)]
     for client in clients:
         client.rows("BEGIN; SELECT FROM items")
-    clients[0].send(frontend.query("LOCK items"))
+    clients[0].send(frontend.query(ALTER))
     await_notice(clients[0], "process")
-    clients[1].send(frontend.query("LOCK items"))
-    assert sorted(map(outcome, clients)) == [("40P01", "E"), ("LOCK TABLE", "T")]
+    clients[1].send(frontend.query(ALTER))
+    assert sorted(map(outcome, clients)) == [("40P01", "E"), ("ALTER TABLE", "T")]
 
 
 def test_a_second_migration_that_waits_for_the_advisory_lock_is_no_deadlock(balancer, scene, raw):
@@ -428,7 +456,7 @@ def test_the_servers_limit_on_idle_transactions_does_not_end_the_wait(balancer, 
 
 def test_a_transaction_that_is_lost_between_attempts_is_not_replayed(balancer, scene, raw):
     client = raw(balancer)
-    client.rows("BEGIN; INSERT INTO others VALUES (2)")
+    client.rows("BEGIN; CREATE TABLE made AS TABLE others")
     with scene.reader() as reader:
         client.send(frontend.query(ALTER))
         await_notice(client, reader)
@@ -519,6 +547,8 @@ LEFT_ALONE = {
     "the transaction's lock_timeout": ("", ["BEGIN", "SET LOCAL lock_timeout = '1min'"], ALTER),
     "the role's lock_timeout": ("ALTER ROLE app IN DATABASE {dbname} SET lock_timeout = '1min'", [], ALTER),
     "a later statement of the transaction": ("", ["BEGIN", "ALTER TABLE others ADD note text"], ALTER),
+    "after a write": ("", ["BEGIN", "UPDATE others SET id = 2"], ALTER),
+    "LOCK after a row lock": ("", ["BEGIN", "SELECT FROM others FOR SHARE"], "LOCK items"),
     "CONCURRENTLY": ("", [], "CREATE INDEX CONCURRENTLY ON items (id)"),
     "code before the lock": ("", [], f"SELECT nextval('runs'); {ALTER}"),
     "an event trigger before the lock": (EVENT_TRIGGER.format("ddl_command_start"), [], ALTER),

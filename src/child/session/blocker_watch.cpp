@@ -50,7 +50,8 @@ bool BlockerWatch::adopt_blockers(int64_t began_ms) {
     }
     knowledge_ = Knowledge::known;
     blocked_since_ms_ = began_ms;
-    are_successors_ = !relations_.insert(awaited_.relation).second;
+    // A foreign key locks two tables, each of which may have one long reader. More tables are usually partitions.
+    are_successors_ = !relations_.insert(awaited_.relation).second || relations_.size() > 2;
     has_outlasted_autovacuum_ = false;
     has_told_ = true;
     return true;

@@ -62,6 +62,10 @@ bool is_between_statements(const Session &session) {
                                                                : ~(kSentTraces | sent_kind(StatementKind::begin)));
 }
 
+bool has_sent_writes(const Traces &traces) {
+    return may_have_written(traces.sent(), traces.effects()) || traces.has_sent(kSentWrites);
+}
+
 std::string list_of(const std::vector<Blocker> &blockers) {
     constexpr size_t kMaxListed = 8;
     std::string text;
@@ -142,7 +146,8 @@ void SchemaChanges::on_lock_answer(uint64_t question, const std::string *answer)
 
 SchemaChange::SchemaChange(Session &session, StatementKind kind, std::string_view request)
     : worker_(session.worker), session_{session.index(), session.identity()}, request_(request), kind_(kind),
-      began_ms_(worker_.turn_ms()), watch_(worker_.pools()) {
+      began_ms_(worker_.turn_ms()), may_have_written_(has_sent_writes(session.this_lease.traces)),
+      watch_(worker_.pools()) {
     view_.first_length = view_.length = attempt_.length = worker_.config().schema_change_wait;
 }
 
@@ -206,7 +211,7 @@ void SchemaChange::on_own_query(Session &session, const std::string *answer) {
 
 void SchemaChange::ask_for_conditions() {
     in_block_ = server_->transaction_status() == 'T';
-    send(Stage::asking, conditions_query(kind_, in_block_));
+    send(Stage::asking, conditions_query(kind_, in_block_, may_have_written_));
 }
 
 void SchemaChange::begin_attempt(Session &session, const std::string *answer) {
@@ -215,7 +220,10 @@ void SchemaChange::begin_attempt(Session &session, const std::string *answer) {
     const std::chrono::milliseconds limit = conditions_.statement_timeout;
     // In a text of several statements, each one has the whole statement_timeout, so no rest can be computed.
     const bool suits_limit = limit.count() == 0 || (limit > view_.first_length && kind_ != StatementKind::multiple);
-    if (found && conditions_.lock_timeout.count() == 0 && !conditions_.has_event_trigger && suits_limit) {
+    // A transaction that passes the statement and then wants one of the locked rows would deadlock with it.
+    const bool may_lock_rows = kind_ == StatementKind::lock ? may_have_written_ : conditions_.may_lock_rows;
+    if (found && conditions_.lock_timeout.count() == 0 && !conditions_.has_event_trigger && !may_lock_rows &&
+        suits_limit) {
         const std::chrono::milliseconds time_left = limit.count() == 0 || timed_out_ms_ == 0
                                                         ? std::chrono::milliseconds(0)
                                                         : std::max(limit - time_since(began_ms_), kLeastTimeLeft);
@@ -297,6 +305,9 @@ void SchemaChange::on_ready(Session &session) {
     timed_out_ms_ = worker_.turn_ms();
     view_.overrun = time_since(attempt_began_ms_) - attempt_.length;
     view_.deadlock_timeout = conditions_.deadlock_timeout;
+    view_.time_limit = conditions_.statement_timeout.count() != 0
+                           ? conditions_.statement_timeout
+                           : std::chrono::milliseconds(limits_of(session).query_timeout);
     view_.extra_after = kExtraAttemptAfter + kExtraAttemptAfter * static_cast<int>(worker_.rng().next() % 100) / 100;
     session.buffer.await(Wait::schema_change);
     session.buffer.statement_ended();
@@ -380,6 +391,7 @@ void SchemaChange::on_timer() {
 
 void SchemaChange::consider_next_attempt(Session &session) {
     view_.pause = time_since(timed_out_ms_);
+    view_.elapsed = time_since(began_ms_);
     if ((server_ != nullptr && !server_->quiet()) || fail_if_stopped(session) ||
         (watch_.awaits_blockers() && view_.pause < kPollInterval)) {
         return;

@@ -87,6 +87,7 @@ class SchemaChange {
     const std::string request_;
     const StatementKind kind_;
     const int64_t began_ms_;
+    const bool may_have_written_; // earlier in this transaction, judging by the statements' texts
     Stage stage_ = Stage::due;
     bool is_cancelled_ = false;
     TimerEvent timer_;

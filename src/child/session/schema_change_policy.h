@@ -32,7 +32,9 @@ struct WaitView {
     std::chrono::milliseconds length{0};       // of the last attempt that was not extra
     std::chrono::milliseconds deadlock_timeout{0};
     std::chrono::milliseconds extra_after{0}; // the longest pause between two attempts
+    std::chrono::milliseconds time_limit{0};  // for all attempts together; 0 if there is none
 
+    std::chrono::milliseconds elapsed{0}; // since the first attempt began
     std::chrono::milliseconds overrun{0}; // how much longer than its length the last attempt ran
     std::chrono::milliseconds pause{0};   // since the last attempt ended
     bool timed_out_in_code = false;       // a trigger or function waited for the lock, not the statement itself
@@ -47,10 +49,16 @@ struct WaitView {
 // Returns the attempt to begin now, or nullopt if the statement waits further.
 constexpr std::optional<Attempt> decide_next_attempt(const WaitView &view) {
     constexpr std::chrono::seconds kLongWork{5};
+    constexpr int kShareOfLimit = 4;
     constexpr int kBlindPauses = 5; // a blind attempt follows a pause of this many lengths
 
     // Code and long work are not repeated a second time. And PostgreSQL detects a deadlock only among its own waiters.
     if (view.timed_out_in_code || view.overrun > view.length + kLongWork || view.blocks_others) {
+        return Attempt{};
+    }
+    // Growing attempts could use up a time limit within which the lock's queue would serve the statement.
+    if (view.time_limit.count() != 0 && view.elapsed >= view.time_limit / kShareOfLimit &&
+        (view.are_successors || view.blockers == Blockers::unknown)) {
         return Attempt{};
     }
     switch (view.blockers) {

@@ -20,6 +20,13 @@ constexpr std::string_view kIsAwaited = "awaited";
 constexpr std::string_view kOwnSearchPath = "SET LOCAL search_path = pg_catalog, pg_temp; ";
 constexpr std::string_view kWithLocks = "WITH l AS MATERIALIZED (SELECT * FROM pg_locks) ";
 
+// Nobody else sees a table that the transaction has made, which it has locked exclusively. A migration tool marks its
+// work in a table of its own, such as knex_migrations_lock, which the application does not write.
+constexpr std::string_view kRowLocks =
+    "SELECT 'row locks' FROM l JOIN pg_class c ON c.oid = relation WHERE pid = pg_backend_pid() AND relkind = 'r' "
+    "AND c.oid >= 16384 AND relpersistence <> 't' AND relname !~* 'migration' GROUP BY c.oid "
+    "HAVING bool_or(mode IN ('RowShareLock', 'RowExclusiveLock')) AND NOT bool_or(mode = 'AccessExclusiveLock')";
+
 // Reads a time as SHOW prints it, such as "0", "250ms" or "2min".
 std::optional<std::chrono::milliseconds> read_time(std::string_view text) {
     constexpr std::pair<std::string_view, int64_t> kUnits[] = {{"", 1},        {"ms", 1},      {"s", 1000},
@@ -42,7 +49,7 @@ std::string restore_time(bool in_block, std::string_view name, std::chrono::mill
 
 } // namespace
 
-std::string conditions_query(StatementKind kind, bool in_block) {
+std::string conditions_query(StatementKind kind, bool in_block, bool may_have_written) {
     std::string sql = "SHOW lock_timeout; SHOW statement_timeout; SHOW deadlock_timeout; SHOW client_min_messages";
     if (kind != StatementKind::lock) {
         // In a text of several statements, the first one's triggers all run before the second one has its locks.
@@ -51,7 +58,10 @@ std::string conditions_query(StatementKind kind, bool in_block) {
                            kind == StatementKind::multiple ? "OPERATOR(pg_catalog.<>) 'login'"
                                                            : "OPERATOR(pg_catalog.=) 'ddl_command_start'");
     }
-    if (in_block) { // the rollback releases the lock on the catalog
+    if (in_block) { // the rollback releases the locks on the catalog, and restores search_path
+        if (may_have_written && kind != StatementKind::lock) {
+            sql += fmt::format("; {}{}{}", kOwnSearchPath, kWithLocks, kRowLocks);
+        }
         return fmt::format("SAVEPOINT {0}; {1}; ROLLBACK TO {0}", kSavepoint, sql);
     }
     return sql + "; SELECT name FROM pg_catalog.pg_settings WHERE source OPERATOR(pg_catalog.=) 'session' "
@@ -72,6 +82,7 @@ std::optional<AttemptConditions> read_conditions(std::string_view answer) {
     while (!answer.empty()) {
         const std::string_view word = take_until(answer, kNextColumn);
         found.has_event_trigger |= word == "event trigger";
+        found.may_lock_rows |= word == "row locks";
         found.has_set_lock_timeout |= word == "lock_timeout";
         found.has_set_statement_timeout |= word == "statement_timeout";
     }

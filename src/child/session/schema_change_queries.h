@@ -24,13 +24,14 @@ struct AttemptConditions {
     std::chrono::milliseconds deadlock_timeout{0};
     bool wants_notices = false;     // by client_min_messages
     bool has_event_trigger = false; // that may run before the statement has its locks
+    bool may_lock_rows = false;     // the transaction has written or locked rows that other transactions may want
     // Outside a block: the session itself has set the value, so RESET would not restore it.
     bool has_set_lock_timeout = false;
     bool has_set_statement_timeout = false;
 };
 
 // In a block, this also makes the savepoint. For LOCK it takes no snapshot, because LOCK itself takes none.
-std::string conditions_query(StatementKind kind, bool in_block);
+std::string conditions_query(StatementKind kind, bool in_block, bool may_have_written);
 std::optional<AttemptConditions> read_conditions(std::string_view answer);
 
 // A statement_timeout of 0 leaves that setting as it is.
