@@ -45,6 +45,7 @@ _number = itertools.count(1)
 def logged(session_directory):
     """A primary that logs every statement, and a standby."""
     cluster = PostgresCluster(session_directory, standbys=1, log_statement="all", autovacuum="off")
+    cluster.primary.query("ALTER ROLE health SET log_statement = none")  # the tests read the whole log again and again
     yield cluster
     cluster.stop()
 
