@@ -9,6 +9,8 @@ import psycopg
 import pytest
 
 from support import frontend as fe
+from support import processes
+from support.inspection import ctl
 from support.raw_client import RawClient, cancel, connected
 from support.waiting import await_condition
 
@@ -113,6 +115,22 @@ def test_cancel_when_every_server_connection_is_busy(make_balancer, cluster, dbn
     finally:
         for client in sleepers:
             client.close()
+
+
+@pytest.mark.pooler_only
+def test_a_cancel_takes_effect_before_the_server_has_read_a_statement_that_waited(make_balancer, raw):
+    """A server process ignores the signal while it is idle. The client sent its statement long before."""
+    balancer = make_balancer(num_init_children=1, max_pool=1, admin_users="postgres")
+    console, client = raw(balancer, "pgbouncer", user="postgres"), raw(balancer)
+    await_condition(lambda: b"catalog unknown" not in client.rows("EXPLAIN ROUTE SELECT pg_sleep(1)")[0] and client.rows("SELECT 1"))
+    pid = int(client.value("SELECT pg_backend_pid()"))
+    ctl(balancer, "pause")
+    client.send(fe.query(SLEEP))
+    await_condition(lambda: b"waiting" in [value for row in console.rows("SHOW CLIENTS") for value in row])
+    with processes.stopped(pid):
+        ctl(balancer, "resume")
+        cancel(balancer, client.key)
+    assert sqlstates(client.receive_ready()) == ["57014"]
 
 
 @pytest.mark.pooler_only

@@ -22,6 +22,9 @@ namespace {
 // next pipelined statement starts after the cancelled one.
 constexpr int64_t kCancelAgainMs = 500;
 
+// A server process may not have read a statement that was sent within this time.
+constexpr int64_t kJustSentMs = 1000;
+
 // Behind one address, a cancel request may reach another standby. With a random choice, this many requests for each
 // standby miss the right one in one of 50 cases.
 constexpr size_t kCancelsPerServer = 4;
@@ -58,6 +61,20 @@ bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) 
         }
     }
     return true;
+}
+
+bool CancelRequests::send_for_delayed(ServerConnection &server, const CancelSender &sender) {
+    if (server.batch_began_ms() != 0 && worker_.turn_ms() - server.batch_began_ms() < kJustSentMs) {
+        server.set_cancel_again(worker_.now_ms() + kCancelAgainMs);
+    }
+    return send(server, sender);
+}
+
+void CancelRequests::repeat_if_due(ServerConnection &server) {
+    if (server.cancel_again_ms() != 0 && worker_.now_ms() >= server.cancel_again_ms() && !server.cancel_in_flight()) {
+        server.set_cancel_again(0);
+        send(server);
+    }
 }
 
 CancelRequests::Request &CancelRequests::add(int node, const CancelKey &key) {

@@ -526,7 +526,7 @@ void ServerConnection::end_lease() {
     }
     state_ = State::idle;
     idle_since_ms_ = worker_.now_ms();
-    batch_began_ms_ = block_began_ms_ = 0;
+    batch_began_ms_ = block_began_ms_ = cancel_again_ms_ = 0;
     reset_lease_state();
     resume_reading();
     publish_lease();

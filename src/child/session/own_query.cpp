@@ -343,7 +343,7 @@ bool is_cancelled_unsent(const Session &session) {
 void deliver_cancel(Session &session) {
     if (!session.buffer.is_waiting_for(Wait::own_query) && session.this_lease.own_query.take_cancel() &&
         session.server() != nullptr && !session.server()->quiet()) {
-        session.worker.pools().cancels().send(*session.server());
+        session.worker.pools().cancels().send_for_delayed(*session.server());
     }
 }
 

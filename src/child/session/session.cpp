@@ -609,8 +609,12 @@ bool Session::cancel(const CancelSender &sender) {
         return false;
     }
     // pgbalancer does not know what a replication connection runs, so its cancel requests are always forwarded.
-    return server_ != nullptr && (!server_->expected().empty() || is_replication()) &&
-           worker.pools().cancels().send(*server_, sender);
+    if (server_ == nullptr || (server_->expected().empty() && !is_replication())) {
+        return false;
+    }
+    CancelRequests &requests = worker.pools().cancels();
+    const bool has_waited = server_->block_began_ms() == 0 && waiting_since_ms_ < server_->batch_began_ms();
+    return has_waited ? requests.send_for_delayed(*server_, sender) : requests.send(*server_, sender);
 }
 
 void Session::terminate(std::string_view pgbouncer_reason) {
