@@ -68,6 +68,8 @@ class DefaultsWatch {
 
     // Whether the last answer of the server has this database and this role.
     bool has_names(const std::string &database, const std::string &role) const;
+    // Whether the first attempt to read the defaults is still under way. Its answer may renew all server connections.
+    bool awaits_first_answer() const { return !defaults_ && attempts_ == 0 && !connection_.is_closed(); }
 
   private:
     void on_period();

@@ -31,7 +31,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The process reports that it is ready when every node has been checked once, or at the latest after this time.
+// The process reports that it is ready when every node has been checked once and the defaults of roles and databases
+// have been read, or at the latest after this time.
 constexpr auto kReadyTimeout = 1000ms;
 // The reply to a reload waits at most this long for test logins with the new settings.
 constexpr auto kReloadLoginTimeout = 2000ms;
@@ -108,6 +109,9 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         if (shared_.lets_servers_sleep() == is_monitoring()) {
             is_monitoring() ? stop_monitors() : start_monitors();
         }
+        if (!ready_reported_ && are_nodes_checked_ && !(defaults_ && defaults_->awaits_first_answer())) {
+            report_ready();
+        }
     }
 
     bool report(int node) override {
@@ -131,9 +135,8 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     }
 
     void on_check_concluded() override {
-        if (std::ranges::all_of(nodes_, [](const auto &node) { return node.second->checker.concluded(); })) {
-            report_ready();
-        }
+        are_nodes_checked_ |=
+            std::ranges::all_of(nodes_, [](const auto &node) { return node.second->checker.concluded(); });
     }
 
     void report_ready() {
@@ -315,6 +318,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};
     TimerEvent reload_timer_;
+    bool are_nodes_checked_ = false;
     bool ready_reported_ = false;
 };
 
