@@ -21,7 +21,8 @@ def leave_descriptors(pid: int, count: int) -> tuple[int, int]:
     """Lowers its limit until it can open at most so many more. Returns the limits that it had."""
     used = {int(path.name) for path in Path(f"/proc/{pid}/fd").iterdir()}
     first_free = min(set(range(len(used) + 1)) - used)
-    return resource.prlimit(pid, resource.RLIMIT_NOFILE, (first_free + count, resource.prlimit(pid, resource.RLIMIT_NOFILE)[1]))
+    limit = first_free + count if count > 0 else 3  # the list may include the descriptor that the worker opens at each tick
+    return resource.prlimit(pid, resource.RLIMIT_NOFILE, (limit, resource.prlimit(pid, resource.RLIMIT_NOFILE)[1]))
 
 
 def health(balancer) -> tuple[str, str]:
@@ -34,9 +35,10 @@ def test_the_other_worker_takes_the_clients(make_balancer, raw, worker, left):
     balancer = make_balancer()
     pid = worker_pid(balancer, worker)
     limits = leave_descriptors(pid, left)
-    if left > 0:  # until the worker has read its limit, it would use them up
-        await_condition(lambda: health(balancer)[0] == "degraded")
-    clients = [raw(balancer) for _ in range(40)]
+    # Until the worker has read its limit, it would use up what is left, and the other worker would pass surplus clients on to it.
+    clients = [raw(balancer)] if left == 0 else []
+    await_condition(lambda: health(balancer)[0] == "degraded")
+    clients += [raw(balancer) for _ in range(40 - len(clients))]
     assert [client.value("SELECT 1") for client in clients] == ["1"] * 40
     await_condition(lambda: health(balancer) == ("degraded", f"worker {worker} is short of file descriptors"))
     assert balancer.log_text().count("short of file descriptors") == 1

@@ -78,15 +78,18 @@ def test_a_pause_is_answered_when_nothing_is_under_way_anywhere(peers, asked):
 
 
 def test_a_parameter_applies_on_all(peers, asked):
+    """The answer does not wait for a peer whose disk needs more than two seconds, so the files are awaited."""
+
+    def has_stored(balancer) -> bool:
+        return "client_idle_limit" in (balancer.directory / "pgbalancer.auto.conf").read_text()
+
     ctl(asked, "set", "client_idle_limit=77")
     there = everywhere(peers, lambda b: {row["item"]: row["value"] for row in b.show("POOL_STATUS")}["client_idle_limit"])
-    kept = everywhere(peers, lambda b: "client_idle_limit" in (b.directory / "pgbalancer.auto.conf").read_text())
+    peers.wait_for(lambda: everywhere(peers, has_stored) == [True] * 3, 10, "all have stored the parameter")
     ctl(asked, "reset", "client_idle_limit")
-    left = everywhere(peers, lambda b: "client_idle_limit" in (b.directory / "pgbalancer.auto.conf").read_text())
+    peers.wait_for(lambda: everywhere(peers, has_stored) == [False] * 3, 10, "all have removed the parameter")
     refused = asked.command("ctl", "set", "client_idle_limit=soon")
     assert there == ["77s"] * 3
-    assert kept == [True] * 3
-    assert left == [False] * 3
     assert refused.returncode == 1 and "client_idle_limit" in refused.stdout + refused.stderr
 
 
