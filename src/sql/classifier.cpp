@@ -597,7 +597,7 @@ Classification classify_statements(ParsedStatements statements) {
     }
     what.commits_inside =
         statements.size() == 1 && statements[0]->stmt != nullptr && commits_inside(*statements[0]->stmt);
-    what.strong_lock = classify_strong_lock(statements, what);
+    what.repeatable_statements = count_repeatable_statements(statements, what);
     if (statements.size() != 1) {
         what.kind = statements.empty() ? StatementKind::empty : StatementKind::multiple;
         what.name.clear();

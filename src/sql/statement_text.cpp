@@ -170,13 +170,17 @@ std::vector<std::string_view> split_statements(std::string_view sql, LexRules ru
     return std::move(splitter.statements);
 }
 
-std::string statement_rest(std::string_view sql, size_t answered, LexRules rules, bool utf8) {
-    StatementCounter counter(answered);
+size_t end_of_statements(std::string_view sql, size_t count, LexRules rules) {
+    StatementCounter counter(count);
     const char *const rest = scan_tokens(sql, rules, counter) ? counter.rest() : nullptr;
-    if (rest == nullptr) {
+    return rest != nullptr ? static_cast<size_t>(rest - sql.data()) : 0;
+}
+
+std::string statement_rest(std::string_view sql, size_t answered, LexRules rules, bool utf8) {
+    const std::string_view before = sql.substr(0, end_of_statements(sql, answered, rules));
+    if (before.empty()) {
         return {};
     }
-    const std::string_view before = sql.substr(0, static_cast<size_t>(rest - sql.data()));
     size_t characters = before.size();
     for (const char c : before) {
         characters -= static_cast<size_t>(utf8 && (static_cast<unsigned char>(c) & 0xc0) == 0x80);

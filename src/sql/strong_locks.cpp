@@ -1,17 +1,15 @@
 #include "sql/strong_locks.h"
 
 #include <algorithm>
+#include <set>
 #include <span>
+#include <string>
 
 namespace pgbalancer {
 
 namespace {
 
 using Nodes = std::span<PgQuery__Node *const>;
-
-constexpr int kShareLock = 5; // the weakest mode that stops writers (PostgreSQL's storage/lockdefs.h)
-
-StrongLock repeatable_if(bool locks) { return locks ? StrongLock::repeatable : StrongLock::none; }
 
 // Whether dropping or renaming an object of this type locks a relation.
 bool belongs_to_relation(PgQuery__ObjectType type) {
@@ -58,76 +56,81 @@ bool has_foreign_key(const PgQuery__Node *element) {
            element->constraint->contype == PG_QUERY__CONSTR_TYPE__CONSTR_FOREIGN;
 }
 
-StrongLock lock_of(const PgQuery__Node &node) {
+// LOCK and TRUNCATE do not count. Applications send them all day, and they are no schema changes.
+bool needs_strong_lock(const PgQuery__Node &node) {
     if (commits_inside(node)) {
-        return StrongLock::none; // after a timeout, CONCURRENTLY would leave its work half done
+        return false; // after a timeout, CONCURRENTLY would leave its work half done
     }
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_ALTER_TABLE_STMT:
-        return repeatable_if(
-            !std::ranges::all_of(Nodes(node.alter_table_stmt->cmds, node.alter_table_stmt->n_cmds), needs_weak_lock));
+        return !std::ranges::all_of(Nodes(node.alter_table_stmt->cmds, node.alter_table_stmt->n_cmds), needs_weak_lock);
     case PG_QUERY__NODE__NODE_RENAME_STMT:
-        return repeatable_if(belongs_to_relation(node.rename_stmt->rename_type) &&
-                             node.rename_stmt->rename_type != PG_QUERY__OBJECT_TYPE__OBJECT_INDEX);
+        return belongs_to_relation(node.rename_stmt->rename_type) &&
+               node.rename_stmt->rename_type != PG_QUERY__OBJECT_TYPE__OBJECT_INDEX;
     case PG_QUERY__NODE__NODE_ALTER_OBJECT_SCHEMA_STMT:
-        return repeatable_if(belongs_to_relation(node.alter_object_schema_stmt->object_type));
+        return belongs_to_relation(node.alter_object_schema_stmt->object_type);
     case PG_QUERY__NODE__NODE_DROP_STMT:
-        return repeatable_if(belongs_to_relation(node.drop_stmt->remove_type) ||
-                             node.drop_stmt->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE);
+        return belongs_to_relation(node.drop_stmt->remove_type) ||
+               node.drop_stmt->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE;
     case PG_QUERY__NODE__NODE_CREATE_STMT:
-        return repeatable_if(
-            node.create_stmt->partbound != nullptr ||
-            std::ranges::any_of(Nodes(node.create_stmt->table_elts, node.create_stmt->n_table_elts), has_foreign_key));
-    case PG_QUERY__NODE__NODE_VIEW_STMT: return repeatable_if(node.view_stmt->replace != 0);
-    case PG_QUERY__NODE__NODE_LOCK_STMT:
-        return node.lock_stmt->mode < kShareLock ? StrongLock::none
-               : node.lock_stmt->nowait != 0     ? StrongLock::unrepeatable
-                                                 : StrongLock::repeatable;
-    case PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT: // the view's query takes further locks while it runs
-        return node.refresh_mat_view_stmt->concurrent != 0 ? StrongLock::none : StrongLock::unrepeatable;
-    case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
+        return node.create_stmt->partbound != nullptr ||
+               std::ranges::any_of(Nodes(node.create_stmt->table_elts, node.create_stmt->n_table_elts),
+                                   has_foreign_key);
+    case PG_QUERY__NODE__NODE_VIEW_STMT: return node.view_stmt->replace != 0;
     case PG_QUERY__NODE__NODE_INDEX_STMT:
     case PG_QUERY__NODE__NODE_CREATE_TRIG_STMT:
     case PG_QUERY__NODE__NODE_RULE_STMT:
     case PG_QUERY__NODE__NODE_CREATE_POLICY_STMT:
-    case PG_QUERY__NODE__NODE_ALTER_POLICY_STMT: return StrongLock::repeatable;
-    default: return StrongLock::none;
+    case PG_QUERY__NODE__NODE_ALTER_POLICY_STMT: return true;
+    default: return false;
     }
 }
 
-// Whether a statement of a longer text can be repeated with that text. No statement but the last may fire triggers,
-// because a later one still needs its locks.
-bool is_repeatable_in_text(const PgQuery__Node &node, bool is_last) {
+// Whether the statement writes only the catalog, so that repeating it costs nothing. `made` collects the text's new
+// tables, which are empty. SET CONSTRAINTS has no trigger to fire, since a transaction with writes makes no attempt.
+bool reads_no_rows(const PgQuery__Node &node, std::set<std::string> &made) {
     switch (node.node_case) {
-    case PG_QUERY__NODE__NODE_LOCK_STMT: return false; // the statements after it may need a snapshot taken after it
-    case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
-    case PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT: return is_last;
     case PG_QUERY__NODE__NODE_CREATE_STMT:
+        if (node.create_stmt->if_not_exists == 0) {
+            made.insert(relation_name(*node.create_stmt->relation));
+        }
+        return node.create_stmt->partbound == nullptr; // the default partition is searched for the new one's rows
+    case PG_QUERY__NODE__NODE_INDEX_STMT: return made.contains(relation_name(*node.index_stmt->relation));
+    case PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT:
     case PG_QUERY__NODE__NODE_CREATE_SEQ_STMT:
+    case PG_QUERY__NODE__NODE_CREATE_ENUM_STMT:
     case PG_QUERY__NODE__NODE_VIEW_STMT:
     case PG_QUERY__NODE__NODE_COMMENT_STMT:
-    case PG_QUERY__NODE__NODE_GRANT_STMT: return true;
-    default: return lock_of(node) == StrongLock::repeatable;
+    case PG_QUERY__NODE__NODE_GRANT_STMT:
+    case PG_QUERY__NODE__NODE_DROP_STMT: return true;
+    default: return false;
     }
 }
 
 } // namespace
 
-StrongLock classify_strong_lock(ParsedStatements statements, const Classification &what) {
-    // A rollback does not undo these effects, nor all that a user's function may do.
-    constexpr uint32_t kLasting = kPinAdvisoryLock | kPinSession | kSignalsBackend | kSetsSetting | kSetsLocally;
-    const bool several = statements.size() > 1;
-    bool repeatable = what.functions.empty() && (what.effects & (kLasting | (several ? kPinSequence : kNoEffect))) == 0;
-    bool locks = false;
-    for (const PgQuery__RawStmt *raw : statements) {
-        if (raw->stmt != nullptr) {
-            const StrongLock lock = lock_of(*raw->stmt);
-            locks = locks || lock != StrongLock::none;
-            repeatable = repeatable && (several ? is_repeatable_in_text(*raw->stmt, raw == statements.back())
-                                                : lock == StrongLock::repeatable);
+uint8_t count_repeatable_statements(ParsedStatements statements, const Classification &what) {
+    // A rollback does not undo these effects, or they interfere with an attempt's savepoint, setting or text.
+    constexpr uint32_t kLasting = kPinAdvisoryLock | kPinSession | kSignalsBackend | kSetsSetting | kSetsLocally |
+                                  kResets | kResetsInside | kTransactionControl | kReadsSequenceState | kNamesPrepared;
+    const auto interferes = [](const PgQuery__RawStmt *raw) {
+        return raw->stmt == nullptr || is_kind(raw->stmt, PG_QUERY__NODE__NODE_COPY_STMT) ||
+               is_kind(raw->stmt, PG_QUERY__NODE__NODE_VARIABLE_SET_STMT) ||
+               is_kind(raw->stmt, PG_QUERY__NODE__NODE_DO_STMT) ||
+               (is_kind(raw->stmt, PG_QUERY__NODE__NODE_RULE_STMT) && raw->stmt->rule_stmt->n_actions > 1);
+    };
+    if (!what.functions.empty() || (what.effects & kLasting) != 0 || std::ranges::any_of(statements, interferes)) {
+        return 0;
+    }
+    std::set<std::string> made;
+    uint8_t count = 0;
+    for (size_t i = 0; i < std::min<size_t>(statements.size(), UINT8_MAX); i++) {
+        count = needs_strong_lock(*statements[i]->stmt) ? static_cast<uint8_t>(i + 1) : count;
+        if (!reads_no_rows(*statements[i]->stmt, made)) {
+            break;
         }
     }
-    return !locks ? StrongLock::none : repeatable ? StrongLock::repeatable : StrongLock::unrepeatable;
+    return count;
 }
 
 } // namespace pgbalancer

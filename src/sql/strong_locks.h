@@ -1,5 +1,5 @@
-// strong_locks.h: whether a text takes a lock that stops a table's readers or writers, and whether the text can be
-// rolled back and run again while it waits for that lock (manual: Explicit Locking, Table-Level Locks). Pure.
+// strong_locks.h: whether a text changes the schema under a lock that stops a table's readers or writers, and how much
+// of it can be rolled back and run again while it waits for that lock (manual: Explicit Locking). Pure.
 #pragma once
 
 #include "sql/classification.h"
@@ -7,7 +7,8 @@
 
 namespace pgbalancer {
 
-// `what` is the classification of the same statements.
-[[nodiscard]] StrongLock classify_strong_lock(ParsedStatements statements, const Classification &what);
+// Counts the statements at the text's start that may need such a lock, and neither run the user's code nor read a table
+// before they have it. Returns 0 if none needs such a lock. `what` is the classification of the same statements.
+[[nodiscard]] uint8_t count_repeatable_statements(ParsedStatements statements, const Classification &what);
 
 } // namespace pgbalancer

@@ -106,6 +106,18 @@ void append_error_as(std::string &out, std::string_view severity, std::string_vi
     w.u8(0).end();
 }
 
+std::string with_earlier_position(std::string_view message, size_t characters) {
+    std::string out;
+    MessageWriter w(out);
+    w.begin(message.front());
+    for_each_field(message.substr(kHeaderBytes), [&](uint8_t code, std::string_view value) {
+        const size_t position = code == 'P' ? number_or_zero<size_t>(value) : 0;
+        w.u8(code).string(position > characters ? std::to_string(position - characters) : value);
+    });
+    w.u8(0).end();
+    return out;
+}
+
 void append_ready(std::string &out, char transaction_status) {
     MessageWriter(out).begin('Z').u8(static_cast<uint8_t>(transaction_status)).end();
 }

@@ -193,6 +193,8 @@ void append_notice(std::string &out, std::string_view severity, std::string_view
 // Appends a server's ErrorResponse with another severity. Needed when an error ends the client's session but not the
 // server's, or the other way round.
 void append_error_as(std::string &out, std::string_view severity, std::string_view body);
+// Returns a whole ErrorResponse with its position in the statement's text moved towards the start.
+std::string with_earlier_position(std::string_view message, size_t characters);
 void append_ready(std::string &out, char transaction_status);
 void append_command_complete(std::string &out, std::string_view tag);
 void append_parameter_status(std::string &out, std::string_view name, std::string_view value);

@@ -228,8 +228,12 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
             session_->on_command_complete(until_nul(body));
         }
         return accept(end_statement(body)) && for_client;
-    case 'I': // EmptyQueryResponse
     case 's': // PortalSuspended
+        if (session_ != nullptr) {
+            session_->this_lease.waits_in_queue = true; // the queries of an attempt would destroy an unnamed portal
+        }
+        [[fallthrough]];
+    case 'I': // EmptyQueryResponse
         return accept(end_statement({})) && for_client;
     case 'G':
         if (begin_copy_in() && session_ != nullptr) {
@@ -635,7 +639,7 @@ void ServerConnection::on_own_query_end(Purpose purpose) {
         if (purpose == Purpose::locks) {
             pools_.lock_questions().on_answer(*this, failed ? nullptr : &answer);
         } else if (schema_change_ != nullptr) {
-            schema_change_->on_own_query(*session_, failed ? nullptr : &answer);
+            schema_change_->on_own_query(*session_, answer, failed ? &own_result_.error() : nullptr);
         }
         return;
     }

@@ -441,7 +441,7 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
         return 0; // wait for sequence values, as in on_parse()
     }
     open_deferred_transaction(session);
-    if (statement != nullptr && statement->statement()->what().strong_lock == StrongLock::repeatable &&
+    if (statement != nullptr && statement->statement()->what().repeatable_statements != 0 &&
         session.worker.schema_changes().before_sending(session, statement->statement()->what(), data) == Step::wait) {
         return 0;
     }

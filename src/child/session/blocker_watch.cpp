@@ -24,7 +24,7 @@ void BlockerWatch::begin_attempt(const Attempt &attempt) {
     found_ = {};
     asked_ms_ = 0;
     if (attempt.is_extra) { // the same blockers are awaited afterwards, so that their whole time counts
-        has_outlasted_autovacuum_ = are_all_autovacuum(awaited_.blockers);
+        has_outlasted_autovacuum_ = attempt.length > pools_.worker().config().schema_change_wait;
         return;
     }
     blind_attempts_ += knowledge_ == Knowledge::none ? 1 : 0;

@@ -44,6 +44,8 @@ class Traces {
     bool may(uint32_t effects) const { return (effects_ & effects) != 0; }
     bool has_sent(SentKinds kinds) const { return (sent_ & kinds) != 0; }
     bool failed() const { return failed_; } // the current statement or batch has failed
+    // Whether a statement may have taken an advisory lock that ends with the transaction.
+    bool may_have_transaction_lock() const { return transaction_lock_ || unknown_; }
     // The number of statements in the last Query.
     uint32_t query_size() const { return query_size_; }
 
@@ -106,6 +108,7 @@ class Traces {
     bool failed_ = false;
     bool loaded_ = false;
     bool lasting_temporary_ = false;
+    bool transaction_lock_ = false;
 };
 
 // -- Recording a statement in the Traces, and acting on them at a boundary (traces.cpp).
@@ -341,6 +344,7 @@ struct Lease {
     TableChanges changes;
     bool used_sequence = false; // a sequence may have been used since the last transaction boundary
     bool hidden_reset = false;  // a setting may have been reset although no text shows it, so a probe is needed
+    bool waits_in_queue = false; // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.
     bool barrier = false;        // send nothing more until the current statement or batch is answered

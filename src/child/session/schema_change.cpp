@@ -2,6 +2,7 @@
 
 #include "child/server/statement_replay.h"
 #include "child/session/serving_worker.h"
+#include "sql/statement_text.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -12,12 +13,8 @@ namespace pgbalancer {
 
 namespace {
 
-// How often a waiting schema change asks for its blockers, and looks for a disconnect or a timeout.
+// How often a waiting schema change asks for its blockers, and looks for a cancel request or a disconnect.
 constexpr std::chrono::milliseconds kPollInterval{50};
-// WaitView::extra_after is between this time and twice as much, so that two schema changes do not keep step.
-constexpr std::chrono::milliseconds kExtraAttemptAfter{5000};
-// The least statement_timeout of an attempt. The query that restores the setting runs under it, too.
-constexpr std::chrono::milliseconds kLeastTimeLeft{100};
 
 // Returns the size of the request that `data` begins with: a Query, or a Bind whose batch runs nothing else. Returns 0
 // for another batch, and nullopt if more input must arrive first.
@@ -26,27 +23,22 @@ std::optional<size_t> size_of_request(const Session &session, std::string_view d
         return read_header(data.data()).total();
     }
     BatchReader reader(data);
-    std::string types;
-    for (;;) {
+    bool has_run = false;
+    for (char last = 0;; last = reader.type()) {
         const BatchReader::Step step = reader.next();
         // After a Flush, the client may wait for answers before it sends the rest.
-        if (step == BatchReader::Step::incomplete && !session.buffer.is_cut() && !types.ends_with('H')) {
+        if (step == BatchReader::Step::incomplete && !session.buffer.is_cut() && last != 'H') {
             return std::nullopt;
         }
-        if (step != BatchReader::Step::message) {
+        const std::string_view allowed = last == 0 ? "B" : has_run ? "CHS" : "DE";
+        if (step != BatchReader::Step::message || allowed.find(reader.type()) == std::string_view::npos) {
             return 0;
         }
-        types += reader.type();
-        if (types == "BES" || types == "BDES" || types == "BEHS" || types == "BDEHS") {
-            return reader.bytes();
+        const std::string_view portal = until_nul(data.substr(kHeaderBytes));
+        if (reader.type() == 'S' || (reader.type() == 'E' && until_nul(reader.body()) != portal)) {
+            return reader.type() == 'S' ? reader.bytes() : 0;
         }
-        // Only the unnamed portal: pgbalancer's own queries destroy it, so the client must not need an earlier one.
-        const bool fits = reader.type() == 'D'   ? reader.body() == std::string_view("P\0", 2)
-                          : reader.type() == 'H' ? reader.body().empty()
-                                                 : reader.body().starts_with('\0');
-        if (!fits || !(std::string_view("BEH").starts_with(types) || std::string_view("BDEH").starts_with(types))) {
-            return 0;
-        }
+        has_run |= reader.type() == 'E';
     }
 }
 
@@ -60,10 +52,6 @@ bool is_between_statements(const Session &session) {
     }
     return !traces.has_sent(server.transaction_status() == 'T' ? kSentEnds
                                                                : ~(kSentTraces | sent_kind(StatementKind::begin)));
-}
-
-bool has_sent_writes(const Traces &traces) {
-    return may_have_written(traces.sent(), traces.effects()) || traces.has_sent(kSentWrites);
 }
 
 std::string list_of(const std::vector<Blocker> &blockers) {
@@ -86,9 +74,9 @@ Step SchemaChanges::before_sending(Session &session, const Classification &what,
     if (SchemaChange *change = find(session)) {
         return change->on_statement(session);
     }
-    // After an earlier strong lock of the transaction, stepping back would keep that table locked for longer.
-    if (session.worker.config().schema_change_wait.count() == 0 ||
-        session.this_lease.traces.has_sent(kSentStrongLock) || session.node_choice.is_read() ||
+    const PoolSettings limits = limits_of(session);
+    if (session.worker.config().schema_change_wait.count() == 0 || session.this_lease.waits_in_queue ||
+        limits.query_timeout.count() != 0 || limits.transaction_timeout.count() != 0 || session.node_choice.is_read() ||
         !session.worker.pools().is_on_primary(*session.server()) || session.statements.unnamed().has_client_name) {
         return Step::next;
     }
@@ -102,7 +90,7 @@ Step SchemaChanges::before_sending(Session &session, const Classification &what,
     if (!is_between_statements(session)) {
         return Step::next;
     }
-    running_.push_back(std::make_unique<SchemaChange>(session, what.kind, data.substr(0, *size)));
+    running_.push_back(std::make_unique<SchemaChange>(session, what.repeatable_statements, data.substr(0, *size)));
     return running_.back()->on_statement(session);
 }
 
@@ -144,10 +132,9 @@ void SchemaChanges::on_lock_answer(uint64_t question, const std::string *answer)
 
 // -- The steps of an attempt.
 
-SchemaChange::SchemaChange(Session &session, StatementKind kind, std::string_view request)
-    : worker_(session.worker), session_{session.index(), session.identity()}, request_(request), kind_(kind),
-      began_ms_(worker_.turn_ms()), may_have_written_(has_sent_writes(session.this_lease.traces)),
-      watch_(worker_.pools()) {
+SchemaChange::SchemaChange(Session &session, size_t repeatable_statements, std::string_view request)
+    : worker_(session.worker), session_{session.index(), session.identity()}, request_(request),
+      repeatable_statements_(repeatable_statements), watch_(worker_.pools()) {
     view_.first_length = view_.length = attempt_.length = worker_.config().schema_change_wait;
 }
 
@@ -163,7 +150,7 @@ Step SchemaChange::on_statement(Session &session) {
     is_cancelled_ = session.this_lease.own_query.take_cancel() || is_cancelled_;
     session.buffer.await(Wait::schema_change);
     if (server_->quiet()) {
-        ask_for_conditions();
+        begin_attempt(session);
     } else { // a deferred BEGIN or the client's Parse has been sent
         stage_ = Stage::syncing;
         server_->send_sync();
@@ -178,9 +165,12 @@ void SchemaChange::send(Stage next, std::string_view sql) {
     worker_.to_servers().flush();
 }
 
-void SchemaChange::on_own_query(Session &session, const std::string *answer) {
-    const bool fails_on_purpose = stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'E';
-    if (answer == nullptr && stage_ != Stage::asking && stage_ != Stage::beginning && !fails_on_purpose) {
+void SchemaChange::on_own_query(Session &session, std::string_view answer, const Error *error) {
+    is_cancelled_ |= error != nullptr && error->sqlstate == "57014"; // by pg_cancel_backend()
+    const bool is_sleep = stage_ == Stage::waiting || stage_ == Stage::waking;
+    const bool may_fail = stage_ == Stage::beginning || (is_sleep && is_cancelled_) ||
+                          (stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'E');
+    if (error != nullptr && !may_fail) {
         server_->give_up(); // the connection may still have the savepoint or the attempt's settings
         return;
     }
@@ -189,47 +179,33 @@ void SchemaChange::on_own_query(Session &session, const std::string *answer) {
         if (session.this_lease.traces.failed()) { // the client has the error of its deferred BEGIN
             skip_statement(session);
         } else {
-            ask_for_conditions();
+            begin_attempt(session);
         }
         break;
-    case Stage::asking: begin_attempt(session, answer); break;
-    case Stage::beginning:
-        if (answer == nullptr || is_cancelled_) {
-            send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, conditions_));
-        } else {
-            run(session);
-        }
-        break;
+    case Stage::beginning: on_attempt_begun(session, error == nullptr ? answer : ""); break;
     case Stage::ending: pass_answer(session); break;
     case Stage::stepping_back: step_back(session); break;
     case Stage::leaving: leave(session); break;
+    case Stage::waiting:
+    case Stage::waking: consider_next_attempt(session); break;
     case Stage::due:
-    case Stage::running:
-    case Stage::waiting: break;
+    case Stage::running: break;
     }
 }
 
-void SchemaChange::ask_for_conditions() {
+void SchemaChange::begin_attempt(const Session &session) {
     in_block_ = server_->transaction_status() == 'T';
-    send(Stage::asking, conditions_query(kind_, in_block_, may_have_written_));
+    send(Stage::beginning,
+         begin_attempt_query(in_block_, attempt_.length, session.this_lease.traces.may_have_transaction_lock()));
 }
 
-void SchemaChange::begin_attempt(Session &session, const std::string *answer) {
-    const std::optional<AttemptConditions> found = answer != nullptr ? read_conditions(*answer) : std::nullopt;
-    conditions_ = found.value_or(AttemptConditions{});
-    const std::chrono::milliseconds limit = conditions_.statement_timeout;
-    // In a text of several statements, each one has the whole statement_timeout, so no rest can be computed.
-    const bool suits_limit = limit.count() == 0 || (limit > view_.first_length && kind_ != StatementKind::multiple);
-    // A transaction that passes the statement and then wants one of the locked rows would deadlock with it.
-    const bool may_lock_rows = kind_ == StatementKind::lock ? may_have_written_ : conditions_.may_lock_rows;
-    if (found && conditions_.lock_timeout.count() == 0 && !conditions_.has_event_trigger && !may_lock_rows &&
-        suits_limit) {
-        const std::chrono::milliseconds time_left = limit.count() == 0 || timed_out_ms_ == 0
-                                                        ? std::chrono::milliseconds(0)
-                                                        : std::max(limit - time_since(began_ms_), kLeastTimeLeft);
-        send(Stage::beginning, begin_attempt_query(in_block_, attempt_.length, time_left));
-    } else if (in_block_) {
-        send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, conditions_));
+void SchemaChange::on_attempt_begun(Session &session, std::string_view answer) {
+    const std::optional<AttemptSettings> found = read_attempt_settings(answer);
+    settings_ = found.value_or(AttemptSettings{});
+    if (found && !is_cancelled_) {
+        run(session);
+    } else if (found || in_block_) {
+        send(Stage::leaving, end_attempt_query(in_block_, AttemptEnd::undo, settings_));
     } else {
         leave(session);
     }
@@ -240,7 +216,14 @@ void SchemaChange::run(Session &session) {
     stage_ = Stage::running;
     holds_replies_ = true;
     has_timed_out_ = false;
+    completed_ = 0;
     attempt_began_ms_ = worker_.turn_ms();
+    const std::string_view text = request_.front() == 'Q' ? until_nul(std::string_view(request_).substr(kHeaderBytes)) : "";
+    if (const size_t end = end_of_statements(text, repeatable_statements_, session.settings.lex_rules()); end != 0) {
+        extended_query_.clear();
+        append_query(extended_query_, fmt::format("{}{};{}", text.substr(0, end), restore_statement(in_block_, settings_),
+                                                  text.substr(end)));
+    }
     if (attempt_.length.count() != 0) {
         const std::chrono::milliseconds before_end = view_.first_length * 2 / 5;
         timer_.arm<&SchemaChange::on_timer>(worker_.loop(), attempt_.length - before_end, this);
@@ -253,20 +236,28 @@ void SchemaChange::run(Session &session) {
 
 // Lets the session send the statement as any other, which waits for its locks as on a direct connection.
 void SchemaChange::leave(Session &session) {
-    if (!fail_if_stopped(session)) {
+    if (!fail_if_cancelled(session)) {
         finish();
-        session.this_lease.traces.follow(kSentStrongLock); // before_sending() does not begin again
+        session.this_lease.waits_in_queue = true;
         session.resume(Wait::schema_change);
     }
 }
 
 // -- The statement's replies.
 
+// Returns false if the caller must pass the message on. The client sees nothing of the statement that query() has added.
 bool SchemaChange::hold(std::string_view message) {
-    if (holds_replies_) {
+    Session &session = *server_->session();
+    if (message.front() == 'C' && completed_++ == repeatable_statements_) {
+        release_held(session);
+    } else if (holds_replies_) {
         held_ += message;
+    } else if (completed_ > repeatable_statements_ && message.front() == 'E') {
+        session.reply(with_earlier_position(message, extended_query_.size() - request_.size()));
+    } else {
+        return false;
     }
-    return holds_replies_;
+    return true;
 }
 
 void SchemaChange::release_held(Session &session) {
@@ -278,7 +269,7 @@ void SchemaChange::release_held(Session &session) {
 
 // NOWAIT and RAISE can report 55P03 too, but from other routines.
 bool SchemaChange::withholds(const ServerReport &report) {
-    if (stage_ == Stage::running && attempt_.length.count() != 0 && report.sqlstate == "55P03" &&
+    if (holds_replies_ && attempt_.length.count() != 0 && report.sqlstate == "55P03" &&
         report.routine == "ProcessInterrupts") {
         has_timed_out_ = true;
         view_.timed_out_in_code = !report.context.empty();
@@ -297,23 +288,18 @@ void SchemaChange::on_ready(Session &session) {
         const char status = server_->transaction_status();
         session.this_lease.own_query.hold(status);
         send(Stage::ending,
-             end_attempt_query(in_block_, status == 'E' ? AttemptEnd::fail : AttemptEnd::keep, conditions_));
+             end_attempt_query(in_block_, status == 'E' ? AttemptEnd::fail : AttemptEnd::keep, settings_));
         return;
     }
     holds_replies_ = false;
     held_.clear();
     timed_out_ms_ = worker_.turn_ms();
-    view_.overrun = time_since(attempt_began_ms_) - attempt_.length;
-    view_.deadlock_timeout = conditions_.deadlock_timeout;
-    view_.time_limit = conditions_.statement_timeout.count() != 0
-                           ? conditions_.statement_timeout
-                           : std::chrono::milliseconds(limits_of(session).query_timeout);
-    view_.extra_after = kExtraAttemptAfter + kExtraAttemptAfter * static_cast<int>(worker_.rng().next() % 100) / 100;
+    view_.deadlock_timeout = settings_.deadlock_timeout;
     session.buffer.await(Wait::schema_change);
     session.buffer.statement_ended();
     session.buffer.forget_classified();
     session.buffer.put_back(request_);
-    send(Stage::stepping_back, end_attempt_query(in_block_, AttemptEnd::undo, conditions_));
+    send(Stage::stepping_back, end_attempt_query(in_block_, AttemptEnd::undo, settings_));
 }
 
 void SchemaChange::pass_answer(Session &session) {
@@ -370,7 +356,7 @@ void SchemaChange::on_timer() {
     timer_.arm<&SchemaChange::on_timer>(worker_.loop(), kPollInterval, this);
     if (stage_ == Stage::due) {
         if (session->waiting()) {
-            fail_if_stopped(*session);
+            fail_if_cancelled(*session);
         }
     } else if (session->has_disconnected()) {
         finish();
@@ -379,10 +365,6 @@ void SchemaChange::on_timer() {
         consider_next_attempt(*session);
     }
     if (stage_ == Stage::waiting && timer_.pending()) {
-        if (server_ != nullptr && server_->quiet()) {
-            server_->send_sync(); // restarts the server's idle_in_transaction_session_timeout
-            server_->expect(Reply::sync, Purpose::reading);
-        }
         watch_.poll(*session->pool(), server_ != nullptr ? server_->server_pid() : 0);
     }
     worker_.to_servers().flush();
@@ -390,54 +372,53 @@ void SchemaChange::on_timer() {
 }
 
 void SchemaChange::consider_next_attempt(Session &session) {
-    view_.pause = time_since(timed_out_ms_);
-    view_.elapsed = time_since(began_ms_);
-    if ((server_ != nullptr && !server_->quiet()) || fail_if_stopped(session) ||
-        (watch_.awaits_blockers() && view_.pause < kPollInterval)) {
+    const bool is_quiet = server_ == nullptr || server_->quiet();
+    if (session.buffer.is_waiting_for(Wait::own_query) || (is_quiet && fail_if_cancelled(session))) {
         return;
     }
-    if (watch_.adopt_blockers(attempt_began_ms_)) {
-        tell_client(session);
+    view_.pause = std::chrono::milliseconds(worker_.turn_ms() - timed_out_ms_);
+    view_.is_awaited = server_ != nullptr && worker_.pools().is_held(subpool_of(*server_));
+    if (stage_ == Stage::waiting && (!watch_.awaits_blockers() || view_.pause >= kPollInterval)) {
+        if (watch_.adopt_blockers(attempt_began_ms_)) {
+            tell_client(session);
+        }
+        watch_.describe(view_);
+        if (const std::optional<Attempt> next = decide_next_attempt(view_)) {
+            attempt_ = *next;
+            view_.length = attempt_.is_extra ? view_.length : attempt_.length;
+            watch_.begin_attempt(attempt_);
+            stage_ = Stage::waking;
+        }
     }
-    watch_.describe(view_);
-    const std::optional<Attempt> next = decide_next_attempt(view_);
-    if (!next) {
+    if (stage_ == Stage::waking && is_quiet) {
+        stage_ = Stage::due;
+        session.resume(Wait::schema_change);
         return;
     }
-    attempt_ = *next;
-    view_.length = attempt_.is_extra ? view_.length : attempt_.length;
-    watch_.begin_attempt(attempt_);
-    stage_ = Stage::due;
-    session.resume(Wait::schema_change);
+    // An idle server process would ignore pg_cancel_backend(). So a second query is always sent ahead.
+    while (stage_ == Stage::waiting && server_ != nullptr && !is_cancelled_ && server_->expected().size() < 2) {
+        send(Stage::waiting, kBetweenAttempts);
+    }
 }
 
 void SchemaChange::tell_client(Session &session) const {
     const std::string text =
         fmt::format("waiting for {} to release a lock, outside the lock's queue", list_of(watch_.blockers()));
     log_at(LogLevel::log, "session {}: schema change is {}", session.index(), text);
-    if (conditions_.wants_notices) {
+    if (settings_.wants_notices) {
         std::string out;
         append_notice(out, "NOTICE", "00000", text);
         session.reply(out);
     }
 }
 
-// Fails the statement after a cancel request or a timeout, and returns true if it did. The statement is first in the
-// session's input, and the session's server connection, if it has one, runs nothing.
-bool SchemaChange::fail_if_stopped(Session &session) {
-    const auto is_over = [this](std::chrono::milliseconds limit) {
-        return limit.count() != 0 && timed_out_ms_ != 0 && time_since(began_ms_) >= limit;
-    };
-    if (is_over(limits_of(session).query_timeout)) {
-        finish();
-        end_for_query_timeout(session);
-        return true;
-    }
-    if (!is_cancelled_ && !is_over(conditions_.statement_timeout)) {
+// Fails the statement after a cancel request, and returns true if it did. The statement is first in the session's
+// input, and the session's server connection, if it has one, runs nothing.
+bool SchemaChange::fail_if_cancelled(Session &session) {
+    if (!is_cancelled_) {
         return false;
     }
-    const ClientError error{"57014", is_cancelled_ ? "canceling statement due to user request"
-                                                   : "canceling statement due to statement timeout"};
+    const ClientError error{"57014", "canceling statement due to user request"};
     if (server_ != nullptr) {
         force_error(*server_, error.sqlstate, error.message); // a transaction block must fail at the server
         skip_statement(session);
@@ -457,10 +438,6 @@ void SchemaChange::skip_statement(Session &session) {
     session.buffer.forget_classified();
     session.buffer.put_back(sync, request_.size());
     session.resume(Wait::schema_change);
-}
-
-std::chrono::milliseconds SchemaChange::time_since(int64_t ms) const {
-    return std::chrono::milliseconds(worker_.turn_ms() - ms);
 }
 
 // The object is freed in a later turn of the loop, because its own callback may be running.

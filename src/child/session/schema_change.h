@@ -1,11 +1,12 @@
-// schema_change.h: schema_change_wait. A statement that needs a strong lock on a table waits for it in short attempts.
+// schema_change.h: schema_change_wait. A schema change that needs a strong lock waits for it in short attempts.
 //
 // PostgreSQL queues a table's new readers behind a waiting ALTER TABLE. So the statement runs with a lock_timeout. If
 // it times out, it is rolled back and returns to the front of the session's input, and the client gets none of its
 // replies. schema_change_policy.h decides when it runs again.
 //
-// An attempt takes these steps on the session's server connection, each after the answer to the previous one:
-//   Sync, if a batch is open; conditions_query(); begin_attempt_query(); the client's messages; end_attempt_query().
+// A statement steps back only if that is the same as sending it later. The text (../../sql/strong_locks.h) and the
+// server (begin_attempt_query()) decide that. An attempt takes these steps, each after the answer to the previous one:
+//   Sync, if a batch is open; begin_attempt_query(); the client's messages; end_attempt_query().
 // Between attempts, the connection returns to the pool unless a transaction block or a pin keeps it.
 //
 // The worker owns the state, so other sessions need no memory for it. Nothing blocks.
@@ -34,7 +35,9 @@ class ServingWorker;
 class SchemaChange {
   public:
     // `request` is the Query, or the messages from Bind to Sync.
-    SchemaChange(Session &session, StatementKind kind, std::string_view request);
+    SchemaChange(Session &session, size_t repeatable_statements, std::string_view request);
+    // The Query to send. If further statements follow the repeatable ones, a statement between them ends the timeout.
+    std::string_view query() const { return extended_query_.empty() ? request_ : extended_query_; }
 
     // -- Called by the server connection, while ServerConnection::schema_change() is this object.
     // Whether a reply of this size would be held back until the attempt has ended.
@@ -42,8 +45,8 @@ class SchemaChange {
     bool hold(std::string_view message);
     // Returns true if the error is the attempt's timeout, which the client must not get.
     bool withholds(const ServerReport &report);
-    void on_ready(Session &session);                                // the statement's ReadyForQuery
-    void on_own_query(Session &session, const std::string *answer); // null if the query has failed
+    void on_ready(Session &session); // the statement's ReadyForQuery
+    void on_own_query(Session &session, std::string_view answer, const Error *error);
     // Called when the session gives up the connection, or has lost it.
     void on_detach(Session &session);
 
@@ -54,19 +57,19 @@ class SchemaChange {
     enum class Stage : uint8_t {
         due, // the session handles the statement next, or waits for a server connection
         syncing,
-        asking,
         beginning,
         running,
         ending,        // the statement has succeeded, or has failed with an error of its own
         stepping_back, // the statement has timed out
         waiting,
+        waking,  // the next attempt is due, but the kept connection still sleeps
         leaving, // the statement is sent without an attempt, or has been cancelled
     };
 
     Step on_statement(Session &session);
     void send(Stage next, std::string_view sql);
-    void ask_for_conditions();
-    void begin_attempt(Session &session, const std::string *answer);
+    void begin_attempt(const Session &session);
+    void on_attempt_begun(Session &session, std::string_view answer);
     void run(Session &session);
     void leave(Session &session);
     void pass_answer(Session &session);
@@ -76,18 +79,15 @@ class SchemaChange {
     void on_timer();
     void consider_next_attempt(Session &session);
     void tell_client(Session &session) const;
-    bool fail_if_stopped(Session &session);
+    bool fail_if_cancelled(Session &session);
     void skip_statement(Session &session);
-    std::chrono::milliseconds time_since(int64_t ms) const;
     void finish();
 
     ServingWorker &worker_;
     const SessionId session_;
     ServerConnection *server_ = nullptr;
     const std::string request_;
-    const StatementKind kind_;
-    const int64_t began_ms_;
-    const bool may_have_written_; // earlier in this transaction, judging by the statements' texts
+    const size_t repeatable_statements_;
     Stage stage_ = Stage::due;
     bool is_cancelled_ = false;
     TimerEvent timer_;
@@ -96,7 +96,9 @@ class SchemaChange {
 
     // -- The current attempt, or the last one.
     Attempt attempt_;
-    AttemptConditions conditions_;
+    AttemptSettings settings_;
+    std::string extended_query_;
+    size_t completed_ = 0; // statements of the Query
     int64_t attempt_began_ms_ = 0;
     int64_t timed_out_ms_ = 0; // 0 until an attempt has timed out
     std::string held_;
@@ -108,8 +110,7 @@ class SchemaChange {
 // The schema changes of one worker's sessions. There are rarely more than one or two.
 class SchemaChanges {
   public:
-    // Called before a Query or Bind with StrongLock::repeatable is sent; `data` begins with that message. Returns
-    // Step::next or Step::wait.
+    // Called before a Query or Bind with repeatable statements is sent; `data` begins with that message.
     [[gnu::cold]] Step before_sending(Session &session, const Classification &what, std::string_view data);
 
     bool has(const Session &session) const { return find(session) != nullptr; }

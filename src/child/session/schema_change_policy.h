@@ -31,13 +31,9 @@ struct WaitView {
     std::chrono::milliseconds first_length{0}; // schema_change_wait
     std::chrono::milliseconds length{0};       // of the last attempt that was not extra
     std::chrono::milliseconds deadlock_timeout{0};
-    std::chrono::milliseconds extra_after{0}; // the longest pause between two attempts
-    std::chrono::milliseconds time_limit{0};  // for all attempts together; 0 if there is none
-
-    std::chrono::milliseconds elapsed{0}; // since the first attempt began
-    std::chrono::milliseconds overrun{0}; // how much longer than its length the last attempt ran
-    std::chrono::milliseconds pause{0};   // since the last attempt ended
-    bool timed_out_in_code = false;       // a trigger or function waited for the lock, not the statement itself
+    std::chrono::milliseconds pause{0}; // since the last attempt ended
+    bool timed_out_in_code = false;     // a function waited for the lock, not the statement itself
+    bool is_awaited = false;            // a pause or a switchover waits for the session's server connection
 
     Blockers blockers = Blockers::unknown;
     std::chrono::milliseconds blocked_for{0}; // since the attempt began that met these blockers
@@ -48,18 +44,15 @@ struct WaitView {
 
 // Returns the attempt to begin now, or nullopt if the statement waits further.
 constexpr std::optional<Attempt> decide_next_attempt(const WaitView &view) {
-    constexpr std::chrono::seconds kLongWork{5};
-    constexpr int kShareOfLimit = 4;
     constexpr int kBlindPauses = 5; // a blind attempt follows a pause of this many lengths
+    constexpr std::chrono::milliseconds kLongestPause{5000};
 
-    // Code and long work are not repeated a second time. And PostgreSQL detects a deadlock only among its own waiters.
-    if (view.timed_out_in_code || view.overrun > view.length + kLongWork || view.blocks_others) {
+    // Code is not repeated a second time. And PostgreSQL detects a deadlock only among its own waiters.
+    if (view.timed_out_in_code || view.blocks_others) {
         return Attempt{};
     }
-    // Growing attempts could use up a time limit within which the lock's queue would serve the statement.
-    if (view.time_limit.count() != 0 && view.elapsed >= view.time_limit / kShareOfLimit &&
-        (view.are_successors || view.blockers == Blockers::unknown)) {
-        return Attempt{};
+    if (view.is_awaited) { // no connection is free to watch the blockers
+        return view.pause >= view.first_length ? std::optional(Attempt{view.first_length, true}) : std::nullopt;
     }
     switch (view.blockers) {
     case Blockers::gone:
@@ -68,17 +61,14 @@ constexpr std::optional<Attempt> decide_next_attempt(const WaitView &view) {
     case Blockers::only_autovacuum:
         // PostgreSQL cancels autovacuum for a statement that has waited for deadlock_timeout.
         return Attempt{view.deadlock_timeout + view.first_length, true};
-    case Blockers::present:
-        // Two schema changes may wait for each other. An extra attempt lets the other one see that it blocks this one.
-        return view.pause >= view.extra_after ? std::optional(Attempt{view.first_length, true}) : std::nullopt;
+    case Blockers::present: return std::nullopt;
     case Blockers::unknown: break;
     }
     if (view.blind_attempts == 0) {
         return view.pause >= view.first_length ? std::optional(Attempt{view.length}) : std::nullopt;
     }
-    return view.pause >= std::min(kBlindPauses * view.length, view.extra_after)
-               ? std::optional(Attempt{2 * view.length})
-               : std::nullopt;
+    return view.pause >= std::min(kBlindPauses * view.length, kLongestPause) ? std::optional(Attempt{2 * view.length})
+                                                                             : std::nullopt;
 }
 
 } // namespace pgbalancer

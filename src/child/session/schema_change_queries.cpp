@@ -7,7 +7,6 @@
 #include <climits>
 #include <fmt/core.h>
 #include <set>
-#include <utility>
 
 namespace pgbalancer {
 
@@ -20,96 +19,68 @@ constexpr std::string_view kIsAwaited = "awaited";
 constexpr std::string_view kOwnSearchPath = "SET LOCAL search_path = pg_catalog, pg_temp; ";
 constexpr std::string_view kWithLocks = "WITH l AS MATERIALIZED (SELECT * FROM pg_locks) ";
 
-// Nobody else sees a table that the transaction has made, which it has locked exclusively. A migration tool marks its
-// work in a table of its own, such as knex_migrations_lock, which the application does not write.
-constexpr std::string_view kRowLocks =
-    "SELECT 'row locks' FROM l JOIN pg_class c ON c.oid = relation WHERE pid = pg_backend_pid() AND relkind = 'r' "
-    "AND c.oid >= 16384 AND relpersistence <> 't' AND relname !~* 'migration' GROUP BY c.oid "
-    "HAVING bool_or(mode IN ('RowShareLock', 'RowExclusiveLock')) AND NOT bool_or(mode = 'AccessExclusiveLock')";
+// The tables in which migration tools record their work. No application uses them.
+constexpr std::string_view kHistoryTables =
+    "schema_migrations|ar_internal_metadata|django_migrations|alembic_version|knex_migrations|knex_migrations_lock|"
+    "databasechangelog|databasechangeloglock|flyway_schema_history|migrations|typeorm_metadata|_prisma_migrations|"
+    "_sqlx_migrations|goose_db_version|SequelizeMeta|__EFMigrationsHistory|doctrine_migration_versions";
 
-// Reads a time as SHOW prints it, such as "0", "250ms" or "2min".
-std::optional<std::chrono::milliseconds> read_time(std::string_view text) {
-    constexpr std::pair<std::string_view, int64_t> kUnits[] = {{"", 1},        {"ms", 1},      {"s", 1000},
-                                                               {"min", 60000}, {"h", 3600000}, {"d", 86400000}};
-    const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
-    const auto *unit = std::ranges::find(kUnits, text.substr(digits), [](const auto &each) { return each.first; });
-    if (digits == 0 || unit == std::end(kUnits)) {
-        return std::nullopt;
-    }
-    return std::chrono::milliseconds(number_or_zero<uint32_t>(text.substr(0, digits)) * unit->second);
-}
-
-std::string set_time(bool in_block, std::string_view name, std::chrono::milliseconds time) {
-    return fmt::format("SET {}{} = {}", in_block ? "LOCAL " : "", name, std::min<int64_t>(time.count(), INT_MAX));
-}
-
-std::string restore_time(bool in_block, std::string_view name, std::chrono::milliseconds before, bool was_set) {
-    return in_block || was_set ? set_time(in_block, name, before) : fmt::format("RESET {}", name);
-}
+// Finds a lock of this transaction for which an application could wait. An index counts as its table. Only CREATE
+// writes the row of a system column, so that row shows whether the transaction has made the relation. The limit keeps
+// a transaction that makes thousands of tables from examining all its locks for each one.
+constexpr std::string_view kHarmfulLock =
+    "SELECT FROM (SELECT *, row_number() OVER () n FROM pg_locks WHERE pid = pg_backend_pid()) l "
+    "LEFT JOIN pg_index ON indexrelid = relation LEFT JOIN pg_class c ON c.oid = coalesce(indrelid, relation) "
+    "LEFT JOIN pg_attribute a ON attrelid = c.oid AND attnum = -1, txid_current_if_assigned() own "
+    "WHERE n > 500 OR (locktype IN ('virtualxid', 'transactionid'{}) OR relpersistence = 't' "
+    "OR (mode IN ('AccessShareLock', 'SIReadLock') AND coalesce(relation, 0) < 16384) "
+    "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
+    "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
 
 } // namespace
 
-std::string conditions_query(StatementKind kind, bool in_block, bool may_have_written) {
-    std::string sql = "SHOW lock_timeout; SHOW statement_timeout; SHOW deadlock_timeout; SHOW client_min_messages";
-    if (kind != StatementKind::lock) {
-        // In a text of several statements, the first one's triggers all run before the second one has its locks.
-        sql += fmt::format("; SELECT 'event trigger' FROM pg_catalog.pg_event_trigger WHERE evtenabled "
-                           "OPERATOR(pg_catalog.<>) 'D' AND evtevent {} LIMIT 1",
-                           kind == StatementKind::multiple ? "OPERATOR(pg_catalog.<>) 'login'"
-                                                           : "OPERATOR(pg_catalog.=) 'ddl_command_start'");
-    }
-    if (in_block) { // the rollback releases the locks on the catalog, and restores search_path
-        if (may_have_written && kind != StatementKind::lock) {
-            sql += fmt::format("; {}{}{}", kOwnSearchPath, kWithLocks, kRowLocks);
-        }
-        return fmt::format("SAVEPOINT {0}; {1}; ROLLBACK TO {0}", kSavepoint, sql);
-    }
-    return sql + "; SELECT name FROM pg_catalog.pg_settings WHERE source OPERATOR(pg_catalog.=) 'session' "
-                 "AND name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout}')";
+std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length, bool may_have_transaction_lock) {
+    const int64_t ms = std::min<int64_t>(length.count(), INT_MAX);
+    const std::string check = fmt::format(
+        "{}SELECT (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000)::int, "
+        "current_setting('client_min_messages') NOT IN ('warning', 'error'), source = 'session', "
+        "set_config(name, '{}', false) FROM pg_settings WHERE name = 'lock_timeout' AND setting = '0' "
+        "AND current_setting('statement_timeout') = '0' AND has_function_privilege('pg_sleep(float8)', 'execute') "
+        "AND coalesce(current_setting('transaction_timeout', true), '0') = '0' "
+        "AND NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login')",
+        kOwnSearchPath, ms);
+    // The rollback releases the locks on the catalog, and restores both settings.
+    return !in_block ? check
+                     : fmt::format("SAVEPOINT {0}; {1} AND NOT EXISTS ({2}); ROLLBACK TO {0}; SET LOCAL lock_timeout = {3}",
+                                   kSavepoint, check,
+                                   fmt::format(kHarmfulLock, may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables),
+                                   ms);
 }
 
-std::optional<AttemptConditions> read_conditions(std::string_view answer) {
-    AttemptConditions found;
-    for (auto *time : {&found.lock_timeout, &found.statement_timeout, &found.deadlock_timeout}) {
-        const auto value = read_time(take_until(answer, kNextColumn));
-        if (!value) {
-            return std::nullopt;
-        }
-        *time = *value;
+std::optional<AttemptSettings> read_attempt_settings(std::string_view answer) {
+    if (answer.empty()) {
+        return std::nullopt;
     }
-    const std::string_view level = take_until(answer, kNextColumn);
-    found.wants_notices = level != "warning" && level != "error";
-    while (!answer.empty()) {
-        const std::string_view word = take_until(answer, kNextColumn);
-        found.has_event_trigger |= word == "event trigger";
-        found.may_lock_rows |= word == "row locks";
-        found.has_set_lock_timeout |= word == "lock_timeout";
-        found.has_set_statement_timeout |= word == "statement_timeout";
-    }
-    return found;
+    return AttemptSettings{
+        .deadlock_timeout = std::chrono::milliseconds(number_or_zero<uint32_t>(take_until(answer, kNextColumn))),
+        .wants_notices = take_until(answer, kNextColumn) == "t",
+        .has_set_zero = take_until(answer, kNextColumn) == "t"};
 }
 
-std::string begin_attempt_query(bool in_block, std::chrono::milliseconds lock_timeout,
-                                std::chrono::milliseconds statement_timeout) {
-    const std::string sql = set_time(in_block, "lock_timeout", lock_timeout);
-    return statement_timeout.count() == 0 ? sql
-                                          : sql + "; " + set_time(in_block, "statement_timeout", statement_timeout);
+std::string_view restore_statement(bool in_block, const AttemptSettings &before) {
+    return in_block ? "SET LOCAL lock_timeout = 0" : before.has_set_zero ? "SET lock_timeout = 0" : "RESET lock_timeout";
 }
 
-std::string end_attempt_query(bool in_block, AttemptEnd end, const AttemptConditions &before) {
-    if (in_block && end != AttemptEnd::keep) {
-        // An error under the savepoint leaves the transaction its earlier locks, which the same error would release on
-        // a direct connection. So a second error follows outside the savepoint.
-        return fmt::format("ROLLBACK TO {0}; RELEASE {0}{1}", kSavepoint,
-                           end == AttemptEnd::fail ? "; RELEASE \"fail the transaction of the statement above\"" : "");
+std::string end_attempt_query(bool in_block, AttemptEnd end, const AttemptSettings &before) {
+    if (!in_block) {
+        return std::string(restore_statement(in_block, before));
     }
-    std::string sql;
-    if (before.statement_timeout.count() != 0) {
-        sql = restore_time(in_block, "statement_timeout", before.statement_timeout, before.has_set_statement_timeout) +
-              "; ";
-    }
-    sql += restore_time(in_block, "lock_timeout", before.lock_timeout, before.has_set_lock_timeout);
-    return in_block ? fmt::format("{}; RELEASE {}", sql, kSavepoint) : sql;
+    // An error under the savepoint leaves the transaction its earlier locks, which the same error would release on a
+    // direct connection. So a second error follows outside the savepoint.
+    return end == AttemptEnd::keep
+               ? fmt::format("{}; RELEASE {}", restore_statement(in_block, before), kSavepoint)
+               : fmt::format("ROLLBACK TO {0}; RELEASE {0}{1}", kSavepoint,
+                             end == AttemptEnd::fail ? "; RELEASE \"fail the transaction of the statement above\"" : "");
 }
 
 // A role without rights cannot see backend_type, but it sees that an autovacuum worker has no user.

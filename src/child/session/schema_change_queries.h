@@ -3,8 +3,6 @@
 // An answer has all columns of all rows, each followed by kNextColumn.
 #pragma once
 
-#include "sql/classification.h"
-
 #include <chrono>
 #include <cstdint>
 #include <optional>
@@ -17,32 +15,29 @@ namespace pgbalancer {
 // -- On the session's own server connection. Inside a transaction block, an attempt runs under a savepoint and uses
 // SET LOCAL. Outside a block it uses SET, because a block of pgbalancer's own would change how the statement commits.
 
-// What the session's settings and its database mean for an attempt.
-struct AttemptConditions {
-    std::chrono::milliseconds lock_timeout{0};
-    std::chrono::milliseconds statement_timeout{0};
+struct AttemptSettings {
     std::chrono::milliseconds deadlock_timeout{0};
-    bool wants_notices = false;     // by client_min_messages
-    bool has_event_trigger = false; // that may run before the statement has its locks
-    bool may_lock_rows = false;     // the transaction has written or locked rows that other transactions may want
-    // Outside a block: the session itself has set the value, so RESET would not restore it.
-    bool has_set_lock_timeout = false;
-    bool has_set_statement_timeout = false;
+    bool wants_notices = false; // by client_min_messages
+    bool has_set_zero = false;  // the session itself has set lock_timeout to 0, so RESET would not restore it
 };
 
-// In a block, this also makes the savepoint. For LOCK it takes no snapshot, because LOCK itself takes none.
-std::string conditions_query(StatementKind kind, bool in_block, bool may_have_written);
-std::optional<AttemptConditions> read_conditions(std::string_view answer);
+// Begins an attempt if stepping back is the same as sending the statement later; otherwise there is no row. In a block,
+// end_attempt_query() must follow in either case. pg_locks does not show whether an advisory lock is the session's,
+// which is harmless, or the transaction's; so the caller says that.
+std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length, bool may_have_transaction_lock);
+std::optional<AttemptSettings> read_attempt_settings(std::string_view answer);
 
-// A statement_timeout of 0 leaves that setting as it is.
-std::string begin_attempt_query(bool in_block, std::chrono::milliseconds lock_timeout,
-                                std::chrono::milliseconds statement_timeout);
+// The statement that ends the attempt's timeout.
+std::string_view restore_statement(bool in_block, const AttemptSettings &before);
 enum class AttemptEnd : uint8_t {
     keep,
     undo,
     fail, // the statement had an error of its own. In a block, this query fails too, and so fails the transaction.
 };
-std::string end_attempt_query(bool in_block, AttemptEnd end, const AttemptConditions &before);
+std::string end_attempt_query(bool in_block, AttemptEnd end, const AttemptSettings &before);
+
+inline constexpr std::string_view kBetweenAttempts =
+    "SELECT FROM pg_catalog.pg_sleep(0.05) /* pgbalancer: a schema change waits for a lock, outside its queue */";
 
 // -- On another server connection. Every role may read pg_locks.
 

@@ -28,7 +28,7 @@ constexpr SentKinds kWritesNothing =
 constexpr SentKinds kCommits = kSentEnds & ~sent_kind(StatementKind::rollback);
 
 constexpr SentKinds kAboutTransactions =
-    kSentTraces | kSentHiddenEnd | kSentSeveral | kSentCommitsInside | kSentWrites | kSentStrongLock;
+    kSentTraces | kSentHiddenEnd | kSentSeveral | kSentCommitsInside | kSentWrites;
 
 bool writes(SentKinds sent) { return (sent & ~(kWritesNothing | kAboutTransactions)) != 0; }
 
@@ -328,8 +328,7 @@ SentKinds sent_kind(const Classification &what) {
         kinds |= kSentHiddenEnd;
     }
     return kinds | (what.opens_transaction ? sent_kind(StatementKind::begin) : 0) |
-           (what.commits_inside ? kSentCommitsInside : 0) |
-           (what.strong_lock != StrongLock::none ? kSentStrongLock : 0);
+           (what.commits_inside ? kSentCommitsInside : 0);
 }
 
 SentKinds followed_by(SentKinds sent, uint32_t effects, SentKinds next) {
@@ -357,7 +356,7 @@ Loss decide_loss(const LossView &view) {
     }
     const bool commits_inside = !view.in_block && (view.sent & kSentCommitsInside) != 0;
     if (!view.owed) {
-        const bool noticed = view.in_block || (view.sent & ~(kSentTraces | kSentWrites | kSentStrongLock)) != 0;
+        const bool noticed = view.in_block || (view.sent & ~(kSentTraces | kSentWrites)) != 0;
         return commits_inside ? Loss::unknown : noticed ? Loss::rolled_back : Loss::unnoticed;
     }
     const bool wrote = may_have_written(view.sent, view.effects);

@@ -33,8 +33,6 @@ inline constexpr SentKinds kSentSeveral = SentKinds{1} << 34;
 inline constexpr SentKinds kSentCommitsInside = SentKinds{1} << 35;
 // A statement may write indirectly, as through a function, according to its text or the known catalog facts.
 inline constexpr SentKinds kSentWrites = SentKinds{1} << 36;
-// A statement has a StrongLock.
-inline constexpr SentKinds kSentStrongLock = SentKinds{1} << 37;
 inline constexpr SentKinds kSentPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
                                             sent_kind(StatementKind::prepare_transaction);
 // The kinds that end a transaction. They are cleared when the server reports that another transaction is open.

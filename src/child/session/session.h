@@ -265,7 +265,6 @@ void end_with_report(Session &session, std::string_view report_body);
 // -- Time limits (time_limits.cpp).
 void check_limits(Session &session, int64_t now_ms);
 PoolSettings limits_of(const Session &session); // for the user that the client has logged in as
-void end_for_query_timeout(Session &session);
 bool is_active_since(const Session &session, int64_t ms);
 bool is_kept_waiting(const Session &session);
 bool at_boundary(const Session &session);

@@ -268,9 +268,11 @@ bool Session::on_query(std::string_view message) {
         !prepare_server(statement, effects, text)) {
         return Step::wait;
     }
-    if (statement->what().strong_lock == StrongLock::repeatable &&
-        worker.schema_changes().before_sending(*this, statement->what(), message) == Step::wait) {
-        return Step::wait;
+    if (statement->what().repeatable_statements != 0) [[unlikely]] {
+        if (worker.schema_changes().before_sending(*this, statement->what(), message) == Step::wait) {
+            return Step::wait;
+        }
+        message = server_->schema_change() != nullptr ? server_->schema_change()->query() : message;
     }
     send(statement, effects, text, message);
     return Step::done;

@@ -145,7 +145,8 @@ bool limit_running_time(Session &session, int64_t now_ms) {
     const int64_t transaction_ms = server.block_began_ms() != 0 ? server.block_began_ms() : server.batch_began_ms();
     if (server.batch_began_ms() != 0 && is_over(now_ms, server.batch_began_ms(), limits.query_timeout) &&
         !is_still_sending(session, now_ms, limits.query_timeout)) {
-        end_for_query_timeout(session);
+        count_timeout(session, Timeout::query);
+        session.abort({"57014", "terminating connection due to query_timeout"}, "query timeout");
     } else if (transaction_ms != 0 && is_over(now_ms, transaction_ms, limits.transaction_timeout)) {
         count_timeout(session, Timeout::transaction);
         session.abort({"25P04", "terminating connection due to transaction timeout"}, "transaction timeout");
@@ -212,11 +213,6 @@ void limit_idle_time(Session &session, int64_t now_ms) {
 }
 
 } // namespace
-
-void end_for_query_timeout(Session &session) {
-    count_timeout(session, Timeout::query);
-    session.abort({"57014", "terminating connection due to query_timeout"}, "query timeout");
-}
 
 PoolSettings limits_of(const Session &session) {
     const std::string *user = session.login.client_user();

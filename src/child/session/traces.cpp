@@ -212,6 +212,9 @@ void Traces::note(const Classification &what, uint32_t effects, bool catalog_kno
     effects_ |= effects;
     lasting_temporary_ |= (effects & kPinTempObject) != 0 && !makes_only_transient_tables(what);
     unknown_ = unknown_ || what.kind == StatementKind::unknown;
+    const bool is_session_lock = (what.effects & kPinAdvisoryLock) != 0 && what.builtins.size() == 1;
+    transaction_lock_ |= (what.kind != StatementKind::ddl || what.runs_query) &&
+                         (!what.functions.empty() || ((what.effects & (kVolatile | kOpaque)) != 0 && !is_session_lock));
 }
 
 void Traces::note_unread(SentKinds kinds) {
@@ -252,7 +255,7 @@ Traces::Passed Traces::pass_boundary() {
     const uint32_t gone = std::exchange(lasting_temporary_, false) || may(kDdl) ? kNoEffect : kPinTempObject;
     const uint32_t effects = std::exchange(effects_, 0) & ~gone;
     earlier_effects_ |= effects;
-    unknown_ = false;
+    unknown_ = transaction_lock_ = false;
     return {.effects = effects,
             .failed = std::exchange(failed_, false),
             .loaded = std::exchange(loaded_, false),
@@ -352,6 +355,7 @@ bool may_have_run_new_code(Session &session) {
 // Returns whether ReadyForQuery may be passed on at once.
 bool settle_traces(Session &session) {
     Lease &lease = session.this_lease;
+    lease.waits_in_queue = false;
     if (std::exchange(lease.statements.deallocating, nullptr)) {
         lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
     }

@@ -128,10 +128,6 @@ enum class RoutingHint : uint8_t { none, primary, standby, node };
 // objects are roles, databases and tablespaces.
 enum class DdlScope : uint8_t { none, database, shared_objects, both };
 
-// Whether a text takes a lock that stops a table's readers or writers. If it is `repeatable`, it runs none of the
-// user's code before it has its locks, and a rollback undoes all that it has done (child/session/schema_change.h).
-enum class StrongLock : uint8_t { none, unrepeatable, repeatable };
-
 // The ways to write a table. The values are those of pg_trigger.tgtype.
 enum WriteKind : uint8_t { kInserts = 4, kDeletes = 8, kUpdates = 16, kWritesOtherwise = 32 };
 inline constexpr std::array kRowWrites{kInserts, kDeletes, kUpdates};
@@ -144,7 +140,8 @@ struct SettingChange {
 
 struct Classification {
     StatementKind kind = StatementKind::unknown;
-    StrongLock strong_lock = StrongLock::none;
+    // So many statements at the text's start may step back from a lock (child/session/schema_change.h); mostly 0.
+    uint8_t repeatable_statements = 0;
     uint32_t effects = kNoEffect;
     // `access` and `isolation` are the options of BEGIN or SET TRANSACTION. For kinds set and reset, `name` is the
     // lower-cased setting ("all" for RESET ALL, "timezone" for SET TIME ZONE), or empty if there is none. Likewise for

@@ -32,6 +32,8 @@ struct HintValue {
 // Returns the highest N of any $N in the text, or 0 if there is none or the text is lexically doubtful. Pure.
 [[nodiscard]] uint32_t parameter_count(std::string_view sql, LexRules rules);
 
+// Returns the position after the first `count` statements and their semicolon, or 0 if no statement follows there.
+[[nodiscard]] size_t end_of_statements(std::string_view sql, size_t count, LexRules rules);
 // Returns `sql` with its first `answered` statements replaced by spaces, so that error positions stay the same.
 // Positions count UTF-8 characters if `utf8` is set, else bytes. Returns "" if no statement is left.
 [[nodiscard]] std::string statement_rest(std::string_view sql, size_t answered, LexRules rules, bool utf8);
