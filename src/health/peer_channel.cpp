@@ -68,7 +68,6 @@ std::optional<BackendConfig> plain_server_of(const Config &config) {
 void note_ddl_of_peer(CatalogVersionShm &catalog, bool brings_state, int64_t now_us) {
     if (brings_state) {
         raise_time(catalog.bypassed_us, now_us);
-        raise_time(catalog.defining_ms, now_us / 1000);
         catalog.note_unknown_change(now_us);
     } else {
         catalog.note_unbounded_change(now_us);

@@ -54,6 +54,31 @@ bool NamedCountsShm::read(size_t entry, NamedCount &count) const {
 
 // ---- Catalogs ----
 
+void PreparedDdlShm::add(uint64_t key) {
+    const auto takes = [key](std::atomic<uint64_t> &entry) {
+        uint64_t unused = 0;
+        return entry.compare_exchange_strong(unused, key);
+    };
+    if (!has(key) && std::ranges::none_of(keys_, takes)) {
+        keys_[key / 2 % keys_.size()] = key; // transactions that have ended elsewhere leave their keys
+    }
+}
+
+void PreparedDdlShm::remove(uint64_t key) {
+    for (std::atomic<uint64_t> &entry : keys_) {
+        uint64_t expected = key;
+        entry.compare_exchange_strong(expected, 0);
+    }
+}
+
+bool PreparedDdlShm::has(uint64_t key) const {
+    return std::ranges::any_of(keys_, [key](const auto &entry) { return entry == key || entry == kAny; });
+}
+
+bool PreparedDdlShm::empty() const {
+    return std::ranges::all_of(keys_, [](const auto &entry) { return entry == 0; });
+}
+
 uint64_t SnapshotRingShm::write(uint64_t key, std::string_view snapshot) {
     const uint64_t span = span_of(snapshot.size());
     if (span > kBytes / 2) {

@@ -65,6 +65,7 @@ std::span<const Remedy> all_remedies() {
         {pin, "sequence", "Use INSERT ... RETURNING instead of currval and lastval."},
         {pin, "setting", "Replace SET ROLE with SET LOCAL ROLE, or with a separate login.", "SET LOCAL ROLE lasts for one transaction."},
         {pin, "unknown state", "Use a separate connection for this statement.", "Other connections cannot see that connection's session state."},
+        {pin, "catalog unknown"},
     };
     // clang-format on
     return kRemedies;

@@ -234,7 +234,6 @@ void SharedState::clear_worker(int index) {
     if (slot.counters.changing.load(std::memory_order_acquire) > 0) {
         for (CatalogVersionShm &version :
              std::span(table<CatalogVersionShm>(layout_.catalog_versions), kCatalogVersions)) {
-            raise_time(version.defining_ms, monotonic_now_us() / 1000);
             version.note_unknown_change(monotonic_now_us());
         }
         table_marks().raise(kAllDatabases, monotonic_now_us());

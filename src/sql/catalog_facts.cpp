@@ -31,6 +31,11 @@ TableKey key_of_hash(uint32_t database_hash, uint32_t name_hash) {
     return mixed_key(mixed_key(database_hash) + name_hash);
 }
 
+// The key of the mark that DDL raises if it gives any schema with this name.
+TableKey key_in_some_schema(uint32_t database_hash, uint32_t name_hash) {
+    return key_of_hash(database_hash, ~name_hash);
+}
+
 // Whether the text has DDL, and no query or write that could run what the DDL has defined.
 bool only_defines(const Classification &what) {
     return (what.effects & kDdl) != 0 && !what.runs_query && what.written.empty() && !what.by_words &&
@@ -59,6 +64,12 @@ TableKey table_key(uint32_t database_hash, std::string_view table) {
     return key_of_hash(database_hash, attribute_hash(table));
 }
 
+std::array<TableKey, 2> keys_for_use(uint32_t database_hash, std::string_view name) {
+    const std::string_view bare = name_without_schema(name);
+    return {table_key(database_hash, bare),
+            bare != name ? table_key(database_hash, name) : key_in_some_schema(database_hash, attribute_hash(bare))};
+}
+
 uint32_t marked_database_hash(std::string_view database) {
     return attribute_hash(database.substr(0, database.find('@')));
 }
@@ -71,6 +82,14 @@ CatalogFacts::CatalogFacts(uint32_t number, std::string_view database)
 
 TableKey CatalogFacts::key_of(std::string_view name) const {
     return table_key(database_hash_, name_without_schema(name));
+}
+
+std::vector<TableKey> CatalogFacts::keys_for_ddl(std::string_view name) const {
+    const std::string_view bare = name_without_schema(name);
+    if (bare == name) {
+        return {key_of(name)};
+    }
+    return {table_key(database_hash_, name), key_in_some_schema(database_hash_, attribute_hash(bare))};
 }
 
 void CatalogFacts::take(CatalogSnapshot snapshot) {
@@ -128,6 +147,13 @@ CatalogFacts::UseTimes CatalogFacts::times_of(TableKey name, bool writing) const
     return {mark.touched_us.load(std::memory_order_acquire), is_newer(redefined_us) ? redefined_us : 0};
 }
 
+CatalogFacts::UseTimes CatalogFacts::times_of(std::string_view name, bool writing) const {
+    const auto [one, other] = keys_for_use(database_hash_, name);
+    const UseTimes first = times_of(one, writing);
+    const UseTimes second = times_of(other, writing);
+    return {std::max(first.touched_us, second.touched_us), std::max(first.redefined_us, second.redefined_us)};
+}
+
 // Returns the newest times of the statement's own names, which the snapshot may lack, and of all that they reach.
 CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const {
     UseTimes all;
@@ -139,11 +165,12 @@ CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const 
     };
     for (const auto *names : {&what.functions, &what.builtins, &what.relations, &what.types}) {
         for (const std::string &name : *names) {
-            add(times_of(key_of(name), false));
+            add(times_of(name, false));
         }
     }
     for (const uint32_t hash : what.attributes) {
         add(times_of(key_of_hash(database_hash_, hash), false));
+        add(times_of(key_in_some_schema(database_hash_, hash), false));
     }
     if (what.reads_catalog) {
         add(times_of(key_of(kAnyObject), false));
@@ -155,7 +182,7 @@ CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const 
     }
     for (const std::string &name : what.written) {
         const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
-        add(times_of(key_of(name), true));
+        add(times_of(name, true));
         add_reached(writing != nullptr || !loaded() ? writing : &snapshot_.uses[snapshot_.defaults]);
     }
     if (loaded() && (what.computes || !what.relations.empty() || !what.functions.empty())) {
@@ -241,11 +268,18 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
     // A builtin's name counts too, because it may resolve to a user's overload.
     const bool unknown = user_relation || what.computes || !what.functions.empty() || !what.builtins.empty() ||
                          (what.effects & kDdl) != 0;
-    if (!redefined && only_reads_listed_relations(what)) {
+    uint32_t in_any_schema = kNoEffect; // two schemas may have swapped their names
+    for (const auto *names : {&what.relations, &what.functions}) {
+        for (const std::string &name : unbounded_ ? *names : std::vector<std::string>()) {
+            in_any_schema |=
+                effects_of_name(name_without_schema(name), what.writes_relations) & (kOpaque | kPinSession);
+        }
+    }
+    if (!redefined && in_any_schema == kNoEffect && only_reads_listed_relations(what)) {
         // DDL hardly ever makes such a read leave state. A probe after each one would stop a busy application.
         return effects | (unknown ? kNodeBound : kNoEffect);
     }
-    return (unknown ? kUnknownCode : uint32_t{kNoEffect}) |
+    return (unknown ? kUnknownCode : uint32_t{kNoEffect}) | in_any_schema |
            (user_relation && what.writes_relations ? kSerialInsert : kNoEffect) |
            (effects & (kResetsInside | kPinSession | kDdl));
 }
@@ -280,6 +314,29 @@ bool CatalogFacts::has_less_state_than(const CatalogSnapshot &newer) const {
             const uint32_t state = newer.uses[entry.second + offset].effects & (kOpaque | kPinSession);
             const CatalogUse *before = state != 0 ? find(snapshot_.*index, entry.first, offset) : nullptr;
             return before != nullptr && (state & ~before->effects) != 0;
+        });
+    };
+    return has_gained(&CatalogSnapshot::functions, 0) || has_gained(&CatalogSnapshot::relations, 0) ||
+           has_gained(&CatalogSnapshot::relations, kForWriting);
+}
+
+bool CatalogFacts::has_fewer_tables_than(const CatalogSnapshot &newer) const {
+    const auto has_grown = [](const TableSet &before, const TableSet &now) {
+        const auto was_there = [&](TableKey key) {
+            return std::ranges::find(before.keys(), in_any_schema(key), in_any_schema) != before.keys().end();
+        };
+        return !before.unknown() && (now.unknown() || !std::ranges::all_of(now.keys(), was_there));
+    };
+    const auto has_gained = [&](const CatalogSnapshot::Index CatalogSnapshot::*index, uint32_t offset) {
+        return std::ranges::any_of(newer.*index, [&](const auto &entry) {
+            const CatalogUse &now = newer.uses[entry.second + offset];
+            const CatalogUse *before = find(snapshot_.*index, entry.first, offset);
+            if (before == nullptr || !(has_grown(before->changed, now.changed) || has_grown(before->read, now.read))) {
+                return false;
+            }
+            Classification use = any_use_of(entry.first);
+            use.relations = use.written;
+            return knows(use);
         });
     };
     return has_gained(&CatalogSnapshot::functions, 0) || has_gained(&CatalogSnapshot::relations, 0) ||

@@ -154,18 +154,21 @@ void CatalogGraph::add_key(CatalogSnapshot::Index &index, std::string_view key, 
 }
 
 void CatalogGraph::note_name(std::string_view name, Vertex vertex, bool writing) {
-    snapshot_.named_uses.push_back({table_key(database_hash_, name_without_schema(name)), vertex, writing});
+    for (const TableKey key : keys_for_use(database_hash_, name)) {
+        snapshot_.named_uses.push_back({key, vertex, writing});
+    }
 }
 
 void CatalogGraph::add_name(CatalogSnapshot::Index &index, const CatalogRow &row, Vertex vertex) {
     const std::string name = unescaped(row.name);
     const bool relation = &index == &snapshot_.relations;
-    note_name(name, vertex);
+    const std::string qualified = unescaped(row.schema) + '.' + name;
+    note_name(qualified, vertex);
     if (relation) {
-        note_name(name, vertex + 1, true);
+        note_name(qualified, vertex + 1, true);
     }
     add_key(index, CatalogSnapshot::key_of(name), vertex, relation);
-    add_key(index, CatalogSnapshot::key_of(unescaped(row.schema) + '.' + name), vertex, relation);
+    add_key(index, CatalogSnapshot::key_of(qualified), vertex, relation);
 }
 
 // -- The rows.
@@ -365,6 +368,9 @@ void CatalogGraph::note_mentions(Vertex function, const FunctionEffects &verdict
     const Classification &body = verdict.body;
     for (const std::string &name : verdict.sequences.filled) {
         note_name(name, function);
+    }
+    for (const std::string &name : body.written) {
+        note_name(name, function, true);
     }
     for (const std::string &name : body.relations) {
         note_name(builtin_reads_catalog(name) ? kAnyObject : name, function);

@@ -84,7 +84,7 @@ class DdlChangeReader {
     void reaches(Reach reach) { change_.reach = std::max(change_.reach, reach); }
     void note(Names &names, std::string_view name) {
         reaches(name.empty() ? Reach::any_object : Reach::named);
-        names.emplace_back(name_without_schema(name));
+        names.emplace_back(name);
     }
     void touches(std::string_view name) { note(change_.touched, name); }
     void redefines(std::string_view name) { note(change_.redefined, name); }
@@ -136,7 +136,7 @@ Classification DdlChangeReader::add_stored_code(const ProtobufCMessage &tree) {
 bool DdlChangeReader::creates(const PgQuery__RangeVar *relation) {
     const bool permanent = relation != nullptr && !is_temporary(*relation);
     if (permanent) {
-        redefines(relation->relname);
+        redefines(relation_name(*relation));
     }
     return permanent;
 }
@@ -158,19 +158,29 @@ bool DdlChangeReader::adds_to_writes(const PgQuery__Node *element) {
     const PgQuery__Constraint &constraint = *element->constraint;
     const auto cascades = [](const char *action) { return text_of(action).find_first_of("cnd") != std::string::npos; };
     if (constraint.pktable != nullptr && (cascades(constraint.fk_del_action) || cascades(constraint.fk_upd_action))) {
-        note(change_.writes_redefined, constraint.pktable->relname);
+        note(change_.writes_redefined, relation_name(*constraint.pktable));
     }
     return constraint.contype == PG_QUERY__CONSTR_TYPE__CONSTR_IDENTITY;
 }
 
 void DdlChangeReader::create_table(const PgQuery__CreateStmt &stmt) {
-    if (!creates(stmt.relation)) {
+    if (is_temporary(*stmt.relation)) {
         return;
     }
-    add_stored_code(stmt.base);
+    // Reading a plain table runs no code. So reads of other tables with its name keep their facts.
+    const auto is_like = [](const PgQuery__Node *node) {
+        return is_kind(node, PG_QUERY__NODE__NODE_TABLE_LIKE_CLAUSE);
+    };
+    const bool is_plain = add_stored_code(stmt.base).types.empty() && stmt.n_inh_relations == 0 &&
+                          text_of(stmt.relation->relpersistence) == "p" &&
+                          std::ranges::none_of(Nodes(stmt.table_elts, stmt.n_table_elts), is_like);
+    note(is_plain ? change_.writes_redefined : change_.redefined, relation_name(*stmt.relation));
+    if (is_plain) {
+        redefines(kAnyRelation);
+    }
     for (const PgQuery__Node *element : Nodes(stmt.table_elts, stmt.n_table_elts)) {
         (void)adds_to_writes(element);
-        if (is_kind(element, PG_QUERY__NODE__NODE_TABLE_LIKE_CLAUSE)) {
+        if (is_like(element)) {
             connects(element->table_like_clause->relation->relname); // the new table may get its defaults
         }
     }
@@ -197,12 +207,12 @@ void DdlChangeReader::alter_table(const PgQuery__AlterTableStmt &stmt) {
             reaches(Reach::any_table);
         }
     }
-    touches(stmt.relation->relname);
+    touches(relation_name(*stmt.relation));
     if (change_.writes_redefined.size() > referenced) {
         connects(stmt.relation->relname);
     }
     if (writes_more) {
-        note(change_.writes_redefined, stmt.relation->relname);
+        note(change_.writes_redefined, relation_name(*stmt.relation));
     }
     for (const std::string &name : plain ? Names() : code.relations) {
         redefines(name);
@@ -272,7 +282,7 @@ void DdlChangeReader::drop(const PgQuery__DropStmt &stmt) {
 // Handles RENAME, and SET SCHEMA, for which `new_name` is empty.
 void DdlChangeReader::rename(PgQuery__ObjectType type, const PgQuery__RangeVar *relation, const PgQuery__Node *object,
                              std::string_view new_name) {
-    const std::string name = relation != nullptr ? relation->relname : object_name(object);
+    const std::string name(relation != nullptr ? relation->relname : name_without_schema(object_name(object)));
     if (is_part_of_table(type) || type == PG_QUERY__OBJECT_TYPE__OBJECT_INDEX) {
         touches(name);
     } else if (is_relation(type) || is_routine(type)) {
@@ -322,17 +332,17 @@ bool DdlChangeReader::definition(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_INDEX_STMT: {
         const Classification code = add_stored_code(node.base);
         const bool plain = code.functions.empty() && code.operators.empty() && code.types.empty();
-        note(plain ? change_.touched : change_.writes_redefined, node.index_stmt->relation->relname);
+        note(plain ? change_.touched : change_.writes_redefined, relation_name(*node.index_stmt->relation));
         return true;
     }
     case PG_QUERY__NODE__NODE_CREATE_TRIG_STMT: {
         const PgQuery__CreateTrigStmt &trigger = *node.create_trig_stmt;
-        note(change_.writes_redefined, trigger.relation->relname);
+        note(change_.writes_redefined, relation_name(*trigger.relation));
         change_.code.functions.push_back(qualified_name({trigger.funcname, trigger.n_funcname}));
         break;
     }
-    case PG_QUERY__NODE__NODE_CREATE_POLICY_STMT: redefines(node.create_policy_stmt->table->relname); break;
-    case PG_QUERY__NODE__NODE_ALTER_POLICY_STMT: redefines(node.alter_policy_stmt->table->relname); break;
+    case PG_QUERY__NODE__NODE_CREATE_POLICY_STMT: redefines(relation_name(*node.create_policy_stmt->table)); break;
+    case PG_QUERY__NODE__NODE_ALTER_POLICY_STMT: redefines(relation_name(*node.alter_policy_stmt->table)); break;
     case PG_QUERY__NODE__NODE_COMPOSITE_TYPE_STMT: redefines(node.composite_type_stmt->typevar->relname); break;
     case PG_QUERY__NODE__NODE_CREATE_ENUM_STMT:
         redefines(qualified_name({node.create_enum_stmt->type_name, node.create_enum_stmt->n_type_name}));

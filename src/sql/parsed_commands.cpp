@@ -222,6 +222,19 @@ std::optional<DatabaseCommand> read_database_command(std::string_view sql) {
     return read_single_statement(sql, database_command_in);
 }
 
+std::optional<std::string> read_transaction_identifier(std::string_view sql) {
+    std::optional<std::string> identifier;
+    read_parse_tree(std::string(sql), [&identifier](ParsedStatements statements) {
+        for (const PgQuery__RawStmt *raw : statements) {
+            if (is_kind(raw->stmt, PG_QUERY__NODE__NODE_TRANSACTION_STMT) &&
+                raw->stmt->transaction_stmt->kind >= PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_PREPARE) {
+                identifier = text_of(raw->stmt->transaction_stmt->gid);
+            }
+        }
+    });
+    return identifier;
+}
+
 std::string_view hinted_ticket(std::string_view sql) { return routing_hint(sql).ticket; }
 
 } // namespace pgbalancer

@@ -2,10 +2,12 @@
 #include "sql/classifier.h"
 
 #include "common/text.h"
+#include "sql/statement_text.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>
 #include <initializer_list>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -291,13 +293,8 @@ bool is_plpgsql_wrapping(std::string_view text) {
            text.find("--") == std::string_view::npos;
 }
 
-} // namespace
-
-Classification classify_words(std::string_view sql, LexRules rules) { return read_words(sql, rules, false); }
-
-Classification classify_body(std::string_view body) { return read_words(body, {}, true); }
-
-Classification classify_block(std::string_view statement) {
+// Returns nullopt unless the DO block is dollar-quoted PL/pgSQL.
+std::optional<std::string_view> body_of_block(std::string_view statement) {
     constexpr size_t kNone = std::string_view::npos;
     const size_t quote = statement.find('$');
     const size_t quote_end = quote == kNone ? kNone : statement.find('$', quote + 1);
@@ -306,13 +303,55 @@ Classification classify_block(std::string_view statement) {
         const size_t end = statement.find(tag, quote_end + 1);
         if (end != kNone && is_plpgsql_wrapping(statement.substr(0, quote)) &&
             is_plpgsql_wrapping(statement.substr(end + tag.size()))) {
-            return classify_body(statement.substr(quote_end + 1, end - quote_end - 1));
+            return statement.substr(quote_end + 1, end - quote_end - 1);
         }
+    }
+    return std::nullopt;
+}
+
+// A sink for scan_tokens() that finds where DDL begins in the text between two semicolons of a block.
+struct DdlStart : IgnoreTokens {
+    const char *start = nullptr;
+    bool may_begin = true;
+
+    void word(const char *text, size_t size) {
+        const WordToken token{WordToken::Kind::word, lower_case({text, size})};
+        if (start == nullptr && may_begin && token.is({"create", "alter", "drop", "grant", "revoke", "comment"})) {
+            start = text;
+        }
+        may_begin = token.is({"begin", "then", "else", "loop"});
+    }
+    void quoted_word(const char *, size_t) { may_begin = false; }
+    void literal(LiteralKind) { may_begin = false; }
+    void operation(const char *, size_t) { may_begin = false; }
+};
+
+} // namespace
+
+Classification classify_words(std::string_view sql, LexRules rules) { return read_words(sql, rules, false); }
+
+Classification classify_body(std::string_view body) { return read_words(body, {}, true); }
+
+Classification classify_block(std::string_view statement) {
+    if (const std::optional<std::string_view> body = body_of_block(statement)) {
+        return classify_body(*body);
     }
     Classification what;
     what.by_words = what.uses_unnamed_tables = true;
     what.ddl_scope = DdlScope::database;
     return what;
+}
+
+BlockParts split_block(std::string_view statement) {
+    BlockParts parts;
+    for (const std::string_view piece : split_statements(body_of_block(statement).value_or(""), {})) {
+        DdlStart found;
+        const bool has_ddl = scan_tokens(piece, {}, found) && found.start != nullptr;
+        const size_t at = has_ddl ? static_cast<size_t>(found.start - piece.data()) : piece.size();
+        parts.rest.append(piece.substr(0, at)).append(has_ddl ? ";" : "");
+        parts.ddl.append(piece.substr(at));
+    }
+    return parts;
 }
 
 } // namespace pgbalancer

@@ -168,6 +168,7 @@ class Pools {
     // Reads the catalog on this connection, or lets it wait a moment if another one is reading (Purpose::facts).
     void await_snapshot(ServerConnection &server);
     void wait_briefly(ServerConnection &server);
+    bool read_catalog_if_due(Pool &pool); // returns true if an idle connection has begun a query
     void on_catalog_read(ServerConnection &server, std::optional<CatalogSnapshot> snapshot, const Error *error);
 
     // Called between two turns of the loop. Frees the connections that were closed.

@@ -144,15 +144,22 @@ void Pools::watch_catalogs(int64_t now_ms) {
         follow_catalog(known);
         pool->refusals_.tick(now_ms);
         known.check_age(now_ms, worker_.config().relcache_expire.count());
-        Subpool &subpool = pool->subpool(primary_);
-        if (known.wants_read() && subpool.node != -1 && !is_held(subpool) && !subpool.idle.empty()) {
-            ServerConnection &server = *subpool.idle.back();
-            use_idle_for_facts(server);
-            if (!server.is_idle()) {
-                subpool.idle.pop_back();
-            }
-        }
+        read_catalog_if_due(*pool);
     }
+}
+
+bool Pools::read_catalog_if_due(Pool &pool) {
+    Subpool &subpool = pool.subpool(primary_);
+    if (!pool.database_state().wants_read() || subpool.node == -1 || is_held(subpool) || subpool.idle.empty()) {
+        return false;
+    }
+    ServerConnection &server = *subpool.idle.back();
+    use_idle_for_facts(server);
+    if (server.is_idle()) {
+        return false;
+    }
+    subpool.idle.pop_back();
+    return true;
 }
 
 } // namespace pgbalancer

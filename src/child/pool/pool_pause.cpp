@@ -176,7 +176,9 @@ void Pools::confirm_hold() {
         if (server != nullptr && !is_pinned_and_idle(*server) && !server->is_shared()) {
             const uint64_t of_node = server->node() == primary_ ? kNodeHolds : uint64_t{kHoldPause | kHoldSleep};
             delayed = server->pool().database_hold_ | (is_held(server->node()) ? of_node : 0);
-            delayed &= server->busy() ? delayed : kHoldsThatClose;
+            const bool awaits_probe =
+                server->session() != nullptr && (server->session()->pins() & kPinnedByCatalog) != 0;
+            delayed &= server->busy() || awaits_probe ? delayed : kHoldsThatClose;
         }
         if (delayed != 0) {
             published.held_database = SharedState::name_key(server->pool().name());

@@ -771,7 +771,8 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
     }
     // The error's message may quote a value, so it stays out of the log.
     log_at(LogLevel::debug, "{}: retrying a read on the primary after error {}", server_name(), report.sqlstate);
-    guard_->refuse(ours ? Refusal::temporary : refusal);
+    // "cached plan must not change result type" has 0A000 too, but concerns only this client's statement.
+    guard_->refuse(ours || report.routine == "RevalidateCachedQuery" ? Refusal::temporary : refusal);
     return true;
 }
 

@@ -21,6 +21,9 @@ class ServerConnection;
 void force_error(ServerConnection &server, std::string_view sqlstate, std::string_view message,
                  std::string_view detail = {}, std::string_view hint = {});
 
+// Whether DDL can change the statement's parameters or columns.
+bool depends_on_catalog(const PreparedStatement &statement);
+
 // Sends Bind and Execute for a statement without parameters, using the unnamed portal.
 void send_execute(ServerConnection &server, std::string_view name);
 // Runs a statement of pgbalancer's own, without a Sync. It is prepared first if the connection lacks it, and is kept

@@ -101,7 +101,19 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
         !session.worker.pools().is_prepared_in_busy_pool(*session.pool(), *statement)) {
         return false;
     }
-    session.statements.define({name, statement});
+    // PostgreSQL fixes the statement's types now, so they must be known from after the last DDL that concerns it.
+    NamedStatement named(name, statement);
+    if (depends_on_catalog(*statement)) {
+        const CatalogFacts &facts = current_facts(session);
+        const CatalogVersionShm &version = session.database().version;
+        const int64_t defined_us =
+            facts.loaded() ? statement->statement()->tables(facts).defined_us : version.changed_us.load();
+        named.shape = statement->shape_since(std::max(defined_us, version.any_table_us.load()) / 1000);
+        if (named.shape == 0) {
+            return false;
+        }
+    }
+    session.statements.define(std::move(named));
     session.reply({kParseComplete, sizeof kParseComplete});
     return true;
 }
@@ -272,7 +284,7 @@ PreparedStatementRef intern_statement(Session &session, std::string_view text, s
         .settings = session.this_lease.statements.parse_context(*session.settings.now()),
         .rules = session.settings.lex_rules(),
         .catalog_generation = session.worker.shared().ddl_generation().load(std::memory_order_acquire),
-        .now_ms = session.worker.now_ms(),
+        .now_ms = session.worker.turn_ms(),
         .likely = session.statements.last_scanned() ? session.statements.last_scanned()
                                                     : session.statements.unnamed().statement};
     return session.worker.prepared().intern(text, types, context, session.worker.statements());

@@ -1,16 +1,19 @@
 // catalog_changes.cpp: recording what a session's DDL changes, and telling all workers when its transaction ends.
 //
 // Another session can run the new definition as soon as the server has committed it, a moment before it is told. So DDL
-// also counts as a write to the tables that its code can change, and it announces code that can leave session state.
+// also counts as a write to the tables that its code can change. Code that can leave session state is announced when
+// the commit is sent; until then, no other session can run it.
 #include "child/session/serving_worker.h"
 #include "child/state/statement_text.h"
 #include "common/clock.h"
 #include "sql/catalog_facts.h"
 #include "sql/classifier.h"
 #include "sql/ddl_change.h"
+#include "sql/parsed_commands.h"
 
 #include <algorithm>
 #include <iterator>
+#include <optional>
 #include <utility>
 
 namespace pgbalancer {
@@ -56,7 +59,13 @@ TableSet tables_affected_by(const DdlChange &change, const CatalogFacts &facts) 
 void TableChanges::note_by_words(Session &session, StatementKind kind, std::string_view text) {
     const CatalogFacts &facts = session.database().facts;
     const bool block = kind == StatementKind::do_block;
-    const Classification words = block ? classify_block(text) : classify_words(text, session.settings.lex_rules());
+    Classification words = block ? classify_block(text) : classify_words(text, session.settings.lex_rules());
+    if (const BlockParts parts = block ? split_block(text) : BlockParts(); !parts.ddl.empty()) {
+        if (const StatementRef ddl = classify_for(session, parts.ddl); ddl->what().kind != StatementKind::unknown) {
+            note_definition(session, ddl, parts.ddl);
+            words = classify_body(parts.rest);
+        }
+    }
     StatementTables tables;
     facts.tables_in_snapshot(words, tables);
     // Assume DDL if the block's tables are unknown: dynamic SQL in a DO block is mostly a migration's DDL.
@@ -199,7 +208,6 @@ void TableChanges::note_new_code(Session &session, const DdlChange &change, std:
         pending.ddl.brings_state |= hides || (effects & kOpaque) != 0;
         pending.ddl.hides_state |= hides;
         pending.needs_snapshot |= hides;
-        announce_ddl(session);
     }
 }
 
@@ -212,10 +220,40 @@ void TableChanges::note_hidden_ddl(Session &session) {
     session.server()->changed_tables().all_databases = true;
 }
 
-// Warns other sessions that code with state is being defined. Called when the DDL is sent, and at each tick.
+// Warns other sessions that code with state may be committed now. Called when such a request is sent, and at each tick.
 void TableChanges::announce_ddl(Session &session) {
-    if (of_catalog_ && session.this_lease.pending->ddl.brings_state) {
+    if (of_catalog_ && session.this_lease.pending->ddl.brings_state &&
+        (!in_block_ || session.this_lease.traces.has_sent(kSentEnds))) {
         session.database().announce(session.this_lease.pending->ddl);
+    }
+}
+
+// Passes the knowledge of DDL on from PREPARE TRANSACTION to COMMIT PREPARED, which any session may send.
+void TableChanges::note_two_phase(Session &session, StatementKind kind, std::string_view text) {
+    PreparedDdlShm &prepared = session.worker.shared().prepared_ddl();
+    const bool finishes = kind == StatementKind::commit_prepared;
+    const std::optional<std::string> identifier =
+        (finishes ? !prepared.empty() : of_catalog_) ? read_transaction_identifier(text) : std::nullopt;
+    if (!identifier) {
+        return;
+    }
+    const uint64_t key = PreparedDdlShm::key_of(*identifier);
+    if (!finishes || prepared.has(key)) {
+        session.this_lease.make_pending().prepared_key = key;
+    }
+    if (finishes && prepared.has(key)) {
+        note_hidden_ddl(session);
+        note_sent(session);
+    }
+}
+
+// Called for the command tags of two-phase commit, in a transaction with DDL.
+void TableChanges::on_two_phase_tag(Session &session, std::string_view tag) {
+    const uint64_t key = std::exchange(session.this_lease.pending->prepared_key, 0);
+    if (tag == "PREPARE TRANSACTION") {
+        session.worker.shared().prepared_ddl().add(key != 0 ? key : PreparedDdlShm::kAny);
+    } else {
+        session.worker.shared().prepared_ddl().remove(key);
     }
 }
 

@@ -118,7 +118,6 @@ uint32_t effects_of(Session &session, const StatementRef &statement);
 void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text,
                   std::string_view bound = {});
 void note_unknown_statement(Session &session, SentKinds kinds);
-bool may_have_run_new_code(Session &session);
 bool settle_traces(Session &session);
 void publish_altered_defaults(Session &session);
 
@@ -192,6 +191,8 @@ class TableChanges {
         }
     }
     void announce_ddl(Session &session);
+    [[gnu::cold]] void note_two_phase(Session &session, StatementKind kind, std::string_view text);
+    static void on_two_phase_tag(Session &session, std::string_view tag);
 
   private:
     [[gnu::cold]] void note_by_words(Session &session, StatementKind kind, std::string_view text);
@@ -301,12 +302,12 @@ struct PendingWork {
     // later proves that none did, they no longer pin the session.
     std::vector<StatementRef> unproven_sequence_use;
     CodeNames opaque_names;            // names in statements since the last probe that are opaque or run code
-    int64_t code_sent_ms = 0;          // when the transaction's first kRunsCode was sent
+    int64_t code_ended_us = 0;         // when the last transaction with such names has ended
     std::optional<int64_t> awaited_us; // the probe waits for a snapshot that covers the DDL up to this time
     PendingDdl ddl;
+    uint64_t prepared_key = 0;    // PreparedDdlShm::key_of() the two-phase command under way, if that concerns DDL
     std::string probe_cause;      // probe_cause() of the first statement that needs the next probe
     bool needs_snapshot = false;  // since the last probe, code has run or was defined that `opaque_names` does not show
-    bool met_ddl = false;         // a statement was unknown because of DDL with state that may still be under way
     bool defines_code = false;    // this transaction's DDL may have changed what its later statements run
     std::string dropped_by_force; // the database of a DROP DATABASE … WITH (FORCE) under way
     std::optional<Status> may_wait; // what the server has answered for the WAIT FOR LSN that is handled again
@@ -342,9 +343,10 @@ struct Lease {
 
     LeaseStatements statements;
     TableChanges changes;
-    bool used_sequence = false; // a sequence may have been used since the last transaction boundary
-    bool hidden_reset = false;  // a setting may have been reset although no text shows it, so a probe is needed
-    bool waits_in_queue = false; // the transaction's schema changes make no attempts (schema_change.h)
+    uint64_t seen_definitions = 0; // Database::seen_definitions() before the transaction's first statement
+    bool used_sequence = false;    // a sequence may have been used since the last transaction boundary
+    bool hidden_reset = false;     // a setting may have been reset although no text shows it, so a probe is needed
+    bool waits_in_queue = false;   // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.
     bool barrier = false;        // send nothing more until the current statement or batch is answered

@@ -44,21 +44,6 @@ void fail_unsent(Session &session) {
     session.give_up_waiting({"57014", "canceling statement due to user request"});
 }
 
-// Whether the session has run code whose state a probe finds only with a newer snapshot of the catalog.
-bool must_await_snapshot(Session &session) {
-    PendingWork *pending = session.this_lease.pending.get();
-    if (pending == nullptr || (!pending->needs_snapshot && pending->opaque_names.empty()) ||
-        !session.worker.pools().is_on_primary(*session.server())) {
-        return false;
-    }
-    Database &known = session.database();
-    session.worker.pools().follow_catalog(known);
-    if (!pending->awaited_us) { // later DDL does not prolong the wait
-        pending->awaited_us = known.version.hidden_us.load(std::memory_order_acquire);
-    }
-    return !known.covers(*pending->awaited_us);
-}
-
 // Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
 uint16_t pins_for_code(Session &session) {
     PendingWork &pending = *session.this_lease.pending;
@@ -229,13 +214,13 @@ void count_probe(Session &session) {
 }
 
 void begin_probe(Session &session, ProbedSettings settings) {
-    // A statement that has waited for the lock of DDL can end before that DDL's worker has seen the commit.
-    if (PendingWork *pending = session.this_lease.pending.get(); pending && std::exchange(pending->met_ddl, false)) {
+    const Awaited awaited = settings != ProbedSettings::named ? awaited_for_probe(session) : Awaited::nothing;
+    if (awaited == Awaited::commit) {
         session.worker.pools().wait_briefly(*session.server());
         await_own_query(session);
         return;
     }
-    if (settings != ProbedSettings::named && must_await_snapshot(session)) {
+    if (awaited == Awaited::snapshot) {
         if (session.pool()->refusals().allow_query(session.worker.now_ms())) {
             session.worker.pools().await_snapshot(*session.server());
             await_own_query(session);

@@ -218,11 +218,12 @@ void SchemaChange::run(Session &session) {
     has_timed_out_ = false;
     completed_ = 0;
     attempt_began_ms_ = worker_.turn_ms();
-    const std::string_view text = request_.front() == 'Q' ? until_nul(std::string_view(request_).substr(kHeaderBytes)) : "";
+    const std::string_view text =
+        request_.front() == 'Q' ? until_nul(std::string_view(request_).substr(kHeaderBytes)) : "";
     if (const size_t end = end_of_statements(text, repeatable_statements_, session.settings.lex_rules()); end != 0) {
         extended_query_.clear();
-        append_query(extended_query_, fmt::format("{}{};{}", text.substr(0, end), restore_statement(in_block_, settings_),
-                                                  text.substr(end)));
+        append_query(extended_query_, fmt::format("{}{};{}", text.substr(0, end),
+                                                  restore_statement(in_block_, settings_), text.substr(end)));
     }
     if (attempt_.length.count() != 0) {
         const std::chrono::milliseconds before_end = view_.first_length * 2 / 5;
@@ -245,7 +246,8 @@ void SchemaChange::leave(Session &session) {
 
 // -- The statement's replies.
 
-// Returns false if the caller must pass the message on. The client sees nothing of the statement that query() has added.
+// Returns false if the caller must pass the message on. The client sees nothing of the statement that query() has
+// added.
 bool SchemaChange::hold(std::string_view message) {
     Session &session = *server_->session();
     if (message.front() == 'C' && completed_++ == repeatable_statements_) {

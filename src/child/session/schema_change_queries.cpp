@@ -50,25 +50,28 @@ std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length,
         "AND NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login')",
         kOwnSearchPath, ms);
     // The rollback releases the locks on the catalog, and restores both settings.
-    return !in_block ? check
-                     : fmt::format("SAVEPOINT {0}; {1} AND NOT EXISTS ({2}); ROLLBACK TO {0}; SET LOCAL lock_timeout = {3}",
-                                   kSavepoint, check,
-                                   fmt::format(kHarmfulLock, may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables),
-                                   ms);
+    return !in_block
+               ? check
+               : fmt::format("SAVEPOINT {0}; {1} AND NOT EXISTS ({2}); ROLLBACK TO {0}; SET LOCAL lock_timeout = {3}",
+                             kSavepoint, check,
+                             fmt::format(kHarmfulLock, may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables),
+                             ms);
 }
 
 std::optional<AttemptSettings> read_attempt_settings(std::string_view answer) {
     if (answer.empty()) {
         return std::nullopt;
     }
-    return AttemptSettings{
-        .deadlock_timeout = std::chrono::milliseconds(number_or_zero<uint32_t>(take_until(answer, kNextColumn))),
-        .wants_notices = take_until(answer, kNextColumn) == "t",
-        .has_set_zero = take_until(answer, kNextColumn) == "t"};
+    return AttemptSettings{.deadlock_timeout =
+                               std::chrono::milliseconds(number_or_zero<uint32_t>(take_until(answer, kNextColumn))),
+                           .wants_notices = take_until(answer, kNextColumn) == "t",
+                           .has_set_zero = take_until(answer, kNextColumn) == "t"};
 }
 
 std::string_view restore_statement(bool in_block, const AttemptSettings &before) {
-    return in_block ? "SET LOCAL lock_timeout = 0" : before.has_set_zero ? "SET lock_timeout = 0" : "RESET lock_timeout";
+    return in_block              ? "SET LOCAL lock_timeout = 0"
+           : before.has_set_zero ? "SET lock_timeout = 0"
+                                 : "RESET lock_timeout";
 }
 
 std::string end_attempt_query(bool in_block, AttemptEnd end, const AttemptSettings &before) {
@@ -80,7 +83,8 @@ std::string end_attempt_query(bool in_block, AttemptEnd end, const AttemptSettin
     return end == AttemptEnd::keep
                ? fmt::format("{}; RELEASE {}", restore_statement(in_block, before), kSavepoint)
                : fmt::format("ROLLBACK TO {0}; RELEASE {0}{1}", kSavepoint,
-                             end == AttemptEnd::fail ? "; RELEASE \"fail the transaction of the statement above\"" : "");
+                             end == AttemptEnd::fail ? "; RELEASE \"fail the transaction of the statement above\""
+                                                     : "");
 }
 
 // A role without rights cannot see backend_type, but it sees that an autovacuum worker has no user.

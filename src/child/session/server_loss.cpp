@@ -27,8 +27,7 @@ constexpr SentKinds kWritesNothing =
 
 constexpr SentKinds kCommits = kSentEnds & ~sent_kind(StatementKind::rollback);
 
-constexpr SentKinds kAboutTransactions =
-    kSentTraces | kSentHiddenEnd | kSentSeveral | kSentCommitsInside | kSentWrites;
+constexpr SentKinds kAboutTransactions = kSentTraces | kSentHiddenEnd | kSentSeveral | kSentCommitsInside | kSentWrites;
 
 bool writes(SentKinds sent) { return (sent & ~(kWritesNothing | kAboutTransactions)) != 0; }
 

@@ -5,6 +5,7 @@
 
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
+#include "child/session/catalog_waits.h"
 #include "child/session/client_login.h"
 #include "child/session/listeners.h"
 #include "child/session/replay_waits.h"
@@ -35,6 +36,7 @@ class ServingWorker : public Worker {
     SharedListeners &listeners() { return listeners_; }
     SchemaChanges &schema_changes() { return schema_changes_; }
     ReplayWaits &replay_waits() { return replay_waits_; }
+    CatalogWaits &catalog_waits() { return catalog_waits_; }
 
     // Applies the changes that other processes have published so far. Call this whenever a client's message arrives.
     void catch_up() {
@@ -181,6 +183,7 @@ class ServingWorker : public Worker {
     const double dismissal_lead_ = (index() + 0.5) / shared().worker_count();
     double due_dismissals_ = dismissal_lead_;
     ReplayWaits replay_waits_{*this, context().position_wakeups.to_workers};
+    CatalogWaits catalog_waits_{*this};
     std::vector<std::unique_ptr<Session>> sessions_;
     std::vector<uint32_t> free_sessions_;
     std::vector<std::unique_ptr<Session>> closed_sessions_;

@@ -259,6 +259,12 @@ inline void open_deferred_transaction(Session &session) {
     }
 }
 
+// Whether DDL that brings session state may have been committed since the transaction's first statement was judged.
+inline bool may_have_run_new_code(const Session &session) {
+    return session.this_lease.seen_definitions !=
+           session.database().version.definitions.load(std::memory_order_acquire);
+}
+
 bool must_finish_first(const Session &session);
 void end_with_report(Session &session, std::string_view report_body);
 

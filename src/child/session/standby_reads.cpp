@@ -185,7 +185,8 @@ bool end_read(Session &session) {
     session.node_choice.end();
     note_standby_read(session, *session.server());
     session.buffer.statement_ended(); // the next message is handled when the lease has ended
-    if ((lease.traces.forget_effects() & ~kLeavesNoState) != 0 || may_have_run_new_code(session)) {
+    const uint32_t effects = lease.traces.forget_effects();
+    if ((effects & ~kLeavesNoState) != 0 || ((effects & kRunsCode) != 0 && may_have_run_new_code(session))) {
         session.server()
             ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
     }

@@ -368,6 +368,7 @@ bool Session::request_server() {
 void Session::attach(ServerConnection &server) {
     server_ = &server;
     server.lease_to(*this);
+    this_lease.seen_definitions = database().seen_definitions();
     bump(worker.counters().active_connections);
     worker.topology().lease_begins(server.node());
     if (!is_replication()) {
@@ -453,8 +454,8 @@ void Session::on_command_complete(std::string_view tag) {
     if (this_lease.traces.complete(tag)) {
         this_lease.changes.note_hidden_ddl(*this);
     }
-    if (tag == "PREPARE TRANSACTION" && this_lease.traces.ever_had(kDdl)) {
-        worker.shared().ddl_prepared().store(true, std::memory_order_relaxed);
+    if (this_lease.changes.of_catalog() && (tag == "PREPARE TRANSACTION" || tag.ends_with(" PREPARED"))) {
+        TableChanges::on_two_phase_tag(*this, tag);
     }
     if (tag == "COMMIT" && this_lease.changes.any()) { // a client may act before ReadyForQuery
         this_lease.changes.publish_ddl(*this);
@@ -543,7 +544,7 @@ bool Session::relay(char status) {
 // Returns whether ReadyForQuery may be passed on at once.
 inline bool Session::settle() {
     bump(pool_->counters().transactions);
-    if (this_lease.traces.effects() != 0 || pins_ != kNotPinned) {
+    if (this_lease.traces.effects() != 0 || pins_ != kNotPinned || may_have_run_new_code(*this)) {
         return settle_traces(*this);
     }
     this_lease.traces.end_batch();

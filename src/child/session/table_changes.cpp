@@ -70,6 +70,7 @@ void TableChanges::note_statement(Session &session, const StatementRef &statemen
     }
     if (!session.worker.tracks_changes()) {
         session.node_choice.memory().untracked_statement = unnoted_ = true;
+        note_sent(session);
         return;
     }
     if (session.node_choice.is_read()) {
@@ -133,6 +134,7 @@ void TableChanges::note_unknown_tables(Session &session) {
 void TableChanges::note_unread(Session &session) {
     note_unknown_tables(session);
     add_to_commit(session, *session.server());
+    announce_ddl(session);
 }
 
 bool TableChanges::has_temporary_objects(const Session &session) {
@@ -165,6 +167,9 @@ void TableChanges::begin(Session &session) {
 void TableChanges::begin_commit_if_due(Session &session) {
     if (!in_block_ || session.this_lease.traces.has_sent(kSentEnds)) {
         add_to_commit(session, *session.server());
+        if (of_catalog_) {
+            announce_ddl(session);
+        }
     }
 }
 

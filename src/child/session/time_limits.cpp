@@ -242,7 +242,8 @@ bool at_boundary(const Session &session) {
 bool is_pinned_and_idle(const ServerConnection &server) {
     const Session *session = server.session();
     return session != nullptr && session->logged_in() && session->pins() != kNotPinned &&
-           (session->pins() & (kPinnedByMode | kPinnedByReplication)) == 0 && !server.busy() && !server.mid_reply();
+           (session->pins() & (kPinnedByMode | kPinnedByReplication | kPinnedByCatalog)) == 0 && !server.busy() &&
+           !server.mid_reply();
 }
 
 namespace {

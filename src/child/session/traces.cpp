@@ -17,9 +17,6 @@ namespace pgbalancer {
 
 namespace {
 
-// DDL with state may be under way for this long after CatalogVersionShm::defining_ms: ten ticks.
-constexpr int64_t kAnnouncedMs = 1000;
-
 // Hashes a portal name; never returns 0. Two portals with the same key are treated as one.
 uint32_t portal_key(std::string_view name) { return static_cast<uint32_t>(std::hash<std::string_view>{}(name)) | 1U; }
 
@@ -59,14 +56,6 @@ void note_parse_context(Session &session, const Classification &what, uint32_t e
     if (changes_parse_context(what, effects, text) ||
         (session.this_lease.statements.has_private_context() && ends_changes(what.kind))) {
         session.this_lease.statements.use_private_context();
-    }
-}
-
-// Treats COMMIT PREPARED as DDL if any session has ever prepared a transaction with DDL, which may take effect now.
-inline void note_commit_prepared(Session &session, StatementKind kind) {
-    if (kind == StatementKind::commit_prepared &&
-        session.worker.shared().ddl_prepared().load(std::memory_order_relaxed)) {
-        session.this_lease.changes.note_hidden_ddl(session);
     }
 }
 
@@ -116,9 +105,6 @@ void note_code(Session &session, const Classification &what, uint32_t effects, s
     }
     const Database &known = session.database();
     PendingWork &pending = session.this_lease.make_pending();
-    if ((effects & kRunsCode) != 0 && pending.code_sent_ms == 0) {
-        pending.code_sent_ms = session.worker.now_ms();
-    }
     pending.opaque_names.add_statement(what, text);
     // The effects of a text that was not parsed lack those of its names.
     const bool is_unparsed = (what.effects & kResetsInside) != 0;
@@ -131,6 +117,23 @@ void note_code(Session &session, const Classification &what, uint32_t effects, s
     if (has_block && setting_calls_in(text).keeps_state) {
         session.this_lease.traces.add(kPinSession);
     }
+}
+
+// Judges a transaction again, because another session's DDL may have replaced its code before it ran.
+[[gnu::cold]] void note_new_code(Session &session) {
+    Lease &lease = session.this_lease;
+    (void)current_facts(session);
+    lease.seen_definitions = session.database().seen_definitions();
+    if (lease.traces.may(kDdl)) {
+        return; // a transaction's own DDL has been judged with its statements
+    }
+    PendingWork &pending = lease.make_pending();
+    lease.traces.add(kOpaque);
+    if (const StatementRef &last = session.last_statement()) {
+        pending.opaque_names.add_statement(last->what(), {});
+    }
+    pending.needs_snapshot |= pending.opaque_names.empty();
+    pending.probe_cause = pending.probe_cause.empty() ? "catalog unknown" : pending.probe_cause;
 }
 
 // Records the changes that the texts show. Returns false if the session must wait, because a probe or a replay follows.
@@ -287,7 +290,10 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     lease.changes.note_statement(session, statement, effects, text);
     session.options.note_statement(what);
     note_parse_context(session, what, effects, text);
-    note_commit_prepared(session, what.kind);
+    if (what.kind == StatementKind::commit_prepared ||
+        (lease.changes.of_catalog() && what.ends_transaction && what.kind != StatementKind::unknown)) {
+        lease.changes.note_two_phase(session, what.kind, text);
+    }
     if (what.writes_relations || (effects & kRunsCode) != 0) {
         session.server()->sequence_state().note_writer(session.identity());
     }
@@ -305,9 +311,6 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     const bool is_known = statement->is_known(known.facts);
     if (!is_known && (what.effects & kDdl) == 0) {
         known.note_unknown_use();
-        if ((effects & kOpaque) != 0 && session.worker.now_ms() - known.version.defining_ms.load() < kAnnouncedMs) {
-            lease.make_pending().met_ddl = !lease.changes.of_catalog();
-        }
     }
     if ((effects & (kOpaque | kRunsCode)) != 0) {
         note_code(session, what, effects, text);
@@ -344,13 +347,6 @@ void note_unknown_statement(Session &session, SentKinds kinds) {
 
 // -- When the transaction has ended.
 
-// Whether a function that was judged by its text may have been replaced before it ran. Call once per transaction.
-bool may_have_run_new_code(Session &session) {
-    const int64_t sent_ms = session.this_lease.pending ? std::exchange(session.this_lease.pending->code_sent_ms, 0) : 0;
-    return sent_ms != 0 &&
-           sent_ms - session.database().version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs;
-}
-
 // Deals with the state that statements have left since the last transaction ended: nothing, replay, probe or pin.
 // Returns whether ReadyForQuery may be passed on at once.
 bool settle_traces(Session &session) {
@@ -360,11 +356,12 @@ bool settle_traces(Session &session) {
         lease.traces.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
     }
     if (may_have_run_new_code(session)) {
-        lease.traces.add(kOpaque);
+        note_new_code(session);
     }
     const uint32_t earlier_effects = lease.traces.earlier_effects();
     const Traces::Passed passed = lease.traces.pass_boundary();
-    const uint32_t effects = effects_to_settle(session, passed.effects);
+    const uint32_t effects =
+        session.worker.catalog_waits().at_boundary(session, effects_to_settle(session, passed.effects));
     const std::unique_ptr<PendingSetting> pending = lease.pending ? std::move(lease.pending->setting) : nullptr;
     std::optional<NamedSettings::Changes> named =
         lease.pending ? lease.pending->named.take() : NamedSettings::Changes();

@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <iterator>
 #include <utility>
 
 namespace pgbalancer {
@@ -91,7 +92,7 @@ uint32_t CodeNames::effects(const CatalogFacts &facts) const {
 void PendingDdl::add(const DdlChange &change, const CatalogFacts &facts) {
     const auto add_keys = [&facts](std::vector<TableKey> &keys, const std::vector<std::string> &names) {
         for (const std::string &name : names) {
-            keys.push_back(facts.key_of(name));
+            std::ranges::copy(facts.keys_for_ddl(name), std::back_inserter(keys));
         }
     };
     reach = std::max(reach, change.reach);
@@ -111,6 +112,7 @@ Database::Database(uint32_t number, std::string name, std::string qualified_name
 
 Database::News Database::follow(uint64_t rules) {
     seen_version_ = version.version.load(std::memory_order_acquire);
+    seen_definitions_ = version.definitions.load(std::memory_order_acquire);
     const int64_t before_us = facts.snapshot().read_us;
     std::unique_ptr<CatalogSnapshot> newer = std::move(just_read_);
     const uint64_t position = version.snapshot.load(std::memory_order_acquire);
@@ -164,11 +166,18 @@ void Database::mark_redefined(const PendingDdl &ddl, int64_t now_us) {
     for (const TableKey name : ddl.writes_redefined) {
         raise_time(shared_.definition_marks().of(name).writes_redefined_us, now_us);
     }
-    raise_time(version.defining_ms, ddl.brings_state ? now_us / 1000 : 0);
+    if (ddl.reach == DdlChange::Reach::any_object) {
+        raise_time(version.unbounded_us, now_us);
+    }
+    if (ddl.brings_state || ddl.reach == DdlChange::Reach::any_object) {
+        version.definitions.fetch_add(1, std::memory_order_acq_rel);
+    }
 }
 
 void Database::announce(const PendingDdl &ddl) {
-    mark_redefined(ddl, monotonic_now_us());
+    const int64_t now_us = monotonic_now_us();
+    raise_time(version.hiding_us, ddl.hides_state ? now_us : 0);
+    mark_redefined(ddl, now_us);
     version.version.fetch_add(1, std::memory_order_acq_rel);
 }
 
@@ -181,7 +190,6 @@ void Database::publish(const PendingDdl &ddl) {
     touch(facts.key_of(kAnyObject));
     mark_redefined(ddl, now_us);
     raise_time(version.any_table_us, ddl.reach >= DdlChange::Reach::any_table ? now_us : 0);
-    raise_time(version.unbounded_us, ddl.reach == DdlChange::Reach::any_object ? now_us : 0);
     raise_time(version.hidden_us, ddl.hides_state ? now_us : 0);
     raise_time(version.changed_us, now_us);
     version.version.fetch_add(1, std::memory_order_acq_rel);
@@ -189,6 +197,15 @@ void Database::publish(const PendingDdl &ddl) {
 }
 
 // -- Reading the catalog.
+
+// If the DDL's worker still had no answer well after the statement's end, the statement has run before the commit.
+bool Database::awaits_commit(int64_t ended_us) const {
+    constexpr int64_t kAnswerTakesUs = 20'000;
+    constexpr int64_t kAnnouncedUs = 1'000'000; // ten ticks
+    const int64_t hiding_us = version.hiding_us.load(std::memory_order_acquire);
+    return hiding_us > version.hidden_us.load(std::memory_order_acquire) && hiding_us < ended_us + kAnswerTakesUs &&
+           monotonic_now_us() - hiding_us < kAnnouncedUs;
+}
 
 void Database::check_age(int64_t now_ms, int64_t expire_ms) {
     wants_read_ |= used_ && expire_ms > 0 && now_ms - facts.snapshot().read_us / 1000 > expire_ms;
@@ -260,6 +277,8 @@ void Database::finish_read(CatalogSnapshot snapshot, uint64_t rules, int64_t now
         if (facts.loaded() && ((snapshot.digest != before.digest && !is_outdated_by(version.changed_us)) ||
                                (has_new_settings && !is_outdated_by(version.hidden_us)))) {
             note_bypass(snapshot.read_us - 1);
+        } else if (facts.has_fewer_tables_than(snapshot)) { // the DDL through pgbalancer does not explain all changes
+            note_unmarked_writes();
         }
         if (facts.loaded() && (has_new_settings || facts.has_less_state_than(snapshot))) {
             raise_time(version.renewal_us, snapshot.read_us - 1);
@@ -334,8 +353,12 @@ bool Database::login_trigger_keeps_state() const {
 
 void Database::note_bypass(int64_t time_us) {
     raise_time(version.bypassed_us, time_us);
-    raise_time(version.defining_ms, time_us / 1000);
-    // Writes since the DDL may have changed tables that were not marked.
+    version.definitions.fetch_add(1, std::memory_order_acq_rel);
+    note_unmarked_writes();
+}
+
+// Writes since DDL that has bypassed pgbalancer may have changed tables that were not marked.
+void Database::note_unmarked_writes() {
     shared_.table_marks().raise(facts.unknown_change_key(), monotonic_now_us());
     shared_.table_marks().raise(facts.any_change_key(), monotonic_now_us());
 }

@@ -45,7 +45,7 @@ class CodeNames {
 // The DDL of a transaction, which the other sessions learn of when the transaction ends.
 struct PendingDdl {
     DdlChange::Reach reach = DdlChange::Reach::nothing;
-    std::vector<TableKey> touched; // CatalogFacts::key_of() of the names in DdlChange
+    std::vector<TableKey> touched; // CatalogFacts::keys_for_ddl() of the names in DdlChange
     std::vector<TableKey> redefined;
     std::vector<TableKey> writes_redefined;
     bool brings_state = false; // defines code that may leave state in a session
@@ -77,6 +77,7 @@ class Database {
     // -- Following the other workers.
     bool is_current() const { return seen_version_ == version.version.load(std::memory_order_acquire); }
     uint64_t seen_version() const { return seen_version_; }
+    uint64_t seen_definitions() const { return seen_definitions_; } // CatalogVersionShm::definitions
     // What a new snapshot means for the server connections.
     struct News {
         bool renew = false;         // code may have run on them without the right probe
@@ -87,7 +88,8 @@ class Database {
     // Takes the newest shared snapshot, and the DDL since. `rules` is a hash of the configuration that a snapshot
     // depends on.
     News follow(uint64_t rules);
-    // Makes the statements unknown that can reach DDL under way. They may wait for its lock, and then run its code.
+    // Makes the statements unknown that can reach DDL whose commit is under way. They may run its code before
+    // publish().
     void announce(const PendingDdl &ddl);
     // Tells all workers of DDL that has ended.
     void publish(const PendingDdl &ddl);
@@ -95,6 +97,8 @@ class Database {
     // -- Reading the catalog. One worker at a time does so.
     // Whether the snapshot covers the DDL that had ended at this time.
     bool covers(int64_t time_us) const { return facts.loaded() && facts.snapshot().read_us > time_us; }
+    // Whether a statement that ended at this time may have run DDL with hidden state, which is not published yet.
+    bool awaits_commit(int64_t ended_us) const;
     // Notes whether a catalog query is wanted. `expire_ms` is relcache_expire.
     void check_age(int64_t now_ms, int64_t expire_ms);
     bool wants_read() const { return wants_read_; }
@@ -154,6 +158,7 @@ class Database {
     News take(CatalogSnapshot snapshot);
     void mark_redefined(const PendingDdl &ddl, int64_t now_us);
     void note_bypass(int64_t time_us);
+    void note_unmarked_writes();
     void forget_sequences_since(int64_t time_us);
 
     const std::string name_;
@@ -161,6 +166,7 @@ class Database {
     const SharedState &shared_;
     const uint64_t key_;
     uint64_t seen_version_ = UINT64_MAX;
+    uint64_t seen_definitions_ = 0;
     uint64_t seen_snapshot_ = 0;
     std::unique_ptr<CatalogSnapshot> just_read_; // from finish_read() until follow()
 

@@ -41,6 +41,8 @@ class PreparedStatement {
     // Increases when a client parses the statement again and the catalog may have changed since the last Parse. A
     // connection with an older version would answer according to the old catalog.
     uint32_t version() const { return version_; }
+    // The ShapeHash that a server has given to a Parse from after this time, or 0 if there is none.
+    uint64_t shape_since(int64_t time_ms) const { return shaped_ms_ > time_ms ? last_shape_ : 0; }
 
   private:
     friend class PreparedStatementTable;
@@ -56,6 +58,8 @@ class PreparedStatement {
     uint64_t hash_ = 0;
     uint64_t catalog_generation_ = 0;
     int64_t versioned_ms_ = 0;
+    uint64_t last_shape_ = 0;
+    int64_t shaped_ms_ = 0; // versioned_ms_ of the version that has last_shape_
     PreparedStatementTable *table_ = nullptr;
     uint32_t references_ = 0;
     uint32_t version_ = 1;
@@ -81,6 +85,11 @@ class PreparedStatementRef {
 
     // Records the body of the ParameterDescription that belongs to this shape; see PreparedStatement::types_for().
     void note_types(uint64_t shape, std::string_view types) const;
+    // Records the shape of the current version; see PreparedStatement::shape_since().
+    void note_current_shape(uint64_t shape) const {
+        statement_->last_shape_ = shape;
+        statement_->shaped_ms_ = statement_->versioned_ms_;
+    }
 
   private:
     friend class PreparedStatementTable;

@@ -12,7 +12,7 @@
 namespace pgbalancer {
 
 std::string_view pin_reason_text(uint16_t reasons) {
-    static_assert(kPinnedByUnknown == 1U << (kPinReasonNames.size() - 1));
+    static_assert(kPinnedByCatalog == 1U << (kPinReasonNames.size() - 1));
     const auto lowest = static_cast<size_t>(std::countr_zero(reasons));
     return lowest < kPinReasonNames.size() ? kPinReasonNames[lowest] : std::string_view();
 }
@@ -261,7 +261,7 @@ uint16_t permanent_pins(const BoundaryView &view) {
 
 bool wants_probe(uint16_t pins, uint32_t effects) {
     if ((pins & ~(kProbedReasons | kPinnedBySequence)) != 0) {
-        return false; // the session is pinned permanently
+        return false; // the session is pinned permanently, or until the catalog is known
     }
     if ((pins & kProbedReasons) != 0) {
         return (effects & (kMayUnpin | kResets | kDeallocatesAll)) != 0;

@@ -67,7 +67,7 @@ class NamedCountsShm {
 // Each database has one snapshot of its catalog, which one worker reads and all workers use (child/state/database.h).
 // Times in microseconds are of the monotonic clock. A snapshot covers the DDL that ended before its query was sent.
 
-// When DDL last changed an object of some name; see DdlChange. The key is table_key() of the name without schema.
+// When DDL last changed an object of some name; see DdlChange. The keys come from CatalogFacts::keys_for_ddl().
 struct DefinitionMarkShm {
     std::atomic<int64_t> touched_us; // any change
     std::atomic<int64_t> redefined_us;
@@ -100,8 +100,10 @@ struct CatalogVersionShm {
     std::atomic<int64_t> bypassed_us;  // DDL that has not passed through pgbalancer, when it was noticed
     // When a snapshot has shown code that may have run without the right probe.
     std::atomic<int64_t> renewal_us;
-    // When a session last had DDL under way for code that can leave session state. Renewed at each tick.
-    std::atomic<int64_t> defining_ms;
+    // When the commit of DDL like that of hidden_us was last under way. Renewed at each tick.
+    std::atomic<int64_t> hiding_us;
+    // Grows before and after the commit of DDL that may give session state to a statement which is already running.
+    std::atomic<uint64_t> definitions;
 
     std::atomic<int64_t> reading_until_ms; // a worker is reading the catalog, and the others wait until this time
     std::atomic<int64_t> next_read_ms;     // no catalog query that can wait is sent before this time
@@ -112,6 +114,7 @@ struct CatalogVersionShm {
     // Notes that anything in the catalog may have changed.
     void note_unknown_change(int64_t now_us) {
         raise_time(hidden_us, now_us);
+        definitions.fetch_add(1, std::memory_order_acq_rel);
         note_unbounded_change(now_us);
     }
     // Likewise, but the change brings no session state, so the next catalog query can wait.
@@ -123,6 +126,22 @@ struct CatalogVersionShm {
     }
 };
 inline constexpr size_t kCatalogVersions = 16384;
+
+// The prepared transactions that have run DDL, by a hash of their identifiers. Any worker writes. If there are too
+// many, the DDL of some is noticed only like DDL that has bypassed pgbalancer.
+class PreparedDdlShm {
+  public:
+    static constexpr uint64_t kAny = 2; // for an identifier that is not known; it matches all, for ever
+
+    static uint64_t key_of(std::string_view identifier) { return std::hash<std::string_view>{}(identifier) | 1; }
+    void add(uint64_t key);
+    void remove(uint64_t key);
+    bool has(uint64_t key) const;
+    bool empty() const;
+
+  private:
+    std::array<std::atomic<uint64_t>, 32> keys_;
+};
 
 // Carries snapshots from one worker to the others, which copy them at once. New snapshots overwrite the oldest ones. A
 // checksum shows a reader that, and also a writer that was killed. Only the pages of current snapshots take memory.

@@ -545,7 +545,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     // Written by the health process: roles and databases with CONNECTION LIMIT 0, as many as fit.
     NameKeysShm closed_roles;
     NameKeysShm closed_databases;
-    std::atomic<bool> ddl_prepared; // a transaction with DDL was prepared, so COMMIT PREPARED may change the catalog
+    PreparedDdlShm prepared_ddl;
     // Latest monotonic time at which any worker was about to acknowledge something that may have changed data.
     alignas(kCacheLineBytes) std::atomic<int64_t> last_write_us;
     alignas(kCacheLineBytes) RobustMutexShm mutex;

@@ -66,9 +66,9 @@ inline constexpr CounterShm PoolCountersShm::*kPoolTotals[] = {
 };
 
 // In the order of the bits of PinReason.
-inline constexpr std::array<std::string_view, 11> kPinReasonNames{
+inline constexpr std::array<std::string_view, 12> kPinReasonNames{
     "session mode",       "replication", "listen",   "temporary object", "holdable cursor", "advisory lock",
-    "prepared statement", "load",        "sequence", "setting",          "unknown state"};
+    "prepared statement", "load",        "sequence", "setting",          "unknown state",   "catalog unknown"};
 
 // The time limits that end a wait or a session, and their parameters.
 enum class Timeout : uint8_t { query_wait, failover_hold, query, transaction, idle_transaction, client_idle };

@@ -318,7 +318,7 @@ class SharedState {
 
     // -- ddl_generation grows after DDL. Workers compare it once per loop turn.
     std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
-    std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
+    PreparedDdlShm &prepared_ddl() const { return segment().prepared_ddl; }
 
     // -- Renewals: requests to replace pooled server connections. Any process may call renew(), which takes the lock.
     // Workers check for new renewals once per loop turn.

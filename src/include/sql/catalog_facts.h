@@ -21,6 +21,7 @@
 #include "sql/sequence_calls.h"
 
 #include <algorithm>
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -139,7 +140,7 @@ struct CatalogSnapshot {
 
     // What DDL for a name concerns: the objects of that name, the functions whose text has it, and all their users.
     struct NamedUse {
-        TableKey name;    // table_key() of the name without schema
+        TableKey name;    // one of keys_for_use()
         uint32_t use;     // index in `uses`
         uint32_t writing; // 1 if the use is writing a relation
     };
@@ -184,6 +185,9 @@ struct CatalogSnapshot {
 
 // `database_hash` is attribute_hash() of the database's name. `table` is a name without schema.
 TableKey table_key(uint32_t database_hash, std::string_view table);
+// The keys of the definition marks that concern an object, or a statement's use of a name. DDL for s.t concerns the
+// uses of s.t and of t, and DDL for t concerns t in every schema.
+std::array<TableKey, 2> keys_for_use(uint32_t database_hash, std::string_view name);
 // The `database_hash` for table marks. It ignores the server in "database@server", because a plain server may be the
 // primary under another name.
 uint32_t marked_database_hash(std::string_view database);
@@ -288,6 +292,8 @@ class CatalogFacts {
     bool names_resetting_function(std::string_view text) const;
     // Whether something in `newer` can leave session state that the same name cannot leave in this snapshot.
     bool has_less_state_than(const CatalogSnapshot &newer) const;
+    // Whether a name that is known here reads or changes further tables in `newer`.
+    bool has_fewer_tables_than(const CatalogSnapshot &newer) const;
 
     // -- Tables.
     // Replaces the contents of `tables` with the tables that the statement reads and changes.
@@ -300,6 +306,8 @@ class CatalogFacts {
     std::string_view table_name(TableKey key) const;
     // The key of a name's definition mark. A schema in the name is ignored.
     TableKey key_of(std::string_view name) const;
+    // The keys of the marks that DDL for this name raises; see keys_for_use().
+    std::vector<TableKey> keys_for_ddl(std::string_view name) const;
     // Keys of the two marks for the whole database (shm/table_marks.h). A change of unknown tables raises the first,
     // and every read checks it. Every change raises the second, and reads of unknown tables check it.
     TableKey unknown_change_key() const { return unknown_change_key_; }
@@ -314,9 +322,10 @@ class CatalogFacts {
     void raise_times(uint32_t use, UseTimes times);
     UseTimes times_of(const Classification &what) const;
     UseTimes times_of(TableKey name, bool writing) const;
+    UseTimes times_of(std::string_view name, bool writing) const;
     bool is_newer(int64_t time_us) const { return time_us != 0 && time_us >= snapshot_.read_us; }
     bool is_redefined(const Classification &what) const { return is_newer(times_of(what).redefined_us); }
-    bool is_redefined(std::string_view name) const { return is_newer(times_of(key_of(name), false).redefined_us); }
+    bool is_redefined(std::string_view name) const { return is_newer(times_of(name, true).redefined_us); }
     static Classification any_use_of(std::string_view name);
     bool only_reads_listed_relations(const Classification &what) const;
 

@@ -46,6 +46,12 @@ constexpr std::string_view name_without_schema(std::string_view name) { return n
 [[nodiscard]] Classification classify_body(std::string_view body);
 // Classifies a DO statement. Any block that is not dollar-quoted PL/pgSQL counts as DDL with dynamic SQL.
 [[nodiscard]] Classification classify_block(std::string_view statement);
+// The static DDL statements of a DO block, which the grammar can read, and the remaining code. `ddl` may be empty.
+struct BlockParts {
+    std::string ddl;
+    std::string rest;
+};
+[[nodiscard]] BlockParts split_block(std::string_view statement);
 
 // What a function's text, in any language, does with settings (setting_calls.cpp). Names are in lower case.
 struct SettingCalls {

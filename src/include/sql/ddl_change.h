@@ -22,10 +22,10 @@ struct DdlChange {
     };
     Reach reach = Reach::nothing;
 
-    // Names of relations, functions and types, without schema.
+    // Names of relations, functions and types. A name without a schema stands for that name in every schema.
     std::vector<std::string> touched;          // changed or dropped, but their facts still cover what they can do
     std::vector<std::string> redefined;        // new, or able to do more than before
-    std::vector<std::string> writes_redefined; // relations that do more when written, as with a new trigger
+    std::vector<std::string> writes_redefined; // relations that do more when written: new tables, a new trigger
     std::vector<std::string> dropped_tables;   // also in `touched`
 
     // What the new definitions may run and write, in the form of classify_body(): a name may be no object.

@@ -63,4 +63,7 @@ struct DatabaseCommand {
 };
 std::optional<DatabaseCommand> read_database_command(std::string_view sql);
 
+// Returns the identifier in the text's last PREPARE TRANSACTION, COMMIT PREPARED or ROLLBACK PREPARED.
+std::optional<std::string> read_transaction_identifier(std::string_view sql);
+
 } // namespace pgbalancer
