@@ -661,7 +661,7 @@ constexpr Parameter kTable[] = {
     {"schema_change_wait", behaviour, milliseconds(&Config::schema_change_wait, 0ms, 60s), kReload,
      "Maximum time that DDL, such as ALTER TABLE, blocks other queries while waiting for its lock.",
      "After this time, pgbalancer rolls the DDL back, sends a NOTICE, and retries when the table is free. Sessions with a lock_timeout "
-     "are not affected. 0 means no limit. With a pgbouncer.ini, the default is 0."},
+     "or statement_timeout are not affected. 0 means no limit. With a pgbouncer.ini, the default is 0."},
     {"stateless_function_list", behaviour, PatternsType{&Config::stateless_function_list, PatternKind::names}, kReload,
      "Functions that leave no session state, such as settings or temporary tables.",
      "pgbalancer does not check for session state after these functions, which saves a query. SHOW POOL_PROBES shows which functions "

@@ -322,6 +322,8 @@ BOUNDED_MIGRATION = [
     "CREATE TABLE part PARTITION OF ranged DEFAULT",
     "CREATE TYPE mood AS ENUM ('a'); COMMENT ON TYPE mood IS 'b'; GRANT SELECT ON changing TO PUBLIC",
     "DROP VIEW shown; DROP FUNCTION enter",
+    """DO $$ BEGIN CREATE TRIGGER again BEFORE UPDATE ON changing FOR EACH ROW EXECUTE FUNCTION fires();
+       EXCEPTION WHEN duplicate_object THEN NULL; END $$""",
 ]
 
 
@@ -350,6 +352,98 @@ def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, wat
             assert_reads_cost_nothing(watched, {READ: ON_STANDBY, "SELECT at_rest()": ON_STANDBY})
             assert route_of(watched.reader, "TABLE changing")[0] == "primary" or ddl.startswith("CREATE TABLE made")
         assert watched.new_queries(1) <= len(BOUNDED_MIGRATION)
+
+
+def logged_after(watched: Watched, began: int) -> list[str]:
+    return [text for _, database, text in log_entries(watched.cluster.primary.log_text()[began:]) if database == watched.dbname]
+
+
+WRITE = "UPDATE changing SET n = 1"
+TENANTS = "".join(f"CREATE SCHEMA {name}; CREATE TABLE {name}.orders (n int); CREATE VIEW {name}.seen AS SELECT 1;" for name in ("a", "b"))
+# name: (another client's DDL, statements that keep their facts)
+NEIGHBOURS = {
+    "an open transaction": (["BEGIN", "ALTER FUNCTION runs() SET search_path = public"], ["SELECT runs()", WRITE]),
+    "a trigger in a block": (["DO $$ BEGIN CREATE TRIGGER t BEFORE UPDATE ON resting EXECUTE FUNCTION fires(); END $$"], [WRITE]),
+    "a new tenant": (
+        ["CREATE SCHEMA c; CREATE TABLE c.orders (id serial); CREATE VIEW c.seen AS SELECT 2"],
+        ["TABLE a.orders", "DELETE FROM a.orders", "TABLE a.seen"],
+    ),
+    "a new tenant by search_path": (["CREATE SCHEMA c; SET search_path = c", "CREATE TABLE orders (id serial)"], ["TABLE a.orders"]),
+}
+
+
+@pytest.mark.parametrize("name", NEIGHBOURS)
+def test_ddl_costs_the_statements_that_it_cannot_reach_no_probe(logged, watch, name):
+    steps, statements = NEIGHBOURS[name]
+    watched = watch(make_database(logged, BUSY_SCHEMA + TENANTS))
+    with watched.connect() as migration:
+        run(migration, "COMMENT ON TABLE resting IS 'the next catalog query now has to wait'")
+        watched.new_queries(1)
+        for step in steps:
+            run(migration, step)
+        before = watched.probes()
+        assert "catalog unknown" not in [route_of(watched.reader, statement)[1] for statement in statements]
+        assert watched.probes() == before
+
+
+def test_only_the_prepared_transaction_with_ddl_has_the_catalog_read(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+
+    def commit(statement: str) -> None:
+        with watched.connect() as one, watched.connect() as other:
+            run(one, f"BEGIN; {statement}; PREPARE TRANSACTION 'the same'")
+            watched.new_queries("VIEW" in statement)
+            run(other, "COMMIT PREPARED $$the same$$")
+
+    commit("CREATE OR REPLACE VIEW shown AS SELECT 5 AS n")
+    assert watched.reader.value("TABLE shown") == "5"
+    watched.new_queries(1)
+    commit(WRITE)
+    assert watched.new_queries() == 0
+
+
+def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(logged, watch):
+    """The catalog query is held up by a lock. The writer keeps its connection until the probe can find the new setting."""
+    sets = "BEGIN PERFORM set_config('app.writer', 'yes', false); RETURN NEW; END"
+    ask = "/*NO LOAD BALANCE*/ SELECT concat(current_setting('app.writer', true))"
+    watched = watch(make_database(logged, BUSY_SCHEMA + "CREATE TRIGGER fires BEFORE UPDATE ON changing EXECUTE FUNCTION fires()"))
+
+    def pins() -> list[str]:
+        return [row["pinned_reason"] for row in watched.balancer.show("POOL_PROCESSES") if row["pinned_reason"]]
+
+    with watched.connect() as migration, watched.connect() as writer, connected(logged.primary, watched.dbname, "postgres") as blocker:
+        blocker.rows("BEGIN; LOCK pg_policy")
+        began = len(logged.primary.log_text())
+        migration.rows("SELECT pg_advisory_lock(1)")
+        migration.rows(f"CREATE OR REPLACE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $${sets}$$")
+        for _ in range(3):
+            writer.rows(WRITE)
+        assert (writer.value(ask), watched.reader.value(ask)) == ("yes", "")
+        assert "catalog unknown" in pins() and not any("pg_sleep" in text for text in logged_after(watched, began))
+        blocker.rows("COMMIT")
+        await_condition(lambda: "catalog unknown" not in pins(), what="the writer is unpinned")
+        assert (watched.reader.value(ask), writer.value(ask)) == ("", "yes")
+
+
+def test_the_writes_of_a_trigger_made_directly_are_read_after_other_ddl(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    writes = "CREATE FUNCTION w() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE resting SET n = 2; RETURN NULL; END'"
+    logged.primary.query(f"{writes}; CREATE TRIGGER w AFTER UPDATE ON changing EXECUTE FUNCTION w()", dbname=watched.dbname, user="app")
+    with replay_paused(logged), watched.connect() as client:
+        run(client, WRITE)
+        run(client, "COMMENT ON TABLE ranged IS 'other DDL'")
+        await_condition(lambda: client.rows(WRITE.replace("changing", "ranged")) == [] and watched.reader.value(READ) == "2")
+
+
+def test_one_clients_changed_result_leaves_the_statement_on_the_standby(logged, watch):
+    watched = watch(make_database(logged, BUSY_SCHEMA))
+    read, again = "SELECT * FROM resting", frontend.bind("", "s") + frontend.execute() + frontend.sync()
+    with watched.connect() as client:
+        run(client, frontend.parse("s", read) + again)
+        run(watched.reader, "ALTER TABLE resting ADD b int")
+        watched.new_queries(1)
+        assert [reply.sqlstate for reply in client.ask(again) if reply.kind == b"E"] == ["0A000"]
+    assert route_of(watched.reader, read) == ON_STANDBY
 
 
 def test_a_harmless_new_function_has_no_other_call_probed(logged, watch):
@@ -422,6 +516,32 @@ CHANGED_ANSWERS = {
         "TABLE pairs",
     ),
     "row type": ("CREATE TABLE kept AS SELECT resting FROM resting", ["ALTER TABLE resting ADD b int"], "TABLE kept"),
+    "nested row type": (
+        "CREATE TYPE wrap AS (r resting); CREATE TABLE kept AS SELECT ARRAY[ROW(resting)::wrap] FROM resting",
+        ["ALTER TABLE resting ADD b int"],
+        "TABLE kept",
+    ),
+    "nested row type in a cast": ("CREATE TYPE wrap AS (r resting)", ["ALTER TABLE resting ADD b int"], "SELECT ((NULL::wrap).r).*"),
+    "row type of a partition in a column": (
+        """CREATE TABLE p (n int) PARTITION BY LIST (n); CREATE TABLE q PARTITION OF p DEFAULT; CREATE TABLE kept AS SELECT ROW(1)::q""",
+        ["ALTER TABLE p ADD b int"],
+        "TABLE kept",
+    ),
+    "plain table that hides another": (
+        "CREATE SCHEMA app AUTHORIZATION app; GRANT USAGE ON SCHEMA app TO PUBLIC",
+        ["CREATE TABLE app.resting (n int); ALTER TABLE app.resting OWNER TO app", "INSERT INTO app.resting VALUES (2)"],
+        READ,
+    ),
+    "view of one schema": (
+        "CREATE SCHEMA s; CREATE VIEW s.v AS SELECT 1 AS n; CREATE VIEW v AS TABLE s.v",
+        ["CREATE OR REPLACE VIEW s.v AS SELECT 2 AS n"],
+        "TABLE public.v",
+    ),
+    "DDL in a block": (
+        "CREATE VIEW v AS SELECT 1 AS n",
+        ["DO $$ BEGIN IF true THEN CREATE OR REPLACE VIEW v AS SELECT 2 AS n; END IF; END $$"],
+        "TABLE v",
+    ),
     "dropped function of a row": (
         "CREATE FUNCTION twice(resting) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2'",
         ["DROP FUNCTION twice"],

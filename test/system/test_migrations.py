@@ -108,6 +108,36 @@ def test_sessions_from_before_and_after_a_migration_do_not_replace_each_others_s
     assert prepared_after_both_ran() == prepared_after_both_ran() != []
 
 
+@pytest.mark.pooler_only
+def test_a_parse_that_a_full_pool_answers_itself_fixes_the_types(one_server, raw):
+    first, client = raw(one_server), raw(one_server)
+    first.rows(ITEMS)
+    prepare = [fe.parse("i", "INSERT INTO items VALUES ($1)") + fe.sync(), fe.parse("s", "SELECT id FROM items") + fe.sync()]
+    await_condition(lambda: first.rows("EXPLAIN ROUTE TABLE items")[0][4] != b"catalog unknown" and first.rows("TABLE items"))
+    for message in prepare:
+        first.ask(message)
+    first.rows("BEGIN; SELECT txid_current()")
+    for message in prepare:
+        assert not errors(client.ask(message))
+    first.rows("ALTER TABLE items ALTER id TYPE bigint; COMMIT")
+    assert not errors(client.ask(run("i", struct.pack("!i", 2))))
+    assert [error.sqlstate for error in errors(client.ask(run("s")))] == ["0A000"]
+
+
+@pytest.mark.pooler_only
+def test_a_parse_after_a_migration_does_not_get_the_former_types(one_server, raw):
+    first, client = raw(one_server), raw(one_server)
+    first.rows(ITEMS)
+    prepare = fe.parse("s", "SELECT id FROM items") + fe.sync()
+    first.ask(prepare)
+    first.rows("ALTER TABLE items ALTER id TYPE bigint")
+    first.rows("BEGIN; SELECT txid_current()")
+    client.send(prepare)
+    first.rows("COMMIT")
+    client.receive_ready()
+    assert [row.values for row in client.ask(run("s")) if row.kind == b"D"] == [[struct.pack("!q", 7)]]
+
+
 # Session state that new code leaves
 
 VISITS = """
@@ -127,6 +157,15 @@ NEW_CODE = {
         ["DO $$ BEGIN CREATE OR REPLACE VIEW entrance AS SELECT nextval('log_id_seq') > 0 AS entered; END $$", "TABLE entrance"],
         "SELECT lastval()",
     ),
+    "swapped schemas": (
+        [
+            "CREATE SCHEMA live; CREATE VIEW live.v AS SELECT 'a'; CREATE SCHEMA next; CREATE VIEW next.v AS SELECT set_config('app.a', '42', false)",
+            "TABLE live.v",
+            "ALTER SCHEMA live RENAME TO former; ALTER SCHEMA next RENAME TO live",
+            "TABLE live.v",
+        ],
+        SETTING,
+    ),
     "the transaction's own trigger": (["BEGIN", TRIGGER.format("logs"), VISIT, "COMMIT"], "SELECT lastval()"),
 }
 
@@ -142,19 +181,38 @@ def test_state_that_new_code_leaves_belongs_to_its_session(one_server, same, way
     assert replies[-1][1].values[0]
 
 
+NEW_FUNCTION = "CREATE FUNCTION new() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.b', '42', false); RETURN NULL; END $$"
+ADD_COLUMN = "BEGIN; ALTER TABLE visits ADD m int"
+# name: (what a migration runs before a write arrives, what it runs while the write waits, the setting)
+WAITED_FOR = {
+    "the trigger": ([f"BEGIN; {TRIGGER.format('sets')}"], [], "app.a"),
+    "an earlier statement": ([ADD_COLUMN], [TRIGGER.format("sets")], "app.a"),
+    "a new function": ([ADD_COLUMN], [NEW_FUNCTION, TRIGGER.format("new")], "app.b"),
+    "a block": ([f"BEGIN; DO $$ BEGIN {TRIGGER.format('sets')}; END $$"], [], "app.a"),
+    "dynamic SQL": ([f"BEGIN; DO $$ BEGIN EXECUTE '{TRIGGER.format('sets')}'; END $$"], [], "app.a"),
+    "a pinned migration's second step": (["SELECT pg_advisory_lock(1)", NEW_FUNCTION, ADD_COLUMN], [TRIGGER.format("new")], "app.b"),
+}
+
+
 @pytest.mark.pooler_only
-def test_a_statement_that_waits_for_a_new_trigger_keeps_what_the_trigger_sets(make_balancer, cluster, dbname, raw):
+@pytest.mark.parametrize("name", WAITED_FOR)
+def test_a_statement_that_waits_for_a_new_trigger_keeps_what_the_trigger_sets(make_balancer, cluster, dbname, raw, name):
+    before, meanwhile, setting = WAITED_FOR[name]
+    ask = SETTING.replace("app.a", setting)
     cluster.primary.query(VISITS, dbname=dbname, user="app")
     balancer = make_balancer(num_init_children=1, max_pool=2)
     migration, writer, other = (raw(balancer) for _ in range(3))
-    migration.rows(f"BEGIN; {TRIGGER.format('sets')}")
+    await_condition(lambda: other.rows("SELECT FROM visits") == [] and other.rows("EXPLAIN ROUTE TABLE visits")[0][4] != b"catalog unknown")
+    for statement in before:
+        migration.rows(statement)
     writer.send(fe.query(VISIT))
     await_condition(lambda: cluster.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the INSERT waits")
-    migration.rows("COMMIT")
+    for statement in *meanwhile, "COMMIT":
+        migration.rows(statement)
     writer.receive_ready()
-    assert [client.value(f"BEGIN; {SETTING}") for client in (other, migration)] == ["", ""]
+    assert [client.value(f"BEGIN; {ask}") for client in (other, migration)] == ["", ""]
     other.rows("COMMIT")
-    assert writer.value(SETTING) == "42"
+    assert writer.value(ask) == "42"
 
 
 @pytest.mark.pooler_only
@@ -167,3 +225,14 @@ def test_the_catalog_is_read_without_optional_rights(make_balancer, cluster, dbn
     for statement in TRIGGER.format("sets"), VISIT:
         writer.rows(statement)
     assert [client.value(SETTING) for client in (other, writer)] == ["", "42"]
+
+
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("catalog", ["pg_attribute", "pg_depend", "pg_trigger"])
+def test_clients_share_connections_although_the_catalog_cannot_be_read(make_balancer, cluster, dbname, raw, catalog):
+    cluster.primary.query(f"REVOKE SELECT ON {catalog} FROM PUBLIC", dbname=dbname)
+    cluster.primary.query(VISITS, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=2, query_wait_timeout=5)
+    for count, client in enumerate([raw(balancer) for _ in range(6)], 1):
+        client.rows(VISIT)
+        assert client.value("SELECT count(*) FROM visits") == str(count)

@@ -100,12 +100,27 @@ AFTERWARDS = [query("SHOW lock_timeout"), query("RELEASE _pgb_schema_change"), q
 CONVERSATIONS = {
     "a Query": [query(ALTER)],
     "a Query in a transaction": [BEGIN, query(ALTER)],
-    "after a write to a new table": [BEGIN, query("CREATE TABLE made (id int)"), query("DELETE FROM made"), query("TRUNCATE items")],
+    "after a write to a new table": [BEGIN, query("CREATE TABLE made (id int)"), query("DELETE FROM made"), query(ALTER)],
+    "after an index on a new table": [
+        BEGIN,
+        query("CREATE TABLE made (id serial PRIMARY KEY, note text DEFAULT 'a')"),
+        query("CREATE INDEX ON made (note)"),
+        query("ALTER TABLE made ADD UNIQUE (note)"),
+        query(ALTER),
+    ],
+    "after a DROP that finds nothing": [BEGIN, query("DROP TABLE IF EXISTS missing"), query(ALTER)],
+    "after a look at the catalog": [BEGIN, query("SELECT FROM information_schema.columns LIMIT 1"), query(ALTER)],
+    "in a transaction with the session's advisory lock": [query(PIN), BEGIN, query("CREATE TABLE made ()"), query(ALTER)],
+    "with a session's lock that the transaction has taken": [BEGIN, query(PIN), query(ALTER)],
     "after the tool's own write": [query("CREATE TABLE migrations (id int)"), BEGIN, query("DELETE FROM migrations"), query(ALTER)],
-    "under the client's savepoint": [BEGIN, query("SAVEPOINT own"), query("LOCK items")],
+    "under the client's savepoint": [BEGIN, query("SAVEPOINT own"), query(ALTER)],
     "pinned": [query(PIN), query(ALTER)],
-    "with the session's own zero": [query("SET lock_timeout = 0"), query("SET statement_timeout = '1min'"), query(ALTER)],
+    "with the session's own zero": [query("SET lock_timeout = 0"), query(ALTER)],
     "several statements with notices": [query(f"DROP TABLE IF EXISTS missing; CREATE TABLE made (); {ALTER}")],
+    "after SET CONSTRAINTS": [BEGIN, query(f"SET CONSTRAINTS ALL IMMEDIATE; {ALTER}")],
+    "the first statement of a file": [query(f"{ALTER}; CREATE INDEX ON items (note); SHOW lock_timeout; DROP TABLE IF EXISTS missing")],
+    "the same in a transaction": [BEGIN, query(f"{ALTER}; UPDATE items SET note = current_setting('lock_timeout') RETURNING *")],
+    "an error later in a file": [query(f"{ALTER}; /* é */ UPDATE items SET missing = 1")],
     "an error after the wait": [query("ALTER TABLE items ADD id int")],
     "an error in a transaction": [BEGIN, query("ALTER TABLE items ADD id int")],
     "a batch": [say(frontend.extended(ALTER), SYNC)],
@@ -113,6 +128,13 @@ CONVERSATIONS = {
     "a batch in a transaction": [BEGIN, say(frontend.extended(ALTER), SYNC)],
     "a batch with its BEGIN": [say(frontend.extended("BEGIN"), frontend.extended(ALTER, statement="s"), SYNC)],
     "a batch with an error": [BEGIN, say(frontend.extended("ALTER TABLE items ADD id int"), SYNC)],
+    "a named portal, as Liquibase": [BEGIN, say(frontend.extended(ALTER, portal="C_1"), SYNC)],
+    "Close before Sync, as Ecto": [
+        BEGIN,
+        say(frontend.parse("", ALTER), frontend.describe_statement(), frontend.flush(), until="n"),
+        say(frontend.bind(), frontend.execute(), frontend.close_statement(), SYNC),
+    ],
+    "Close of a named statement": [say(frontend.extended(ALTER, statement="s"), frontend.close_statement("s"), SYNC)],
     "prepared before": [
         say(frontend.parse("s", ALTER), frontend.describe_statement("s"), SYNC),
         say(frontend.bind("", "s"), frontend.execute(), SYNC),
@@ -163,12 +185,18 @@ def test_a_batch_with_earlier_work_stays_one_transaction(same, balancer):
     same(balancer, batch, query("TABLE others"), setup=SETUP)
 
 
+def test_a_suspended_portal_outlives_a_schema_change(same, balancer):
+    suspends = say(frontend.parse("", "SELECT generate_series(1, 3)"), frontend.bind(), frontend.execute("", 1), SYNC)
+    change = say(frontend.extended(ALTER, statement="s", portal="p"), SYNC)
+    assert kinds(same(balancer, BEGIN, suspends, change, say(frontend.execute(), SYNC), setup=SETUP)[-1]) == "DDCZ"
+
+
 def test_lock_takes_no_snapshot(balancer, scene, raw):
     client = raw(balancer)
     client.rows("BEGIN ISOLATION LEVEL REPEATABLE READ")
     with scene.reader("INSERT INTO items VALUES (2)") as writer:
         client.send(frontend.query("LOCK items IN SHARE MODE"))
-        await_notice(client, writer)
+        scene.await_lock_wait()
         writer.rows("COMMIT")
     assert outcome(client) == ("LOCK TABLE", "T")
     assert client.value("SELECT count(*) FROM items") == "2"
@@ -176,9 +204,10 @@ def test_lock_takes_no_snapshot(balancer, scene, raw):
 
 def test_an_error_releases_the_transactions_earlier_locks(balancer, scene, raw):
     client = raw(balancer)
-    client.rows("BEGIN; SELECT FROM others")
+    client.rows("CREATE TABLE migrations ()")
+    client.rows("BEGIN; SELECT FROM migrations")
     assert kinds(client.query("ALTER TABLE items ADD id int")) == "EZ"
-    assert scene.run("SELECT mode FROM pg_locks WHERE relation = 'others'::regclass") == []
+    assert scene.run("SELECT mode FROM pg_locks WHERE relation = 'migrations'::regclass") == []
 
 
 def test_copy_freeze_follows_truncate(same, balancer):
@@ -291,15 +320,18 @@ def test_the_only_connection_serves_others_between_attempts(single_server_balanc
     assert other.rows(TIMEOUTS) == before
 
 
-@pytest.mark.parametrize("hidden, steps_back", [("pg_locks", True), ("pg_event_trigger", False)])
-def test_a_role_that_may_not_read_a_catalog_gets_its_lock(balancer, scene, raw, hidden, steps_back):
-    scene.run(f"REVOKE SELECT ON {hidden} FROM PUBLIC")
+@pytest.mark.parametrize(
+    "hidden, first, steps_back",
+    [("pg_locks", "SELECT", True), ("pg_locks", "BEGIN", False), ("pg_event_trigger", "BEGIN", False), ("FUNCTION pg_sleep", "BEGIN", False)],
+)
+def test_a_role_that_may_not_read_a_catalog_gets_its_lock(balancer, scene, raw, hidden, first, steps_back):
+    scene.run(f"REVOKE ALL ON {hidden} FROM PUBLIC")
     client = raw(balancer)
-    client.rows("BEGIN")
+    client.rows(first)
     with scene.reader():
         client.send(frontend.query(ALTER))
         await_notice(client, "another transaction") if steps_back else scene.await_plain_wait()
-    assert outcome(client) == ("ALTER TABLE", "T")
+    assert outcome(client) == ("ALTER TABLE", "T" if first == "BEGIN" else "I")
 
 
 def test_client_min_messages_hides_the_notice(balancer, scene, raw):
@@ -326,15 +358,16 @@ def test_attempts_grow_if_some_partition_is_always_in_use(balancer, scene, raw):
     assert outcome(client) == ("ALTER TABLE", "I")
 
 
-def test_a_statement_joins_the_queue_before_its_statement_timeout_is_used_up(balancer, scene, raw):
-    client = raw(balancer, statement_timeout="6s")
-    with scene.reader() as first:
-        client.send(frontend.query(ALTER))
-        await_notice(client, first)
-        with scene.reader():
-            first.rows("COMMIT")
-            scene.await_plain_wait()
-    assert outcome(client) == ("ALTER TABLE", "I")
+def test_a_pause_ends_soon_after_the_blocker_of_a_transaction_has_left(make_balancer, scene, raw):
+    """No connection may watch the blocker during the pause, so short attempts follow each other."""
+    balancer = make_balancer(admin_users="postgres")
+    client, console = raw(balancer), raw(balancer, "pgbouncer", user="postgres")
+    with scene.reader() as reader:
+        client.send(*map(frontend.query, ["BEGIN", ALTER, "COMMIT"]))
+        await_notice(client, reader)
+        console.send(frontend.query("PAUSE"))
+        await_condition(lambda: scene.timeouts() >= 10)
+    assert [outcome(client), outcome(client), outcome(console)[0]] == [("ALTER TABLE", "T"), ("COMMIT", "I"), "PAUSE"]
 
 
 # Deadlocks
@@ -342,11 +375,12 @@ def test_a_statement_joins_the_queue_before_its_statement_timeout_is_used_up(bal
 
 def test_a_deadlock_with_the_blocker_is_detected(balancer, scene, raw):
     client = raw(balancer)
-    client.rows("BEGIN; SELECT FROM others")
+    client.rows("CREATE TABLE migrations ()")
+    client.rows("BEGIN; SELECT FROM migrations")
     with scene.reader() as reader:
         client.send(frontend.query(ALTER))
         await_notice(client, reader)
-        reader.send(frontend.query("LOCK others"))
+        reader.send(frontend.query("LOCK migrations"))
         assert [outcome(reader)[0], outcome(client)[0]] in (["40P01", "ALTER TABLE"], ["LOCK TABLE", "40P01"])
 
 
@@ -355,7 +389,7 @@ def test_a_deadlock_between_two_schema_changes_is_detected(balancer, scene, raw)
     for client in clients:
         client.rows("BEGIN; SELECT FROM items")
     clients[0].send(frontend.query(ALTER))
-    await_notice(clients[0], "process")
+    scene.await_lock_wait()
     clients[1].send(frontend.query(ALTER))
     assert sorted(map(outcome, clients)) == [("40P01", "E"), ("ALTER TABLE", "T")]
 
@@ -383,7 +417,7 @@ REQUESTS = {"Query": frontend.query(ALTER), "batch": frontend.extended(ALTER) + 
 @pytest.mark.parametrize("protocol", REQUESTS)
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("by", ["user request", "statement timeout"])
-def test_a_cancel_or_statement_timeout_ends_the_attempts(balancer, scene, raw, by, place, protocol):
+def test_a_cancel_or_statement_timeout_ends_the_wait(balancer, scene, raw, by, place, protocol):
     client = raw(balancer, statement_timeout="700" if by == "statement timeout" else "0")
     before = client.rows(TIMEOUTS)
     first, status = PLACES[place]
@@ -400,6 +434,21 @@ def test_a_cancel_or_statement_timeout_ends_the_attempts(balancer, scene, raw, b
     assert not scene.has_column()
 
 
+@pytest.mark.parametrize("place", ["pinned", "in a transaction"])
+def test_pg_cancel_backend_at_the_server_ends_the_attempts(balancer, scene, raw, place):
+    client = raw(balancer)
+    first, status = PLACES[place]
+    client.rows(first)
+    pid = client.value("SELECT pg_backend_pid()")
+    with scene.reader() as reader:
+        client.send(frontend.query(ALTER))
+        await_notice(client, reader)
+        # A server process ignores the signal in the microseconds between two queries.
+        await_condition(lambda: scene.run(f"SELECT pg_cancel_backend({pid})") and not client.is_silent(0.5))
+        assert outcome(client) == ("57014", status)
+    assert not scene.has_column()
+
+
 def test_a_cancel_ends_a_running_attempt(make_balancer, scene, raw):
     balancer = make_balancer(schema_change_wait="1min", num_init_children=1, max_pool=1)
     client = raw(balancer)
@@ -411,20 +460,7 @@ def test_a_cancel_ends_a_running_attempt(make_balancer, scene, raw):
     assert client.value("SHOW lock_timeout") == "0"
 
 
-def test_a_later_attempt_has_only_the_rest_of_statement_timeout(balancer, scene, raw):
-    scene.run("""CREATE FUNCTION note_limit() RETURNS trigger LANGUAGE plpgsql AS
-                 $$ BEGIN INSERT INTO others SELECT setting::int FROM pg_settings WHERE name = 'statement_timeout'; RETURN NULL; END $$;
-                 CREATE TRIGGER noted AFTER TRUNCATE ON items EXECUTE FUNCTION note_limit()""")
-    client = raw(balancer, statement_timeout="60000")
-    with scene.reader() as reader:
-        client.send(frontend.query("TRUNCATE items"))
-        await_notice(client, reader)
-    assert outcome(client) == ("TRUNCATE TABLE", "I")
-    assert 1 < int(client.value("SELECT max(id) FROM others")) <= 59900
-    assert client.value("SHOW statement_timeout") == "1min"
-
-
-def test_query_timeout_counts_over_all_attempts(make_balancer, scene, raw):
+def test_query_timeout_ends_the_wait(make_balancer, scene, raw):
     client = raw(make_balancer(query_timeout="700ms"))
     with scene.reader():
         client.send(frontend.query(ALTER))
@@ -456,11 +492,11 @@ def test_the_servers_limit_on_idle_transactions_does_not_end_the_wait(balancer, 
 
 def test_a_transaction_that_is_lost_between_attempts_is_not_replayed(balancer, scene, raw):
     client = raw(balancer)
-    client.rows("BEGIN; CREATE TABLE made AS TABLE others")
+    pid = client.value("BEGIN; CREATE TABLE made (); SELECT pg_backend_pid()")
     with scene.reader() as reader:
         client.send(frontend.query(ALTER))
         await_notice(client, reader)
-        scene.run("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE relation = 'others'::regclass")
+        scene.run(f"SELECT pg_terminate_backend({pid})")
         assert outcome(client) == ("40001", "E")
     assert client.query("COMMIT")[0].tag == "ROLLBACK"
     assert not scene.has_column()
@@ -546,12 +582,24 @@ LEFT_ALONE = {
     "the session's lock_timeout": ("", ["SET lock_timeout = '1min'"], ALTER),
     "the transaction's lock_timeout": ("", ["BEGIN", "SET LOCAL lock_timeout = '1min'"], ALTER),
     "the role's lock_timeout": ("ALTER ROLE app IN DATABASE {dbname} SET lock_timeout = '1min'", [], ALTER),
+    "the session's statement_timeout": ("", ["SET statement_timeout = '1min'"], ALTER),
     "a later statement of the transaction": ("", ["BEGIN", "ALTER TABLE others ADD note text"], ALTER),
     "after a write": ("", ["BEGIN", "UPDATE others SET id = 2"], ALTER),
+    "after a read": ("", ["BEGIN", "SELECT FROM items"], ALTER),
+    "after ALTER SEQUENCE": ("", ["BEGIN", "ALTER SEQUENCE runs RESTART"], ALTER),
+    "after DDL in a block": ("", ["BEGIN", "DO $$ BEGIN ALTER TABLE others ADD note text; END $$"], ALTER),
+    "after a DROP": ("", ["BEGIN", "DROP TABLE IF EXISTS others"], ALTER),
+    "after a rename": ("", ["BEGIN", "ALTER TABLE others RENAME TO made"], ALTER),
+    "after the transaction's advisory lock": ("", [PIN, "BEGIN", "SELECT pg_advisory_xact_lock(2)"], ALTER),
+    "after a write to a table with a tool's word": ("", ["CREATE TABLE immigrations ()", "BEGIN", "DELETE FROM immigrations"], ALTER),
+    "a later statement of a file": ("", [], f"ALTER TABLE others ALTER id TYPE bigint; {ALTER}"),
+    "LOCK": ("", ["BEGIN"], "LOCK items"),
+    "TRUNCATE": ("", [], "TRUNCATE items"),
     "LOCK after a row lock": ("", ["BEGIN", "SELECT FROM others FOR SHARE"], "LOCK items"),
     "CONCURRENTLY": ("", [], "CREATE INDEX CONCURRENTLY ON items (id)"),
     "code before the lock": ("", [], f"SELECT nextval('runs'); {ALTER}"),
     "an event trigger before the lock": (EVENT_TRIGGER.format("ddl_command_start"), [], ALTER),
+    "an event trigger after the lock": (EVENT_TRIGGER.format("ddl_command_end"), [], ALTER),
     "an event trigger between two statements": (EVENT_TRIGGER.format("ddl_command_end"), [], f"CREATE TABLE made (); {ALTER}"),
 }
 
@@ -579,16 +627,23 @@ def test_the_clients_own_limit_gives_its_error(balancer, scene, raw, statement):
         assert outcome(client) == ("55P03", "E")
 
 
-def test_a_trigger_that_waits_for_a_lock_is_repeated_only_once(balancer, scene, raw):
+def test_a_trigger_waits_for_its_lock_without_a_timeout(balancer, scene, raw):
     scene.run("""CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE others SET id = id + 1; RETURN NULL; END $$;
                  CREATE TRIGGER touched AFTER TRUNCATE ON items EXECUTE FUNCTION touch()""")
     client = raw(balancer)
     with scene.reader("SELECT FROM others FOR UPDATE"):
         client.send(frontend.query("TRUNCATE items"))
-        await_condition(scene.timeouts)
         scene.await_plain_wait()
     assert outcome(client) == ("TRUNCATE TABLE", "I")
-    assert (scene.timeouts(), scene.run("TABLE others")) == (1, [(2,)])
+    assert (scene.timeouts(), scene.run("TABLE others")) == (0, [(2,)])
+
+
+def test_lock_and_truncate_cost_no_query_of_pgbalancer(balancer, scene, raw):
+    scene.run(f"ALTER DATABASE {scene.dbname} SET log_statement = 'all'")
+    client = raw(balancer)
+    for sql in "TRUNCATE items", "BEGIN", "LOCK items", "COMMIT":
+        client.rows(sql)
+    assert (scene.logged("TRUNCATE items"), scene.logged("deadlock_timeout")) == (1, 0)
 
 
 @pytest.mark.parametrize("asked", [False, True])
