@@ -201,6 +201,7 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         snapshot_.login_trigger = row.detail == "login";
     } else if (row.kind == "names" && !row.object.empty()) {
         note_name(row.name.empty() ? std::string(kAnyObject) : unescaped(row.name), vertex_of(row.object));
+        row_type_users_.emplace_back(unescaped(row.name), vertex_of(row.object));
     } else if (row.kind == "rules") {
         snapshot_.rules = true;
     }
@@ -590,12 +591,19 @@ void CatalogGraph::note_sequence_use(Vertex function, FunctionEffects &verdict) 
 
 void CatalogGraph::keep_links() {
     snapshot_.links.reserve(edges_.size());
-    for (const Edge &edge : edges_) { // propagate() has sorted them
+    for (const Edge &edge : edges_) {
         snapshot_.links.push_back({.used = edge.used, .user = edge.user});
         if ((edge.effects & kMayMoveSequences) != 0 && (snapshot_.uses[edge.used].effects & kMayMoveSequences) != 0) {
             snapshot_.sequence_links.push_back(snapshot_.links.back());
         }
     }
+    for (const auto &[name, user] : row_type_users_) { // a row type also changes with the table's parent
+        if (const auto table = snapshot_.relations.find(CatalogSnapshot::key_of(name));
+            table != snapshot_.relations.end()) {
+            snapshot_.links.push_back({.used = table->second, .user = user});
+        }
+    }
+    std::ranges::sort(snapshot_.links, {}, &CatalogSnapshot::Link::used);
     std::ranges::sort(snapshot_.sequence_links, {}, &CatalogSnapshot::Link::user);
 }
 

@@ -147,6 +147,7 @@ class CatalogGraph {
     CatalogSnapshot::Index objects_;
     std::vector<uint8_t> roles_; // the Role flags of each vertex
     std::vector<Edge> edges_;
+    std::vector<std::pair<std::string, Vertex>> row_type_users_; // with the name of the type's table
     std::vector<Relation> relations_;
     std::map<std::string, Vertex> patterns_; // see vertex_of(NamePattern)
     std::optional<Function> function_;       // the function of the last row; later rows may continue its text

@@ -284,7 +284,7 @@ def test_ddl_causes_one_catalog_query_for_all_workers(session_directory, logged,
     dbname = make_database(logged)
     # Each change, and a read that is unknown until the catalog has been read
     changes = {
-        "CREATE TABLE made (n int); CREATE INDEX ON made (n); ALTER TABLE made ADD note text": "TABLE made",
+        "CREATE TABLE made (n int); CREATE INDEX ON made (n); ALTER TABLE made ADD note text; CREATE VIEW v AS TABLE made": "TABLE v",
         "CREATE FUNCTION one() RETURNS int STABLE LANGUAGE sql AS 'SELECT 1'": "SELECT one()",
     }
     with balancing(session_directory, logged, workers) as balancer, readers_in_all_workers(balancer, dbname) as readers:
@@ -317,13 +317,13 @@ BOUNDED_MIGRATION = [
     "CREATE INDEX CONCURRENTLY ON changing (remark)",
     "CREATE OR REPLACE VIEW shown AS SELECT n, remark FROM changing",
     "CREATE TRIGGER fires BEFORE INSERT ON changing FOR EACH ROW EXECUTE FUNCTION fires()",
+    """DO $$ BEGIN CREATE TRIGGER again BEFORE UPDATE ON changing FOR EACH ROW EXECUTE FUNCTION fires();
+       EXCEPTION WHEN duplicate_object THEN NULL; END $$""",
     "CREATE OR REPLACE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM ranged; RETURN NEW; END'",
     "CREATE FUNCTION enter(v text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.tenant', v, false)$$",
     "CREATE TABLE part PARTITION OF ranged DEFAULT",
     "CREATE TYPE mood AS ENUM ('a'); COMMENT ON TYPE mood IS 'b'; GRANT SELECT ON changing TO PUBLIC",
     "DROP VIEW shown; DROP FUNCTION enter",
-    """DO $$ BEGIN CREATE TRIGGER again BEFORE UPDATE ON changing FOR EACH ROW EXECUTE FUNCTION fires();
-       EXCEPTION WHEN duplicate_object THEN NULL; END $$""",
 ]
 
 

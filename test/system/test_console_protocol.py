@@ -218,6 +218,16 @@ def test_telegraf_and_cloudnativepg_can_read_every_column(console):
     assert len(console.rows("SHOW LISTS")) == 12
 
 
+def test_a_bind_that_waits_for_its_statement_to_be_prepared_counts_once(make_bouncer):
+    bouncer = make_bouncer("shop = $server dbname=postgres", **SETTINGS)
+    with connected(bouncer, "shop") as client:
+        client.ask(frontend.parse("s", "SELECT 1"), frontend.sync())
+        for _ in range(5):
+            bouncer.admin("RECONNECT")
+            client.ask(frontend.bind("", "s"), frontend.execute(), frontend.sync())
+    assert [row["total_bind_count"] for row in bouncer.show("STATS", database="shop")] == [5]
+
+
 def scraped_names(exporter: str, pooler) -> set[str]:
     port = free_port()
     source = f"postgres://other@{pooler.host}:{pooler.port}/pgbouncer?sslmode=disable"

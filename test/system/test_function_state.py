@@ -178,6 +178,27 @@ def test_a_function_made_while_the_callers_worker_reads_the_catalog(isolation, m
         assert [client.value("SELECT concat(current_setting('app.tenant', true))") for client in (other, caller)] == ["", "a"]
 
 
+def test_dynamic_sql_made_during_the_first_catalog_query_sets_for_its_caller_only(make_balancer, cluster, dbname, raw):
+    """No snapshot shows yet what the function reaches. Under REPEATABLE READ, the first one then lacks the function."""
+    cluster.primary.query(TENANTS + WAYS["computed name in a trigger"][0], dbname=dbname, user="app")
+    cluster.primary.query(f"ALTER DATABASE {dbname} SET default_transaction_isolation = 'repeatable read'")
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
+    holder = raw(cluster.primary, user="postgres")
+    holder.rows("BEGIN; LOCK pg_attrdef")
+    balancer = make_balancer(num_init_children=1, max_pool=3)
+    maker, caller = raw(balancer), raw(balancer)
+    await_condition(lambda: maker.rows("SHOW work_mem") and cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is being read")
+    maker.send(fe.query(function("enter", "EXECUTE format('INSERT INTO %I VALUES (%L)', lower('VISITS'), v)")))
+    maker.receive_until(b"C")
+    caller.send(fe.query(CALL))
+    caller.receive_until(b"C")
+    holder.rows("ROLLBACK")
+    maker.receive_ready()
+    caller.receive_ready()
+    shown = "BEGIN; SELECT concat(current_setting('app.tenant', true))"
+    assert [client.value(shown) for client in (maker, raw(balancer), caller)] == ["", "", "a"]
+
+
 def test_a_stopped_server_process_does_not_hide_a_new_function(make_balancer, cluster, dbname):
     """The stopped process may be the one that is to read the catalog."""
     balancer = make_balancer(num_init_children=2, max_pool=2)

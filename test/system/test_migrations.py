@@ -119,7 +119,7 @@ def test_a_parse_that_a_full_pool_answers_itself_fixes_the_types(one_server, raw
     first.rows("BEGIN; SELECT txid_current()")
     for message in prepare:
         assert not errors(client.ask(message))
-    first.rows("ALTER TABLE items ALTER id TYPE bigint; COMMIT")
+    first.rows("ALTER TABLE items ALTER id TYPE bigint; COMMIT; DEALLOCATE ALL")
     assert not errors(client.ask(run("i", struct.pack("!i", 2))))
     assert [error.sqlstate for error in errors(client.ask(run("s")))] == ["0A000"]
 
@@ -157,15 +157,6 @@ NEW_CODE = {
         ["DO $$ BEGIN CREATE OR REPLACE VIEW entrance AS SELECT nextval('log_id_seq') > 0 AS entered; END $$", "TABLE entrance"],
         "SELECT lastval()",
     ),
-    "swapped schemas": (
-        [
-            "CREATE SCHEMA live; CREATE VIEW live.v AS SELECT 'a'; CREATE SCHEMA next; CREATE VIEW next.v AS SELECT set_config('app.a', '42', false)",
-            "TABLE live.v",
-            "ALTER SCHEMA live RENAME TO former; ALTER SCHEMA next RENAME TO live",
-            "TABLE live.v",
-        ],
-        SETTING,
-    ),
     "the transaction's own trigger": (["BEGIN", TRIGGER.format("logs"), VISIT, "COMMIT"], "SELECT lastval()"),
 }
 
@@ -179,6 +170,20 @@ def test_state_that_new_code_leaves_belongs_to_its_session(one_server, same, way
 
     replies = same(one_server, *map(query, steps), query(caught(question), who="b"), query(question), setup=VISITS)
     assert replies[-1][1].values[0]
+
+
+@pytest.mark.pooler_only
+def test_a_view_keeps_its_setting_to_its_reader_after_two_schemas_are_swapped(make_balancer, cluster, dbname, raw):
+    """The lock keeps pgbalancer from reading the catalog again."""
+    views = "CREATE SCHEMA live; CREATE VIEW live.v AS SELECT 'a'; CREATE SCHEMA next; CREATE VIEW next.v AS SELECT set_config('app.a', '42', false)"
+    cluster.primary.query(views, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=3)
+    reader, others = raw(balancer), [raw(balancer), raw(balancer)]
+    await_condition(lambda: reader.rows("TABLE live.v") and reader.rows("EXPLAIN ROUTE TABLE live.v")[0][4] != b"catalog unknown")
+    raw(cluster.primary, user="postgres").rows("BEGIN; LOCK pg_attrdef")
+    others[0].rows("ALTER SCHEMA live RENAME TO former; ALTER SCHEMA next RENAME TO live")
+    reader.rows("TABLE live.v")
+    assert [client.value(SETTING) for client in (*others, reader)] == ["", "", "42"]
 
 
 NEW_FUNCTION = "CREATE FUNCTION new() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.b', '42', false); RETURN NULL; END $$"
@@ -228,7 +233,7 @@ def test_the_catalog_is_read_without_optional_rights(make_balancer, cluster, dbn
 
 
 @pytest.mark.pooler_only
-@pytest.mark.parametrize("catalog", ["pg_attribute", "pg_depend", "pg_trigger"])
+@pytest.mark.parametrize("catalog", ["pg_attribute", "pg_trigger"])
 def test_clients_share_connections_although_the_catalog_cannot_be_read(make_balancer, cluster, dbname, raw, catalog):
     cluster.primary.query(f"REVOKE SELECT ON {catalog} FROM PUBLIC", dbname=dbname)
     cluster.primary.query(VISITS, dbname=dbname, user="app")

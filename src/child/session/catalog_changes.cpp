@@ -184,6 +184,8 @@ void TableChanges::note_new_code(Session &session, const DdlChange &change, std:
     uint32_t effects = known.facts.state_effects_of(change.code) | (settings.keeps_state ? kPinSession : kNoEffect);
     bool hides = change.hides_code || !settings.resets.empty() || sequence_reads_in(text) != SequenceReads::nothing ||
                  !std::ranges::includes(known.facts.snapshot().custom_settings, settings.sets);
+    // The snapshot may lack the hidden state that the new code reaches.
+    hides |= (effects & kOpaque) != 0 && !known.covers(known.version.hidden_us.load(std::memory_order_acquire));
     if (change.reach == DdlChange::Reach::any_object) {
         // Reads of listed relations are not probed after such DDL, so its state must be in the snapshot soon.
         CodeNames words;
@@ -222,8 +224,9 @@ void TableChanges::note_hidden_ddl(Session &session) {
 
 // Warns other sessions that code with state may be committed now. Called when such a request is sent, and at each tick.
 void TableChanges::announce_ddl(Session &session) {
-    if (of_catalog_ && session.this_lease.pending->ddl.brings_state &&
-        (!in_block_ || session.this_lease.traces.has_sent(kSentEnds))) {
+    const Traces &traces = session.this_lease.traces;
+    const bool in_block = in_block_ || traces.has_sent(sent_kind(StatementKind::begin));
+    if (of_catalog_ && session.this_lease.pending->ddl.brings_state && (!in_block || traces.has_sent(kSentEnds))) {
         session.database().announce(session.this_lease.pending->ddl);
     }
 }

@@ -82,8 +82,11 @@ TEST(ddl_concerns_the_statements_that_can_reach_its_names) {
         {"COMMENT ON TABLE orders IS 'a'", "........."},
         {"CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'TABLE orders'; DROP FUNCTION pg_temp.f",
          "........."},
-        {"CREATE TABLE made (n int REFERENCES orders); DROP TABLE made", "........?"},
-        {"CREATE TABLE made (n int REFERENCES orders ON DELETE CASCADE)", "t?.tt...?"},
+        {"CREATE TABLE made (n int REFERENCES orders); DROP TABLE made", "........t"},
+        {"CREATE TABLE made (n int REFERENCES orders ON DELETE CASCADE)", "t?.tt...t"},
+        {"CREATE TABLE made (n own_type)", "........?"},
+        {"CREATE TABLE tenant.orders (n int)", "t?.tt...."},
+        {"CREATE POLICY p ON tenant.audited USING (true)", ".....??.."},
         {"CREATE TABLE made PARTITION OF parent DEFAULT", ".......??"},
         {"SELECT 1 INTO s.made", "........?"},
         {"ALTER TABLE orders ADD a text DEFAULT now(), ALTER n TYPE bigint, DROP b", "tt.tt...."},
@@ -121,6 +124,16 @@ TEST(ddl_concerns_the_statements_that_can_reach_its_names) {
         }
     }
     assert_int_equal(wrong, 0);
+}
+
+TEST(ddl_for_one_schema_leaves_the_same_name_in_another_schema_known) {
+    TwoWorkers workers;
+    workers.run("CREATE POLICY p ON tenant.orders USING (true)");
+    const auto knows = [&workers](const char *sql) { return workers.two.facts.knows(classify_text(sql, {})); };
+    assert_true(knows("TABLE public.orders") && knows("DELETE FROM public.orders"));
+    assert_false(knows("TABLE tenant.orders") || knows("TABLE orders"));
+    workers.run("CREATE POLICY p ON orders USING (true)");
+    assert_false(knows("TABLE public.orders"));
 }
 
 TEST(after_unbounded_ddl_only_plain_reads_stay_without_a_probe) {
