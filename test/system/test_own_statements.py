@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from support import workloads
+from support import frontend, workloads
 from support.balancer import PgBalancer
 from support.catalog_queries import is_catalog_query, reporting_client, route_of
 from support.paths import postgres_program
@@ -101,9 +101,29 @@ def test_at_most_one_own_statement_for_a_hundred(session_directory, logged, work
     assert count <= sent // 100, f"{count} own statements for {sent}: {commonest}"
 
 
+def divide_evenly(cluster, application) -> None:
+    """A pool divides its connections between the nodes when reads have waited, which otherwise depends on the machine's load."""
+    half = application.workload.connections // 2
+
+    def on_standby() -> bool:
+        for client in readers:
+            client.send(frontend.query("/*+ pgbalancer: standby */ SELECT pg_sleep(0.1)"))
+        for client in readers:
+            client.receive_ready()
+        return cluster.standbys[0].scalar("SELECT count(*) FROM pg_stat_activity WHERE datname = %s", [application.dbname]) >= half
+
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(reporting_client(application.balancer, application.dbname)) for _ in range(3 * half)]
+        readers = clients[half:]
+        for writer in clients[:half]:
+            writer.rows("BEGIN; SELECT txid_current()")
+        await_condition(on_standby, 30, "the standby has half of the connections")
+
+
 def test_a_full_pool_keeps_its_connections(session_directory, logged):
     with warmed_up(session_directory, logged, workloads.FULL_POOL) as application:
-        application.run(20)  # the pool finds its division between the nodes
+        divide_evenly(logged, application)
+        application.run(20)
         logs = ServerLogs(logged, application.dbname)
         application.run(100)
         assert logs.connections() <= 5
