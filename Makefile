@@ -418,7 +418,7 @@ check-world: deps
 check-long: deps
 	+@$(submake) all unit-tests
 	-@scripts/install-dependencies all chromium chromium-driver python3-selenium
-	-@scripts/install-dependencies all python3-django python3-alembic kea-admin python3-pgq postgresql-$$(pg_config --version | grep -oE "[0-9]+" | head -1)-pgq3
+	-@scripts/install-dependencies all kea-admin python3-pgq postgresql-$$(pg_config --version | grep -oE "[0-9]+" | head -1)-pgq3
 	-@scripts/install-dependencies all ruby-pg ruby-connection-pool python3-markupsafe libhibernate3-java libjavassist-java && scripts/fetch-frameworks build/frameworks
 	-@scripts/install-chart-tools
 	@$(MAKE) check-simulation

@@ -20,14 +20,12 @@ import pytest
 
 from support.advice import Adviser, tallies
 from support.balancer import PgBalancer
-from support.paths import BUILD
+from support.frameworks import FETCHED, LIBRARIES
 from support.postgres import PostgresCluster, schema_of
 from support.routes import Routes
 
 pytestmark = [pytest.mark.long, pytest.mark.pooler_only, pytest.mark.timeout(900)]
 
-FETCHED = BUILD / "frameworks"
-GEMS = FETCHED / "usr/share/rubygems-integration/all/gems"
 CLIENTS, SERVER_CONNECTIONS, POSTS, REQUESTS = 8, 3, 80, 1000
 LARGEST_POOL = 10  # among the frameworks' defaults
 JARS = "hibernate-core hibernate-commons-annotations geronimo-jpa_2.0_spec geronimo-jta-1.2-spec dom4j antlr javassist commons-collections3"
@@ -61,10 +59,9 @@ FRAMEWORKS = {
     "pgx": Framework("./app", "./app $VERSION", "$GOROOT/bin/go build app.go"),
 }
 
-ENVIRONMENT = {
-    "PYTHONPATH": f"{FETCHED}/usr/lib/python3/dist-packages:..",
+ENVIRONMENT = LIBRARIES | {
+    "PYTHONPATH": LIBRARIES["PYTHONPATH"] + ":..",
     "DJANGO_SETTINGS_MODULE": "settings",
-    "RUBYLIB": ":".join(map(str, [*GEMS.glob("*/lib"), *GEMS.glob("*/lib/concurrent-ruby")])),
     "CLASSPATH": ":".join([".", f"{FETCHED}/usr/share/java/postgresql.jar", *(f"/usr/share/java/{jar}.jar" for jar in JARS.split())]),
     "CHECKPOINT_DISABLE": "1",  # Prisma's search for updates
     "GOROOT": f"{FETCHED}/go",
