@@ -20,6 +20,8 @@ ON_STANDBY = 0.95  # of the reads of a table at rest
 GROWTH = 1.2  # how much faster than the catalog the cost of its query may grow
 CORE_SHARE = 0.05  # of one core at each server, for pgbalancer's own queries
 BESIDE_DDL_THROUGHPUT, BESIDE_DDL_ON_STANDBY = 0.8, 0.9  # of the reads of other tables, beside one DDL statement a second
+MIGRATION_CELLS = ("migration-open", "migration-triggers", "migration-prepared", "migration-tenants")
+MIGRATION_THROUGHPUT = 0.8  # × the rate before the migration
 MIXED_ON_STANDBY, POSITIONS_CORE_SHARE, STANDBYS_GAIN = 0.9, 0.03, 2.4
 EQUAL = 0.05  # a difference from pgbouncer that counts as none
 SHAPES_THROUGHPUT, STATE_THROUGHPUT = 0.95, 0.8  # × pgbouncer's
@@ -270,6 +272,11 @@ def catalog_growth(sizes: list[dict]) -> dict[tuple[str, int], tuple[float, floa
     return {(large["kind"], large["count"]): (large["count"] / small["count"], cost(large) / cost(small)) for small, large in pairs}
 
 
+def migration_ratio(rows: list[dict], proxy: str) -> Spread | None:
+    """The rate with the migration ÷ the rate before it, within the round."""
+    return Spread.of([row["tps"][1] / row["tps"][0] for row in rows if row["proxy"] == proxy])
+
+
 def freshness_verdicts(run: dict) -> list[Verdict]:
     """`run` has the rows of each cell of freshness and of the catalog. A cell that ended with an error meets no target."""
 
@@ -278,6 +285,11 @@ def freshness_verdicts(run: dict) -> list[Verdict]:
             return Verdict(target, None, "not measured")
         worst, text = max(found)
         return Verdict(target, worst <= limit and cell not in run["unavailable"], text)
+
+    def migration(cell: str) -> Verdict:
+        ratio = migration_ratio(run.get(cell, []), "pgbalancer")
+        found = [(-ratio.median, f"{ratio.median:.2f} ×")] if ratio else []
+        return verdict(cell, f"{cell}: throughput ≥ {MIGRATION_THROUGHPUT} × that before", found, -MIGRATION_THROUGHPUT)
 
     stale = [(row["stale"], f"{row['stale']} of {row['reads']}") for row in run["fresh-stale"] if row["mode"] == "table"]
     at_rest = [row for row in run["fresh-share"] if row["mode"] == "table" and row["at_rest"]]
@@ -308,6 +320,7 @@ def freshness_verdicts(run: dict) -> list[Verdict]:
         verdict("mixed-share", f"reads of busy tables on the standby: ≥ {MIXED_ON_STANDBY:.0%}, none stale", busy, -MIXED_ON_STANDBY),
         verdict("mixed-share", f"position queries take ≤ {POSITIONS_CORE_SHARE:.0%} of a server's core", positions, POSITIONS_CORE_SHARE),
         verdict("mixed-capacity", f"throughput with two standbys: ≥ {STANDBYS_GAIN} ×", gain, -STANDBYS_GAIN),
+        *map(migration, MIGRATION_CELLS),
     ]
 
 

@@ -161,6 +161,15 @@ class OtherTargets(unittest.TestCase):
         self.assertEqual(passed(80, 0.9, 10), [True] * 3)
         self.assertEqual(passed(79, 0.89, 11), [False] * 3)
 
+    def test_other_clients_beside_a_migration(self):
+        def passed(*rates):
+            rows = [{"proxy": "direct", "tps": [100, 1]}, *({"proxy": "pgbalancer", "tps": [100, rate]} for rate in rates)]
+            others = dict.fromkeys(["fresh-stale", "fresh-share", "catalog-query", "catalog-load"], [])
+            return [verdict.passed for verdict in freshness_verdicts(others | {"migration-open": rows, "unavailable": {}})][-4:]
+
+        self.assertEqual(passed(10, 80, 90), [True, None, None, None])
+        self.assertEqual(passed(10, 79, 200), [False, None, None, None])
+
     @staticmethod
     def idle(proxy, state, total, many=10000, answered=None, errors=0):
         answered = many if answered is None else answered

@@ -4,6 +4,7 @@
 from collections.abc import Callable
 
 from figures import (
+    MIGRATION_CELLS,
     Samples,
     Spread,
     Verdict,
@@ -11,6 +12,7 @@ from figures import (
     catalog_growth,
     connection_verdicts,
     freshness_verdicts,
+    migration_ratio,
     routing_verdict,
     verdicts,
 )
@@ -276,6 +278,16 @@ def _applications(run: dict) -> str:
     return "\n".join([head, *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
 
 
+def _migrations(run: dict) -> str:
+    rows = []
+    for cell in MIGRATION_CELLS:
+        for proxy in "direct", "pgbalancer":
+            if pairs := [row["tps"] for row in run.get(cell, []) if row["proxy"] == proxy]:
+                rates = [_spread(Spread.of(list(column)), 0) for column in zip(*pairs)]
+                rows.append([cell, proxy, *rates, _spread(migration_ratio(run[cell], proxy), 2)])
+    return _table(["cell", "", "before", "during or after", "ratio"], rows) if rows else ""
+
+
 def _freshness(run: dict) -> str:
     """`run` has the rows of each cell of freshness and of the catalog."""
     growth = catalog_growth(run["catalog-query"])
@@ -331,6 +343,7 @@ def _freshness(run: dict) -> str:
         "CPU ms for a database's first read": table("catalog-query", query_head, query),
         "Share of one server core": table("catalog-load", load_head, load),
         "Reads of other tables, without → with one DDL statement a second": table("catalog-ddl", ddl_head, beside_ddl),
+        "Other clients' transactions per second beside a migration": _migrations(run),
         "Remarks": _remarks(run | {"samples": []}),
     }
     options = run["options"]

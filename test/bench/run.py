@@ -20,6 +20,7 @@ import shlex
 import sys
 import time
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -30,6 +31,7 @@ import catalog_cost  # noqa: E402
 import connections  # noqa: E402
 import freshness  # noqa: E402
 import idle  # noqa: E402
+import migrations  # noqa: E402
 import mixed  # noqa: E402
 import report  # noqa: E402
 import routing  # noqa: E402
@@ -45,7 +47,7 @@ IDLE_CELLS = ["idle-plain", "idle-state"]
 SKEW_CELL = "skew"
 ALL_CELLS = [cell.name for cell in CELLS] + IDLE_CELLS + [SKEW_CELL] + connections.ALL_CELLS
 FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD_CELL, catalog_cost.QUERY_CELL, schema_changes.CELL]
-FRESHNESS_CELLS += [mixed.SHARE_CELL, mixed.CAPACITY_CELL, mixed.STRICT_CELL]
+FRESHNESS_CELLS += [mixed.SHARE_CELL, mixed.CAPACITY_CELL, mixed.STRICT_CELL, *migrations.CELLS]
 ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS + applications.ALL_CELLS
 DOCUMENT = ROOT / "doc" / "BENCHMARKS.md"
 
@@ -245,6 +247,7 @@ def run_freshness(setup: Setup, chosen: argparse.Namespace, record: dict) -> Non
         catalog_cost.QUERY_CELL: lambda note: catalog_cost.query_costs(servers, chosen.tables, chosen.tables[:2], note),
         schema_changes.CELL: lambda note: schema_changes.measure(setup, chosen.ddl_tables, seconds, "pgbouncer" in chosen.proxies, note),
     }
+    measurements |= {name: partial(migrations.measure, setup, name, chosen.rounds, chosen.seconds) for name in migrations.CELLS}
 
     def note(row: dict) -> None:
         say(f"{cell}: {row}")

@@ -49,6 +49,11 @@ def _table(number: int) -> str:
     return f"CREATE TABLE t{number} (id serial PRIMARY KEY, parent int, name varchar(40));" + more.get(number % 10, "")
 
 
+def _tenant(number: int) -> str:
+    tables = "".join(map(_table, range(_SMALL_TABLES)))
+    return f"CREATE SCHEMA tenant{number}; SET LOCAL search_path = tenant{number}, public; {tables}"
+
+
 def _function(number: int) -> str:
     return f"CREATE FUNCTION f{number}() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN currval('numbers'); END $$;"
 
@@ -88,6 +93,10 @@ class Servers:
 
     def with_tables_and_functions(self, name: str, tables: int, functions: int) -> str:
         return self._database(name, [*map(_table, range(tables)), *map(_function, range(functions))])
+
+    def with_tenants(self, name: str, count: int) -> str:
+        """Each tenant has a schema with the same ten tables."""
+        return self._database(name, [_tenant(number) for number in range(count)])
 
     def with_pgbench(self, tables: int = _SMALL_TABLES) -> str:
         """The database of with_tables(), with pgbench's tables besides."""
