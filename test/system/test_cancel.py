@@ -122,7 +122,6 @@ def test_a_cancel_takes_effect_before_the_server_has_read_a_statement_that_waite
     """A server process ignores the signal while it is idle. The client sent its statement long before."""
     balancer = make_balancer(num_init_children=1, max_pool=1, admin_users="postgres")
     console, client = raw(balancer, "pgbouncer", user="postgres"), raw(balancer)
-    await_condition(lambda: b"catalog unknown" not in client.rows("EXPLAIN ROUTE SELECT pg_sleep(1)")[0] and client.rows("SELECT 1"))
     pid = int(client.value("SELECT pg_backend_pid()"))
     ctl(balancer, "pause")
     client.send(fe.query(SLEEP))

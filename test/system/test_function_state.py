@@ -187,7 +187,7 @@ def test_dynamic_sql_made_during_the_first_catalog_query_sets_for_its_caller_onl
     holder.rows("BEGIN; LOCK pg_attrdef")
     balancer = make_balancer(num_init_children=1, max_pool=3)
     maker, caller = raw(balancer), raw(balancer)
-    await_condition(lambda: maker.rows("SHOW work_mem") and cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is being read")
+    await_condition(lambda: maker.rows("SHOW work_mem") and cluster.primary.scalar(waiting, [dbname]) == 1, what="the catalog is read")
     maker.send(fe.query(function("enter", "EXECUTE format('INSERT INTO %I VALUES (%L)', lower('VISITS'), v)")))
     maker.receive_until(b"C")
     caller.send(fe.query(CALL))
@@ -195,8 +195,8 @@ def test_dynamic_sql_made_during_the_first_catalog_query_sets_for_its_caller_onl
     holder.rows("ROLLBACK")
     maker.receive_ready()
     caller.receive_ready()
-    shown = "BEGIN; SELECT concat(current_setting('app.tenant', true))"
-    assert [client.value(shown) for client in (maker, raw(balancer), caller)] == ["", "", "a"]
+    assert (tenants_of_others(balancer, dbname), caller.rows("SELECT tenant FROM orders")) == ([], [[b"a"]])
+    assert "unknown state" in [row["pinned_reason"] for row in balancer.show("POOL_PROCESSES")]
 
 
 def test_a_stopped_server_process_does_not_hide_a_new_function(make_balancer, cluster, dbname):

@@ -113,7 +113,6 @@ def test_a_parse_that_a_full_pool_answers_itself_fixes_the_types(one_server, raw
     first, client = raw(one_server), raw(one_server)
     first.rows(ITEMS)
     prepare = [fe.parse("i", "INSERT INTO items VALUES ($1)") + fe.sync(), fe.parse("s", "SELECT id FROM items") + fe.sync()]
-    await_condition(lambda: first.rows("EXPLAIN ROUTE TABLE items")[0][4] != b"catalog unknown" and first.rows("TABLE items"))
     for message in prepare:
         first.ask(message)
     first.rows("BEGIN; SELECT txid_current()")
@@ -175,18 +174,24 @@ def test_state_that_new_code_leaves_belongs_to_its_session(one_server, same, way
 @pytest.mark.pooler_only
 def test_a_view_keeps_its_setting_to_its_reader_after_two_schemas_are_swapped(make_balancer, cluster, dbname, raw):
     """The lock keeps pgbalancer from reading the catalog again."""
-    views = "CREATE SCHEMA live; CREATE VIEW live.v AS SELECT 'a'; CREATE SCHEMA next; CREATE VIEW next.v AS SELECT set_config('app.a', '42', false)"
+    views = """CREATE SCHEMA live; CREATE VIEW live.v AS SELECT 'a';
+               CREATE SCHEMA next; CREATE VIEW next.v AS SELECT set_config('app.a', '42', false)"""
     cluster.primary.query(views, dbname=dbname, user="app")
     balancer = make_balancer(num_init_children=1, max_pool=3)
-    reader, others = raw(balancer), [raw(balancer), raw(balancer)]
-    await_condition(lambda: reader.rows("TABLE live.v") and reader.rows("EXPLAIN ROUTE TABLE live.v")[0][4] != b"catalog unknown")
-    raw(cluster.primary, user="postgres").rows("BEGIN; LOCK pg_attrdef")
+    reader, others = raw(balancer), [raw(balancer) for _ in range(3)]
+    reader.rows("TABLE live.v")  # its probe waits for the catalog
+    holder = raw(cluster.primary, user="postgres")
+    holder.rows("BEGIN; LOCK pg_attrdef")
     others[0].rows("ALTER SCHEMA live RENAME TO former; ALTER SCHEMA next RENAME TO live")
     reader.rows("TABLE live.v")
-    assert [client.value(SETTING) for client in (*others, reader)] == ["", "", "42"]
+    holder.rows("ROLLBACK")
+    assert [client.value(f"BEGIN; {SETTING}") for client in others] == [""] * 3
+    others[0].rows("COMMIT")
+    assert reader.value(SETTING) == "42"
 
 
-NEW_FUNCTION = "CREATE FUNCTION new() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.b', '42', false); RETURN NULL; END $$"
+NEW_FUNCTION = """CREATE FUNCTION new() RETURNS trigger LANGUAGE plpgsql AS
+                  $$ BEGIN PERFORM set_config('app.b', '42', false); RETURN NULL; END $$"""
 ADD_COLUMN = "BEGIN; ALTER TABLE visits ADD m int"
 # name: (what a migration runs before a write arrives, what it runs while the write waits, the setting)
 WAITED_FOR = {
@@ -207,7 +212,7 @@ def test_a_statement_that_waits_for_a_new_trigger_keeps_what_the_trigger_sets(ma
     cluster.primary.query(VISITS, dbname=dbname, user="app")
     balancer = make_balancer(num_init_children=1, max_pool=2)
     migration, writer, other = (raw(balancer) for _ in range(3))
-    await_condition(lambda: other.rows("SELECT FROM visits") == [] and other.rows("EXPLAIN ROUTE TABLE visits")[0][4] != b"catalog unknown")
+    other.rows("TABLE visits")  # its probe waits for the catalog
     for statement in before:
         migration.rows(statement)
     writer.send(fe.query(VISIT))

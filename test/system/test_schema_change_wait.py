@@ -322,7 +322,7 @@ def test_the_only_connection_serves_others_between_attempts(single_server_balanc
 
 @pytest.mark.parametrize(
     "hidden, first, steps_back",
-    [("pg_locks", "SELECT", True), ("pg_locks", "BEGIN", False), ("pg_event_trigger", "BEGIN", False), ("FUNCTION pg_sleep", "BEGIN", False)],
+    [("pg_locks", "SELECT", True), *((hidden, "BEGIN", False) for hidden in ("pg_locks", "pg_event_trigger", "FUNCTION pg_sleep"))],
 )
 def test_a_role_that_may_not_read_a_catalog_gets_its_lock(balancer, scene, raw, hidden, first, steps_back):
     scene.run(f"REVOKE ALL ON {hidden} FROM PUBLIC")

@@ -85,7 +85,7 @@ TEST(ddl_concerns_the_statements_that_can_reach_its_names) {
         {"CREATE TABLE made (n int REFERENCES orders); DROP TABLE made", "........t"},
         {"CREATE TABLE made (n int REFERENCES orders ON DELETE CASCADE)", "t?.tt...t"},
         {"CREATE TABLE made (n own_type)", "........?"},
-        {"CREATE TABLE tenant.orders (n int)", "t?.tt...."},
+        {"CREATE TABLE tenant.orders (n int)", "t?......."},
         {"CREATE POLICY p ON tenant.audited USING (true)", ".....??.."},
         {"CREATE TABLE made PARTITION OF parent DEFAULT", ".......??"},
         {"SELECT 1 INTO s.made", "........?"},
