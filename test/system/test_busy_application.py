@@ -5,6 +5,7 @@ BUSY_APPLICATION_SEED in the environment makes every test run that seed.
 """
 
 import contextlib
+import itertools
 import os
 from dataclasses import replace
 
@@ -16,6 +17,7 @@ from support.busy_application import application, schema
 from support.busy_application.drivers import DRIVERS, Programs
 from support.busy_application.oracle import Oracle
 from support.busy_application.plan import plan, steady_plan
+from support.busy_application.scenes import Scenes
 from support.catalog_queries import reporting_client, route_of
 from support.postgres import PostgresCluster
 from support.waiting import await_condition
@@ -69,20 +71,24 @@ def make_target(session_directory, late_pair):
 
 
 @pytest.fixture
-def run(idle_programs, make_target):
-    """run(seed, **settings) runs the application, and returns the oracle for that run."""
+def run(idle_programs, late_pair, make_target):
+    """run(seed, **settings) runs the application, and returns the oracle for that run and all findings."""
 
-    def run(seed, **settings):
+    def run(seed, with_scenes=False, **settings):
         print(f"BUSY_APPLICATION_SEED={seed}")
         with make_target(**settings) as target:
             programs = idle_programs.pop() if idle_programs else Programs()
+            planned = plan(seed)
+            scenes = Scenes(seed, planned, target, late_pair, DBNAME)
             try:
-                events = application.run(programs, [target], DBNAME, plan(seed))
+                with contextlib.closing(scenes.requests()) as later:
+                    events = application.run(programs, [target], DBNAME, itertools.chain(planned, later if with_scenes else []))
             except BaseException:
                 programs.stop()
                 raise
             idle_programs.append(programs)
-        return Oracle(events)
+        oracle = Oracle(events)
+        return oracle, oracle.findings() + scenes.findings
 
     return run
 
@@ -92,8 +98,8 @@ def play(run, late_pair):
     def play(seed):
         seed = int(os.environ.get("BUSY_APPLICATION_SEED", seed))
         # With a small cache, a client often meets a server connection that must prepare its statement again.
-        oracle = run(seed, prepared_statement_cache_size=3 if seed % 2 else None)
-        if findings := oracle.findings():
+        oracle, findings = run(seed, with_scenes=True, prepared_statement_cache_size=3 if seed % 2 else None)
+        if findings:
             print(*findings, sep="\n")
             head = f"BUSY_APPLICATION_SEED={seed}: {len(findings)} findings"
             pytest.fail("\n".join([head, *findings[:5], "The migrations:", *oracle.migrations()]), pytrace=False)
@@ -163,5 +169,5 @@ def test_the_server_may_be_a_pgbouncer_in_transaction_mode(idle_programs, late_p
 @pytest.mark.long
 @pytest.mark.pooler_only
 def test_the_oracle_finds_stale_reads(run):
-    findings = (finding for seed in range(10) for finding in run(seed, read_your_writes="off").findings())
+    findings = (finding for seed in range(10) for finding in run(seed, read_your_writes="off")[1])
     assert any("node-postgres" in finding and " returned " in finding for finding in findings)

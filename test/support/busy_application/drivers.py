@@ -24,13 +24,14 @@ Message = dict[str, Any]
 
 @dataclass(frozen=True)
 class Driver:
-    """The last two fields say how the driver behaves with PostgreSQL itself."""
+    """The last three fields say how the driver behaves with PostgreSQL itself."""
 
     name: str
     command: tuple[str, ...]
     placeholder: str  # {} is the parameter's number
     prepares: bool  # keeps named statements, and forgets them all when one has changed its result type
     retries: bool  # outside a transaction, prepares such a statement again and runs it once more
+    resets_every: int = 0  # a request whose ID is a multiple of this number begins with the default settings; 0 means never
 
     def statement(self, sql: str, values: Mapping[str, int | str]) -> Message:
         """Turns each :name into a parameter."""
@@ -44,9 +45,9 @@ _PYTHON = (sys.executable, "-B", str(_HERE / "python_drivers.py"))
 
 DRIVERS = [
     Driver("pgjdbc", _JAVA, "?", prepares=True, retries=True),
-    Driver("asyncpg", (*_PYTHON, "asyncpg"), "${}", prepares=True, retries=True),
+    Driver("asyncpg", (*_PYTHON, "asyncpg"), "${}", prepares=True, retries=True, resets_every=1),
     Driver("psycopg", (*_PYTHON, "psycopg"), "%s", prepares=True, retries=False),
-    Driver("node-postgres", ("node", str(_HERE / "node_postgres.js")), "${}", prepares=False, retries=False),
+    Driver("node-postgres", ("node", str(_HERE / "node_postgres.js")), "${}", prepares=False, retries=False, resets_every=4),
 ]
 
 

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from random import Random
 
-from .schema import ACCOUNT, DEPOTS, FUNCTION, TABLES, VIEW, Relation, function_definition, view_definition
+from .schema import ACCOUNT, AT_GATE, DEPOTS, FIRST_AMOUNT, FUNCTION, KEYS, TABLES, VIEW, Relation
+from .schema import function_definition, trigger_definition, view_definition
 
 # Each type holds every amount exactly.
 _NUMBERS = ["int", "bigint", "real", "double precision", "numeric", "numeric(12, 2)"]
@@ -103,3 +104,36 @@ MIGRATIONS: dict[Callable[[Random, Relation], Migration], tuple[tuple[str, ...],
     replace_function: ((FUNCTION,), 2),
     recreate_function: ((FUNCTION,), 2),
 }
+
+
+# The scenes run the following migrations, each of them once.
+
+
+def widen(_: Random, before: Relation) -> Migration:
+    return Migration([f"ALTER TABLE {before.table} ALTER amount TYPE bigint"], replace(before, types={"amount": "bigint"}))
+
+
+def add_trigger(random: Random, before: Relation) -> Migration:
+    first = add_column(random, before)
+    return Migration([*first.statements, AT_GATE, trigger_definition(before.table)], replace(first.after, remembers=True))
+
+
+def swap_schemas(_: Random, before: Relation) -> Migration:
+    renames = [f"ALTER SCHEMA {old} RENAME TO {new}" for old, new in [("live", "former"), ("spare", "live"), ("former", "spare")]]
+    return Migration([f"LOCK TABLE {before.table}", AT_GATE, *renames], replace(before, remembers=True))
+
+
+def add_partition(_: Random, before: Relation) -> Migration:
+    statements = [
+        f"CREATE TABLE recent PARTITION OF {before.table} FOR VALUES FROM ({KEYS.start}) TO ({KEYS.stop})",
+        f"INSERT INTO {before.table} VALUES " + ", ".join(f"({key}, {FIRST_AMOUNT})" for key in KEYS),
+    ]
+    return Migration(statements, replace(before, empty=False))
+
+
+def rename_partition(_: Random, before: Relation) -> Migration:
+    return Migration(["ALTER TABLE recent RENAME TO expired"], before)
+
+
+def drop_partition(_: Random, before: Relation) -> Migration:
+    return Migration(["DROP TABLE expired"], replace(before, empty=True))

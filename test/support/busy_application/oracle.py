@@ -38,7 +38,7 @@ class Oracle:
 
     def findings(self) -> list[str]:
         failed = [f"{self._describe(event, 'a migration')} failed: {event.reply['error']}" for event, _ in self._changes if event.failed]
-        return failed or [*self._wrong_rows(), *self._wrong_errors()]
+        return failed or [*self._wrong_rows(), *self._wrong_settings(), *self._wrong_errors()]
 
     def last_rows(self, table: str) -> list[Row]:
         """What the primary must hold after the run."""
@@ -71,6 +71,9 @@ class Oracle:
         written = {earlier.relation for earlier in use.workload.statements[: position + 1] if earlier.writes}
         for schema in self._schemas(event.sent, event.answered):
             relation = schema[statement.relation]
+            if relation.empty:
+                yield []
+                continue
             if relation.table in written:
                 amounts = [use.amount]
             else:
@@ -83,9 +86,29 @@ class Oracle:
     def _wrong_rows(self) -> Iterator[str]:
         for event, use in self._uses:
             for position, rows in enumerate(event.reply["results"]):
+                if use.workload.statements[position].shows_setting:
+                    continue
                 possible = list(self._possible_results(event, use, position))
                 if [{column: _value(text) for column, text in row.items()} for row in rows] not in possible:
                     yield f"{self._describe(event, use.workload.statements[position].sql)} returned {rows}, not one of {possible}"
+
+    # Settings
+
+    def _wrong_settings(self) -> Iterator[str]:
+        shown: dict[tuple[str, int], str] = defaultdict(str)  # what each connection has seen last
+        for event, use in sorted(self._uses, key=lambda each: each[0].reply.get("turn", 0)):
+            connection = use.driver.name, event.reply.get("connection", 0)
+            if use.driver.resets_every and event.reply["id"] % use.driver.resets_every == 0:
+                shown[connection] = ""
+            for statement, rows in zip(use.workload.statements, event.reply["results"]):
+                if not statement.shows_setting:
+                    continue
+                relations = [schema[statement.relation] for schema in self._schemas(event.sent, event.answered)]
+                possible = [[{"setting": str(use.amount) if relation.remembers else shown[connection]}] for relation in relations]
+                if rows in possible:
+                    shown[connection] = rows[0]["setting"]
+                else:
+                    yield f"{self._describe(event, statement.sql)} returned {rows}, not one of {possible}"
 
     # Errors
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .schema import ACCOUNT, DEPOTS, FUNCTION, VIEW, Schema
+from .schema import ACCOUNT, AT_GATE, DEPOTS, FUNCTION, HISTORY, SETTING, VIEW, Schema
 
 
 @dataclass(frozen=True)
@@ -13,6 +13,7 @@ class Statement:
     relation: str
     returns: str = ""  # the names of the columns, or *
     writes: bool = False
+    shows_setting: bool = False  # returns only SETTING, which the relation's trigger may have set to :amount
 
     def result_types(self, schema: Schema) -> list[tuple[str, str]]:
         types = schema[self.relation].types
@@ -69,3 +70,14 @@ WORKLOADS = [
     Workload([_update(DEPOTS[1], "amount")]),
     Workload([_select("amount", ACCOUNT), _LIMIT, _ORDER, _UPSERT, _select("*", ACCOUNT)], transaction=True),
 ]
+
+# The workloads of the scenes.
+_SHOWN = f"coalesce(current_setting('{SETTING}', true), '') AS setting"
+PASS_GATE = Workload([Statement(AT_GATE, ACCOUNT)])
+READ_SETTING = Workload([Statement(f"SELECT {_SHOWN}", ACCOUNT, shows_setting=True)])
+READ_HISTORY = Workload([_select("*", HISTORY)])
+UPDATE_DEPOT = Workload([_update(DEPOTS[0])])
+
+
+def remembered_insert(table: str) -> Workload:
+    return Workload([Statement(f"INSERT INTO {table} (amount) VALUES (:amount) RETURNING {_SHOWN}", table, shows_setting=True)])
