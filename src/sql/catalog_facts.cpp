@@ -31,6 +31,12 @@ TableKey key_of_hash(uint32_t database_hash, uint32_t name_hash) {
     return mixed_key(mixed_key(database_hash) + name_hash);
 }
 
+// A name may itself have dots, so only the last two parts count. They are the same with and without the real schema.
+TableKey key_with_schema(uint32_t database_hash, std::string_view name) {
+    const size_t last = name.rfind('.');
+    return table_key(database_hash, name.substr(name.substr(0, last).rfind('.') + 1));
+}
+
 // The key of the mark that DDL raises if it gives any schema with this name.
 TableKey key_in_some_schema(uint32_t database_hash, uint32_t name_hash) {
     return key_of_hash(database_hash, ~name_hash);
@@ -66,8 +72,8 @@ TableKey table_key(uint32_t database_hash, std::string_view table) {
 
 std::array<TableKey, 2> keys_for_use(uint32_t database_hash, std::string_view name) {
     const std::string_view bare = name_without_schema(name);
-    return {table_key(database_hash, bare),
-            bare != name ? table_key(database_hash, name) : key_in_some_schema(database_hash, attribute_hash(bare))};
+    return {table_key(database_hash, bare), bare != name ? key_with_schema(database_hash, name)
+                                                         : key_in_some_schema(database_hash, attribute_hash(bare))};
 }
 
 uint32_t marked_database_hash(std::string_view database) {
@@ -89,7 +95,7 @@ std::vector<TableKey> CatalogFacts::keys_for_ddl(std::string_view name) const {
     if (bare == name) {
         return {key_of(name)};
     }
-    return {table_key(database_hash_, name), key_in_some_schema(database_hash_, attribute_hash(bare))};
+    return {key_with_schema(database_hash_, name), key_in_some_schema(database_hash_, attribute_hash(bare))};
 }
 
 void CatalogFacts::take(CatalogSnapshot snapshot) {

@@ -288,6 +288,7 @@ void DdlChangeReader::rename(PgQuery__ObjectType type, const PgQuery__RangeVar *
     } else if (is_relation(type) || is_routine(type)) {
         redefines(name);
         (is_routine(type) ? change_.code.functions : change_.code.written).emplace_back(name_without_schema(name));
+        change_.code.relations.emplace_back(name_without_schema(name)); // a view's code moves to the new name
     } else {
         reaches(Reach::any_object);
     }

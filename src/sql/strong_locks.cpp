@@ -46,19 +46,33 @@ bool needs_weak_lock(const PgQuery__Node *command) {
     }
 }
 
-// Whether a column or a constraint of CREATE TABLE has a foreign key, which locks the referenced table.
-bool has_foreign_key(const PgQuery__Node *element) {
+// Whether a column, a constraint or a part of ALTER TABLE adds a constraint of this type.
+template <PgQuery__ConstrType type> bool adds(const PgQuery__Node *element) {
+    if (is_kind(element, PG_QUERY__NODE__NODE_ALTER_TABLE_CMD)) {
+        return adds<type>(element->alter_table_cmd->def);
+    }
     if (is_kind(element, PG_QUERY__NODE__NODE_COLUMN_DEF)) {
         return std::ranges::any_of(Nodes(element->column_def->constraints, element->column_def->n_constraints),
-                                   has_foreign_key);
+                                   adds<type>);
     }
-    return is_kind(element, PG_QUERY__NODE__NODE_CONSTRAINT) &&
-           element->constraint->contype == PG_QUERY__CONSTR_TYPE__CONSTR_FOREIGN;
+    return is_kind(element, PG_QUERY__NODE__NODE_CONSTRAINT) && element->constraint->contype == type;
+}
+
+// ALTER TABLE builds the index of a new constraint before it locks the table that a new foreign key refers to.
+bool builds_index_before_lock(const PgQuery__Node *node) {
+    if (!is_kind(node, PG_QUERY__NODE__NODE_ALTER_TABLE_STMT)) {
+        return false;
+    }
+    const Nodes commands(node->alter_table_stmt->cmds, node->alter_table_stmt->n_cmds);
+    return std::ranges::any_of(commands, adds<PG_QUERY__CONSTR_TYPE__CONSTR_FOREIGN>) &&
+           (std::ranges::any_of(commands, adds<PG_QUERY__CONSTR_TYPE__CONSTR_UNIQUE>) ||
+            std::ranges::any_of(commands, adds<PG_QUERY__CONSTR_TYPE__CONSTR_PRIMARY>) ||
+            std::ranges::any_of(commands, adds<PG_QUERY__CONSTR_TYPE__CONSTR_EXCLUSION>));
 }
 
 // LOCK and TRUNCATE do not count. Applications send them all day, and they are no schema changes.
 bool needs_strong_lock(const PgQuery__Node &node) {
-    if (commits_inside(node)) {
+    if (commits_inside(node) || builds_index_before_lock(&node)) {
         return false; // after a timeout, CONCURRENTLY would leave its work half done
     }
     switch (node.node_case) {
@@ -75,7 +89,7 @@ bool needs_strong_lock(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_CREATE_STMT:
         return node.create_stmt->partbound != nullptr ||
                std::ranges::any_of(Nodes(node.create_stmt->table_elts, node.create_stmt->n_table_elts),
-                                   has_foreign_key);
+                                   adds<PG_QUERY__CONSTR_TYPE__CONSTR_FOREIGN>);
     case PG_QUERY__NODE__NODE_VIEW_STMT: return node.view_stmt->replace != 0;
     case PG_QUERY__NODE__NODE_INDEX_STMT:
     case PG_QUERY__NODE__NODE_CREATE_TRIG_STMT:
@@ -87,7 +101,7 @@ bool needs_strong_lock(const PgQuery__Node &node) {
 }
 
 // Whether the statement writes only the catalog, so that repeating it costs nothing. `made` collects the text's new
-// tables, which are empty. SET CONSTRAINTS has no trigger to fire, since a transaction with writes makes no attempt.
+// tables, which are empty.
 bool reads_no_rows(const PgQuery__Node &node, std::set<std::string> &made) {
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_CREATE_STMT:

@@ -37,6 +37,16 @@ def test_cancel_ends_the_query_and_the_session_goes_on(target, cluster, dbname):
         assert client.value("SELECT 1") == "1"
 
 
+def test_a_statement_that_handles_a_cancel_gets_it_once(target, cluster, dbname):
+    with connected(target, dbname) as client:
+        client.rows("SELECT pg_sleep(0.01)")
+        client.send(fe.query("DO $$ BEGIN PERFORM pg_sleep(30); EXCEPTION WHEN query_canceled THEN PERFORM pg_sleep(0.8); END $$"))
+        sleeps = "SELECT 1 FROM pg_stat_activity WHERE datname = %s AND wait_event = 'PgSleep'"
+        await_condition(lambda: cluster.primary.query(sleeps, [dbname]))
+        cancel(target, client.key)
+        assert sqlstates(client.receive_ready()) == []
+
+
 def test_cancel_in_a_transaction_leaves_it_failed(target, cluster, dbname):
     with connected(target, dbname) as client:
         client.query("BEGIN")

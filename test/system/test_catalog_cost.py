@@ -349,6 +349,7 @@ def test_a_migration_leaves_the_reads_of_other_tables_on_the_standby(logged, wat
         for ddl in BOUNDED_MIGRATION:
             with watched.connect() as client:
                 run(client, ddl)
+            print(ddl)  # shown if the test has failed
             assert_reads_cost_nothing(watched, {READ: ON_STANDBY, "SELECT at_rest()": ON_STANDBY})
             assert route_of(watched.reader, "TABLE changing")[0] == "primary" or ddl.startswith("CREATE TABLE made")
         assert watched.new_queries(1) <= len(BOUNDED_MIGRATION)
@@ -542,6 +543,8 @@ CHANGED_ANSWERS = {
         ["DO $$ BEGIN IF true THEN CREATE OR REPLACE VIEW v AS SELECT 2 AS n; END IF; END $$"],
         "TABLE v",
     ),
+    "a block's temporary view": ("", ["DO $$ BEGIN CREATE TEMP VIEW t AS TABLE resting; UPDATE t SET n = 2; END $$"], READ),
+    "a name with a dot": ('CREATE TABLE "a.b" AS SELECT 1', ['ALTER TABLE "a.b" ADD b int'], 'TABLE public."a.b"'),
     "dropped function of a row": (
         "CREATE FUNCTION twice(resting) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2'",
         ["DROP FUNCTION twice"],

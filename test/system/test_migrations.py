@@ -137,6 +137,18 @@ def test_a_parse_after_a_migration_does_not_get_the_former_types(one_server, raw
     assert [row.values for row in client.ask(run("s")) if row.kind == b"D"] == [[struct.pack("!q", 7)]]
 
 
+@pytest.mark.pooler_only
+def test_a_full_pool_answers_a_parse_after_ddl_too(one_server, raw):
+    """pgbench waits for that answer in the thread that would end the other clients' transactions."""
+    first, client = raw(one_server), raw(one_server)
+    first.rows(ITEMS)
+    prepare = fe.parse("s", "SELECT id FROM items") + fe.sync()
+    first.ask(prepare)
+    first.rows("CREATE INDEX ON items (id)")
+    first.rows("BEGIN; SELECT txid_current()")
+    assert not errors(client.ask(prepare))
+
+
 # Session state that new code leaves
 
 VISITS = """
@@ -246,3 +258,50 @@ def test_clients_share_connections_although_the_catalog_cannot_be_read(make_bala
     for count, client in enumerate([raw(balancer) for _ in range(6)], 1):
         client.rows(VISIT)
         assert client.value("SELECT count(*) FROM visits") == str(count)
+
+
+COMPUTES = NEW_FUNCTION.replace("'app.b'", "'app.' || 'a'")
+VIEWS = "CREATE VIEW v AS SELECT 'a'; CREATE VIEW u AS SELECT set_config('app.a', '42', false)"
+# name: (more schema, what the migration runs while a statement waits, the waiting client's steps, which of them waits)
+OVERLAPS = {
+    "a writer with DDL of its own": ("", TRIGGER.format("sets"), ["BEGIN", "ALTER TABLE log ADD m int", VISIT, "COMMIT"], VISIT),
+    "a computed name, in a transaction": (COMPUTES, TRIGGER.format("new"), ["BEGIN", VISIT, "COMMIT"], VISIT),
+    "swapped views": (VIEWS, "ALTER VIEW v RENAME TO former; ALTER VIEW u RENAME TO v", ["TABLE v"], "TABLE v"),
+}
+
+
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("name", OVERLAPS)
+def test_a_transaction_that_overlaps_a_migration_keeps_its_setting(make_balancer, cluster, dbname, raw, name):
+    schema, meanwhile, steps, waiting = OVERLAPS[name]
+    cluster.primary.query(f"{VISITS}; {schema}", dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=3)
+    migration, client, other = (raw(balancer) for _ in range(3))
+    other.rows("TABLE visits")  # its probe waits for the catalog
+    migration.rows(f"BEGIN; LOCK {'v' if waiting == 'TABLE v' else 'visits'}")
+    for step in steps:
+        client.send(fe.query(step))
+        if step == waiting:
+            await_condition(lambda: cluster.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the statement waits")
+            migration.rows(meanwhile)
+            migration.rows("COMMIT")
+        assert not errors(client.receive_ready())
+    assert [one.value(f"BEGIN; {SETTING}") for one in (other, migration, client)] == ["", "", "42"]
+
+
+@pytest.mark.pooler_only
+def test_a_setting_stays_with_its_writer_while_the_request_that_made_its_trigger_goes_on(make_balancer, cluster, dbname, raw):
+    """The server keeps the tag of a COMMIT to itself until the request has ended."""
+    cluster.primary.query(VISITS, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=2, max_pool=2)
+    clients, holder = [raw(balancer) for _ in range(24)], raw(cluster.primary)  # enough for both workers
+    for client in clients:
+        client.rows("TABLE visits")
+    holder.rows("SELECT pg_advisory_lock(1)")
+    migration = raw(balancer)
+    migration.send(fe.query(f"BEGIN; {NEW_FUNCTION}; {TRIGGER.format('new')}; COMMIT; SELECT pg_advisory_xact_lock(1)"))
+    await_condition(lambda: cluster.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the trigger is committed")
+    writers = clients[:2] + clients[-2:]
+    for writer in writers:
+        writer.rows(VISIT)
+    assert [client for client in clients if client.value(SETTING.replace("app.a", "app.b"))] == writers

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from support import comparison, drivers, frontend
+from support import comparison, drivers, frontend, processes
 from support.balancer import PgBalancer
 from support.comparison import kinds, query, say
+from support.inspection import ctl
 from support.paths import postgres_program
 from support.raw_client import RawClient, cancel, connected
 from support.waiting import await_condition
@@ -106,6 +107,7 @@ CONVERSATIONS = {
         query("CREATE TABLE made (id serial PRIMARY KEY, note text DEFAULT 'a')"),
         query("CREATE INDEX ON made (note)"),
         query("ALTER TABLE made ADD UNIQUE (note)"),
+        query("COMMENT ON COLUMN made.note IS 'a'"),
         query(ALTER),
     ],
     "after a DROP that finds nothing": [BEGIN, query("DROP TABLE IF EXISTS missing"), query(ALTER)],
@@ -449,6 +451,20 @@ def test_pg_cancel_backend_at_the_server_ends_the_attempts(balancer, scene, raw,
     assert not scene.has_column()
 
 
+def test_a_cancel_that_arrives_before_the_server_has_read_the_parse_ends_the_attempts(make_balancer, scene, raw):
+    balancer = make_balancer(num_init_children=1, max_pool=1, admin_users="postgres")
+    client, console = raw(balancer), raw(balancer, "pgbouncer", user="postgres")
+    pid = int(client.value("SELECT pg_backend_pid() FROM items"))
+    with scene.reader():
+        ctl(balancer, "pause")
+        client.send(REQUESTS["batch"])
+        await_condition(lambda: b"waiting" in [value for row in console.rows("SHOW CLIENTS") for value in row])
+        with processes.stopped(pid):
+            ctl(balancer, "resume")
+            cancel(balancer, client.key)
+        assert outcome(client) == ("57014", "I")
+
+
 def test_a_cancel_ends_a_running_attempt(make_balancer, scene, raw):
     balancer = make_balancer(schema_change_wait="1min", num_init_children=1, max_pool=1)
     client = raw(balancer)
@@ -577,6 +593,8 @@ def test_each_of_many_concurrent_changes_happens_once_or_reports_its_error(make_
 
 EVENT_TRIGGER = """CREATE FUNCTION count_run() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('runs'); END $$;
                    CREATE EVENT TRIGGER counted ON {} EXECUTE FUNCTION count_run()"""
+CATCHING_INDEX = """CREATE FUNCTION safe(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+                    $$ BEGIN RETURN $1; EXCEPTION WHEN OTHERS THEN RETURN 0; END $$; CREATE INDEX ON items (safe(id))"""
 # The superuser's SQL, the client's earlier statements, and the statement.
 LEFT_ALONE = {
     "the session's lock_timeout": ("", ["SET lock_timeout = '1min'"], ALTER),
@@ -585,6 +603,8 @@ LEFT_ALONE = {
     "the session's statement_timeout": ("", ["SET statement_timeout = '1min'"], ALTER),
     "a later statement of the transaction": ("", ["BEGIN", "ALTER TABLE others ADD note text"], ALTER),
     "after a write": ("", ["BEGIN", "UPDATE others SET id = 2"], ALTER),
+    "with one snapshot for the transaction": ("", ["BEGIN ISOLATION LEVEL REPEATABLE READ"], ALTER),
+    "an index's function that could catch the timeout": (CATCHING_INDEX, [], ALTER),
     "after a read": ("", ["BEGIN", "SELECT FROM items"], ALTER),
     "after ALTER SEQUENCE": ("", ["BEGIN", "ALTER SEQUENCE runs RESTART"], ALTER),
     "after DDL in a block": ("", ["BEGIN", "DO $$ BEGIN ALTER TABLE others ADD note text; END $$"], ALTER),

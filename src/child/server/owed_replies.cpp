@@ -106,10 +106,6 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
         return; // the client keeps the description that it received earlier
     }
     note.statement.note_types(shape, described_types_);
-    if (const auto *there = note.unnamed ? nullptr : statements_.touch(*note.statement);
-        there != nullptr && there->version == note.statement->version()) {
-        note.statement.note_current_shape(shape);
-    }
     if (note.unnamed) {
         unnamed_changes_.set_shape(note.statement, shape);
     }

@@ -22,9 +22,6 @@ namespace {
 // next pipelined statement starts after the cancelled one.
 constexpr int64_t kCancelAgainMs = 500;
 
-// A server process may not have read a statement that was sent within this time.
-constexpr int64_t kJustSentMs = 1000;
-
 // Behind one address, a cancel request may reach another standby. With a random choice, this many requests for each
 // standby miss the right one in one of 50 cases.
 constexpr size_t kCancelsPerServer = 4;
@@ -64,9 +61,7 @@ bool CancelRequests::send(ServerConnection &server, const CancelSender &sender) 
 }
 
 bool CancelRequests::send_for_delayed(ServerConnection &server, const CancelSender &sender) {
-    if (server.batch_began_ms() != 0 && worker_.turn_ms() - server.batch_began_ms() < kJustSentMs) {
-        server.set_cancel_again(worker_.now_ms() + kCancelAgainMs);
-    }
+    server.set_cancel_again(worker_.now_ms() + kCancelAgainMs);
     return send(server, sender);
 }
 

@@ -41,9 +41,9 @@ class CancelRequests {
 
     // Returns true if the request was started. Worker::on_cancel_done() is then called when the request has ended.
     bool send(ServerConnection &server, const CancelSender &sender = {});
-    // Like send(), for a statement that has waited in pgbalancer. A server process ignores a request that arrives
-    // before it has read the statement. So if the statement has just been sent and keeps running, the request is
-    // repeated once.
+    // Like send(), for a statement that has waited in pgbalancer and has just been sent. A server process ignores a
+    // request that arrives before it has read the statement. So if the statement keeps running, one more request
+    // follows.
     bool send_for_delayed(ServerConnection &server, const CancelSender &sender = {});
     void repeat_if_due(ServerConnection &server); // called at each tick
     // Cancels a server process that no longer has a session. The request goes to the remote address of socket `peer`.

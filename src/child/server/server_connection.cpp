@@ -473,6 +473,7 @@ void ServerConnection::count_wait() {
         metrics_.waited.add(0);
         return;
     }
+    waited_until_ms_ = worker_.turn_ms();
     metrics_.waited.add(static_cast<uint64_t>(waited_ms));
     bump(pool_.counters().wait_ms, static_cast<uint64_t>(waited_ms));
     statement_log_.note_wait(session_->logged_in() ? waited_ms : 0);
@@ -526,7 +527,7 @@ void ServerConnection::end_lease() {
     }
     state_ = State::idle;
     idle_since_ms_ = worker_.now_ms();
-    batch_began_ms_ = block_began_ms_ = cancel_again_ms_ = 0;
+    batch_began_ms_ = block_began_ms_ = waited_until_ms_ = cancel_again_ms_ = 0;
     reset_lease_state();
     resume_reading();
     publish_lease();

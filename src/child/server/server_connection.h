@@ -156,6 +156,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool cancel_in_flight() const { return cancels_in_flight_ > 0; }
     void cancel_started() { cancels_in_flight_++; }
     void cancel_finished();
+    // When the running batch ended its wait for this connection, or for the end of a hold; 0 if it has not waited.
+    int64_t waited_until_ms() const { return waited_until_ms_; }
     // When the cancel request for the running batch is to be repeated; 0 if it is not.
     int64_t cancel_again_ms() const { return cancel_again_ms_; }
     void set_cancel_again(int64_t ms) { cancel_again_ms_ = ms; }
@@ -487,6 +489,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint64_t rest_bytes_ = 0;    // bytes of the current message that are still to come
     int64_t batch_began_ms_ = 0; // 0 if no batch of a client is running
     int64_t block_began_ms_ = 0;
+    int64_t waited_until_ms_ = 0;
     int64_t cancel_again_ms_ = 0;
     std::unique_ptr<SequenceQuery> query_ahead_; // set until that query's ReadyForQuery arrives
     uint32_t settings_ahead_ = 0;                // statements sent by send_settings_ahead() that have not completed

@@ -351,7 +351,7 @@ bool ServerConnection::on_ready(std::string_view body) {
 void ServerConnection::count_batch() {
     PoolCountersShm &counters = pool_.counters();
     bump(counters.queries);
-    cancel_again_ms_ = 0;
+    waited_until_ms_ = cancel_again_ms_ = 0;
     if (batch_began_ms_ != 0) {
         const int64_t now = worker_.turn_ms();
         worker_.node_counters(node_).durations.add(static_cast<uint64_t>(now - batch_began_ms_));

@@ -242,11 +242,13 @@ StatementReplay::Ready StatementReplay::prepare(std::string_view name, ClientSta
     }
     const uint64_t parse_context = here_.other_parse_context(*known.statement, *server_.settings());
     LeaseStatements::OnServer there;
+    bool just_parsed = false;
     if (name.empty()) {
         const Unnamed &last = server_.unnamed();
         there = {.exists = last.statement == known.statement, .version = last.version, .shape = last.shape};
     } else if (const auto *prepared = server_.statements().touch(*known.statement)) {
         there = {.exists = true, .version = prepared->version_for(parse_context), .shape = prepared->shape};
+        just_parsed = prepared->undecided != 0;
     }
     const LeaseStatements::Need need = here_.need_of(known, there);
     if (need == LeaseStatements::Need::parse_and_compare && !name.empty() && there.shape != 0 &&
@@ -254,6 +256,9 @@ StatementReplay::Ready StatementReplay::prepare(std::string_view name, ClientSta
         return prepare(name, known);
     }
     const Ready ready = need == LeaseStatements::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
+    if (known.shape == 0 && !name.empty() && !just_parsed) {
+        record_shape(name); // pgbalancer has answered the client's Parse itself
+    }
     if (parse_context != 0 && !name.empty() && is_analyzed(known.statement->statement()->what())) {
         server_.statements().reserve(*known.statement, parse_context);
     }

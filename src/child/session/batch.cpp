@@ -95,6 +95,7 @@ StatementNeeds needs_of(Session &session, const PreparedStatement &statement, st
 // other clients' transactions hold all connections.
 bool on_local_parse(Session &session, std::string_view name, const PreparedStatementRef &statement,
                     std::string_view next) {
+    const bool has_waited = std::exchange(session.this_lease.parse_lacks_types, false);
     if (session.server() != nullptr || session.transaction.failed() || name.empty() ||
         name.starts_with(kServerStatementPrefix) || !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) ||
         session.statements.find_named(name) != nullptr ||
@@ -108,8 +109,10 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
         const CatalogVersionShm &version = session.database().version;
         const int64_t defined_us =
             facts.loaded() ? statement->statement()->tables(facts).defined_us : version.changed_us.load();
-        named.shape = statement->shape_since(std::max(defined_us, version.any_table_us.load()) / 1000);
-        if (named.shape == 0) {
+        named.shape = session.worker.pools().shape_since(*session.pool(), *statement,
+                                                         std::max(defined_us, version.any_table_us.load()) / 1000);
+        if (named.shape == 0 && !has_waited) { // after a short wait, the first use fixes the types instead
+            session.this_lease.parse_lacks_types = true;
             return false;
         }
     }

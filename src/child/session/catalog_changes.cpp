@@ -61,7 +61,9 @@ void TableChanges::note_by_words(Session &session, StatementKind kind, std::stri
     const bool block = kind == StatementKind::do_block;
     Classification words = block ? classify_block(text) : classify_words(text, session.settings.lex_rules());
     if (const BlockParts parts = block ? split_block(text) : BlockParts(); !parts.ddl.empty()) {
-        if (const StatementRef ddl = classify_for(session, parts.ddl); ddl->what().kind != StatementKind::unknown) {
+        // The block may write through a temporary object at once, so its words must stay together then.
+        if (const StatementRef ddl = classify_for(session, parts.ddl);
+            ddl->what().kind != StatementKind::unknown && (ddl->what().effects & kPinTempObject) == 0) {
             note_definition(session, ddl, parts.ddl);
             words = classify_body(parts.rest);
         }
@@ -180,7 +182,7 @@ void TableChanges::note_new_code(Session &session, const DdlChange &change, std:
     Database &known = session.database();
     PendingWork &pending = session.this_lease.make_pending();
     const SettingCalls settings = setting_calls_in(text);
-    known.add_settings_of_functions(settings.sets); // no snapshot has a function that is temporary, or dropped at once
+    known.share_settings(settings.sets); // other sessions may run the code before a snapshot has it
     uint32_t effects = known.facts.state_effects_of(change.code) | (settings.keeps_state ? kPinSession : kNoEffect);
     bool hides = change.hides_code || !settings.resets.empty() || sequence_reads_in(text) != SequenceReads::nothing ||
                  !std::ranges::includes(known.facts.snapshot().custom_settings, settings.sets);

@@ -118,6 +118,7 @@ uint32_t effects_of(Session &session, const StatementRef &statement);
 void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text,
                   std::string_view bound = {});
 void note_unknown_statement(Session &session, SentKinds kinds);
+[[gnu::cold]] void note_new_code(Session &session);
 bool settle_traces(Session &session);
 void publish_altered_defaults(Session &session);
 
@@ -343,10 +344,11 @@ struct Lease {
 
     LeaseStatements statements;
     TableChanges changes;
-    uint64_t seen_definitions = 0; // Database::seen_definitions() before the transaction's first statement
-    bool used_sequence = false;    // a sequence may have been used since the last transaction boundary
-    bool hidden_reset = false;     // a setting may have been reset although no text shows it, so a probe is needed
-    bool waits_in_queue = false;   // the transaction's schema changes make no attempts (schema_change.h)
+    uint64_t seen_definitions = 0;  // Database::seen_definitions() before the transaction's first statement
+    bool used_sequence = false;     // a sequence may have been used since the last transaction boundary
+    bool hidden_reset = false;      // a setting may have been reset although no text shows it, so a probe is needed
+    bool parse_lacks_types = false; // the waiting Parse gets pgbalancer's own answer, unless a connection is free soon
+    bool waits_in_queue = false;    // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.
     bool barrier = false;        // send nothing more until the current statement or batch is answered

@@ -147,7 +147,8 @@ Step SchemaChange::on_statement(Session &session) {
     server_ = session.server();
     server_->set_schema_change(this);
     timer_.disarm();
-    is_cancelled_ = session.this_lease.own_query.take_cancel() || is_cancelled_;
+    is_cancelled_ |= session.this_lease.own_query.take_cancel() || server_->cancel_again_ms() != 0;
+    server_->set_cancel_again(0);
     session.buffer.await(Wait::schema_change);
     if (server_->quiet()) {
         begin_attempt(session);
@@ -166,8 +167,19 @@ void SchemaChange::send(Stage next, std::string_view sql) {
 }
 
 void SchemaChange::on_own_query(Session &session, std::string_view answer, const Error *error) {
-    is_cancelled_ |= error != nullptr && error->sqlstate == "57014"; // by pg_cancel_backend()
+    const bool was_hit = error != nullptr && error->sqlstate == "57014"; // by pg_cancel_backend()
     const bool is_sleep = stage_ == Stage::waiting || stage_ == Stage::waking;
+    is_cancelled_ |= was_hit;
+    if (was_hit && stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'T') {
+        append_error(held_, "ERROR", error->sqlstate,
+                     error->message); // the savepoint has failed, and the statement with it
+        session.this_lease.own_query.hold('E');
+    }
+    if (was_hit && (stage_ == Stage::ending || stage_ == Stage::stepping_back || stage_ == Stage::leaving)) {
+        send(stage_,
+             end_attempt_query(in_block_, stage_ == Stage::ending ? AttemptEnd::fail : AttemptEnd::undo, settings_));
+        return;
+    }
     const bool may_fail = stage_ == Stage::beginning || (is_sleep && is_cancelled_) ||
                           (stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'E');
     if (error != nullptr && !may_fail) {

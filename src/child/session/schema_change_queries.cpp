@@ -33,9 +33,17 @@ constexpr std::string_view kHarmfulLock =
     "LEFT JOIN pg_index ON indexrelid = relation LEFT JOIN pg_class c ON c.oid = coalesce(indrelid, relation) "
     "LEFT JOIN pg_attribute a ON attrelid = c.oid AND attnum = -1, txid_current_if_assigned() own "
     "WHERE n > 500 OR (locktype IN ('virtualxid', 'transactionid'{}) OR relpersistence = 't' "
-    "OR (mode IN ('AccessShareLock', 'SIReadLock') AND coalesce(relation, 0) < 16384) "
+    "OR (mode IN ('AccessShareLock', 'SIReadLock') AND coalesce(relation, 0) < 16384) OR relname = 'pg_description' "
     "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
     "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
+
+// Finds stored code that DDL may run, and that could catch the attempt's timeout. Other code passes the error on.
+constexpr std::string_view kCatchingCode =
+    "SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login' UNION ALL "
+    "SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND (classid IN "
+    "('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass) OR classid = 'pg_trigger'::regclass "
+    "AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)) "
+    "AND (SELECT prosrc ~* 'exception[[:space:]]+when' FROM pg_proc WHERE oid = refobjid)";
 
 } // namespace
 
@@ -47,15 +55,17 @@ std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length,
         "set_config(name, '{}', false) FROM pg_settings WHERE name = 'lock_timeout' AND setting = '0' "
         "AND current_setting('statement_timeout') = '0' AND has_function_privilege('pg_sleep(float8)', 'execute') "
         "AND coalesce(current_setting('transaction_timeout', true), '0') = '0' "
-        "AND NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login')",
-        kOwnSearchPath, ms);
-    // The rollback releases the locks on the catalog, and restores both settings.
-    return !in_block
-               ? check
-               : fmt::format("SAVEPOINT {0}; {1} AND NOT EXISTS ({2}); ROLLBACK TO {0}; SET LOCAL lock_timeout = {3}",
-                             kSavepoint, check,
-                             fmt::format(kHarmfulLock, may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables),
-                             ms);
+        "AND NOT EXISTS ({})",
+        kOwnSearchPath, ms, kCatchingCode);
+    if (!in_block) {
+        return check;
+    }
+    // At a higher isolation level, the transaction would keep its first attempt's snapshot, and miss the writes that
+    // pass. The rollback releases the locks on the catalog, and restores both settings.
+    return fmt::format("SAVEPOINT {0}; {1} AND current_setting('transaction_isolation') = 'read committed' "
+                       "AND NOT EXISTS ({2}); ROLLBACK TO {0}; SET LOCAL lock_timeout = {3}",
+                       kSavepoint, check,
+                       fmt::format(kHarmfulLock, may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables), ms);
 }
 
 std::optional<AttemptSettings> read_attempt_settings(std::string_view answer) {

@@ -613,8 +613,9 @@ bool Session::cancel(const CancelSender &sender) {
         return false;
     }
     CancelRequests &requests = worker.pools().cancels();
-    const bool has_waited = server_->block_began_ms() == 0 && waiting_since_ms_ < server_->batch_began_ms();
-    return has_waited ? requests.send_for_delayed(*server_, sender) : requests.send(*server_, sender);
+    constexpr int64_t kJustSentMs = 1000;
+    return worker.turn_ms() - server_->waited_until_ms() < kJustSentMs ? requests.send_for_delayed(*server_, sender)
+                                                                       : requests.send(*server_, sender);
 }
 
 void Session::terminate(std::string_view pgbouncer_reason) {

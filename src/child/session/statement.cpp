@@ -532,6 +532,9 @@ bool Session::relay(char status) {
         end({"08P01", "transaction blocks not allowed in statement pooling mode"});
         return false;
     }
+    if (may_have_run_new_code(*this)) {
+        note_new_code(*this);
+    }
     this_lease.traces.end_batch();
     on_ready_in_block(*this, status);
     this_lease.resume_after_ready = barred && this_lease.own_query.held_ready() == 0;

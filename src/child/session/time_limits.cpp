@@ -18,6 +18,7 @@ constexpr std::chrono::milliseconds kPartialBatchTimeout{100};
 constexpr std::chrono::milliseconds kCheckClientAfter{500};
 // A closing session gives up if the client reads none of the remaining output for this long.
 constexpr std::chrono::milliseconds kClosingTimeout{10000};
+constexpr std::chrono::milliseconds kParseWait{200}; // see Lease::parse_lacks_types
 
 // Whether `limit` has passed since `since_ms`. A limit of 0 means no limit.
 bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) {
@@ -83,6 +84,12 @@ void limit_waiting(Session &session, int64_t now_ms) {
     if (session.server() == nullptr && has_hung_up(session)) {
         session.worker.shared().pool_wait(session.pool()->row()).gave_up_ms = now_ms;
         session.close(); // the client has disconnected, so free its place in the queue
+        return;
+    }
+    if (session.this_lease.parse_lacks_types && session.waiting() &&
+        is_over(now_ms, session.waiting_since_ms(), kParseWait)) {
+        session.stop_waiting();
+        session.repeat_server_request(true);
         return;
     }
     const Config &config = session.worker.config();

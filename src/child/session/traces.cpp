@@ -119,23 +119,6 @@ void note_code(Session &session, const Classification &what, uint32_t effects, s
     }
 }
 
-// Judges a transaction again, because another session's DDL may have replaced its code before it ran.
-[[gnu::cold]] void note_new_code(Session &session) {
-    Lease &lease = session.this_lease;
-    (void)current_facts(session);
-    lease.seen_definitions = session.database().seen_definitions();
-    if (lease.traces.may(kDdl)) {
-        return; // a transaction's own DDL has been judged with its statements
-    }
-    PendingWork &pending = lease.make_pending();
-    lease.traces.add(kOpaque);
-    if (const StatementRef &last = session.last_statement()) {
-        pending.opaque_names.add_statement(last->what(), {});
-    }
-    pending.needs_snapshot |= pending.opaque_names.empty();
-    pending.probe_cause = pending.probe_cause.empty() ? "catalog unknown" : pending.probe_cause;
-}
-
 // Records the changes that the texts show. Returns false if the session must wait, because a probe or a replay follows.
 bool take_named_changes(Session &session, NamedSettings::Changes changes, uint16_t reasons) {
     Lease &lease = session.this_lease;
@@ -346,6 +329,23 @@ void note_unknown_statement(Session &session, SentKinds kinds) {
 }
 
 // -- When the transaction has ended.
+
+// Judges the last statement again, because DDL may have replaced its code before it ran.
+void note_new_code(Session &session) {
+    Lease &lease = session.this_lease;
+    const CatalogFacts &facts = current_facts(session);
+    lease.seen_definitions = session.database().seen_definitions();
+    PendingWork &pending = lease.make_pending();
+    lease.traces.add(kOpaque);
+    if (const StatementRef &last = session.last_statement(); last && (last->what().effects & kDdl) == 0) {
+        pending.opaque_names.add_statement(last->what(), {});
+        if (last->what().writes_relations && !last->is_known(facts)) {
+            session.sequences.note_hidden_use(session);
+        }
+    }
+    pending.needs_snapshot |= pending.opaque_names.empty();
+    pending.probe_cause = pending.probe_cause.empty() ? "catalog unknown" : pending.probe_cause;
+}
 
 // Deals with the state that statements have left since the last transaction ended: nothing, replay, probe or pin.
 // Returns whether ReadyForQuery may be passed on at once.

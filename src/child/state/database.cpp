@@ -128,6 +128,7 @@ Database::News Database::follow(uint64_t rules) {
     const News news = newer && newer->read_us > before_us ? take(std::move(*newer)) : News();
     facts.follow_ddl(shared_.definition_marks(), version.unbounded_us.load(std::memory_order_acquire));
     forget_sequences_since(before_us);
+    take_shared_settings();
     wants_read_ = is_outdated_by(version.changed_us) || urgent_ || suspected_;
     return news;
 }
@@ -386,6 +387,27 @@ void Database::add_settings_of_functions(const std::vector<std::string> &names) 
             return;
         }
         custom_settings.push_back(name);
+    }
+}
+
+void Database::share_settings(const std::vector<std::string> &names) {
+    NewSettingsShm &ring = shared_.new_settings();
+    for (const std::string &name : names) {
+        NewSettingsShm::Entry entry{.database = key_, .name = {}};
+        entry.name.set(name);
+        if (entry.name.view() == name && !std::ranges::binary_search(facts.snapshot().custom_settings, name)) {
+            ring.entries[ring.count.fetch_add(1) % ring.entries.size()].write(entry);
+        }
+    }
+    add_settings_of_functions(names);
+}
+
+void Database::take_shared_settings() {
+    const NewSettingsShm &ring = shared_.new_settings();
+    for (size_t i = 0; i < std::min<uint64_t>(ring.count.load(), ring.entries.size()); i++) {
+        if (NewSettingsShm::Entry entry{}; ring.entries[i].read(entry) && entry.database == key_) {
+            add_settings_of_functions({std::string(entry.name.view())});
+        }
     }
 }
 

@@ -137,6 +137,8 @@ class Database {
     bool add_custom_setting(std::string name); // returns false if there are too many names; no probe asks for this one
     // Adds names from the texts of functions. They may exceed the limit for the names in clients' statements.
     void add_settings_of_functions(const std::vector<std::string> &names);
+    // The same for the names in DDL, which all workers get with the DDL's marks.
+    void share_settings(const std::vector<std::string> &names);
     bool too_many_settings = false; // functions set more than a probe can ask for
 
     SequenceReaders sequence_readers;
@@ -159,6 +161,7 @@ class Database {
     void mark_redefined(const PendingDdl &ddl, int64_t now_us);
     void note_bypass(int64_t time_us);
     void note_unmarked_writes();
+    void take_shared_settings();
     void forget_sequences_since(int64_t time_us);
 
     const std::string name_;

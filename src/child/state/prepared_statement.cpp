@@ -149,8 +149,12 @@ void ServerStatements::add(PreparedStatementRef statement, uint32_t version, uin
     if (node.prepared.statement) {
         unlink(node);
     }
-    node.prepared = {
-        .statement = std::move(statement), .version = version, .undecided = undecided, .batch = batch, .shape = 0};
+    const int64_t parsed_ms = version == statement->version() ? statement->versioned_ms() : 0;
+    node.prepared = {.statement = std::move(statement),
+                     .version = version,
+                     .undecided = undecided,
+                     .batch = batch,
+                     .parsed_ms = parsed_ms};
     push_newest(node);
 }
 

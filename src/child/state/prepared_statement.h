@@ -41,8 +41,7 @@ class PreparedStatement {
     // Increases when a client parses the statement again and the catalog may have changed since the last Parse. A
     // connection with an older version would answer according to the old catalog.
     uint32_t version() const { return version_; }
-    // The ShapeHash that a server has given to a Parse from after this time, or 0 if there is none.
-    uint64_t shape_since(int64_t time_ms) const { return shaped_ms_ > time_ms ? last_shape_ : 0; }
+    int64_t versioned_ms() const { return versioned_ms_; } // when version() began
 
   private:
     friend class PreparedStatementTable;
@@ -58,8 +57,6 @@ class PreparedStatement {
     uint64_t hash_ = 0;
     uint64_t catalog_generation_ = 0;
     int64_t versioned_ms_ = 0;
-    uint64_t last_shape_ = 0;
-    int64_t shaped_ms_ = 0; // versioned_ms_ of the version that has last_shape_
     PreparedStatementTable *table_ = nullptr;
     uint32_t references_ = 0;
     uint32_t version_ = 1;
@@ -85,11 +82,6 @@ class PreparedStatementRef {
 
     // Records the body of the ParameterDescription that belongs to this shape; see PreparedStatement::types_for().
     void note_types(uint64_t shape, std::string_view types) const;
-    // Records the shape of the current version; see PreparedStatement::shape_since().
-    void note_current_shape(uint64_t shape) const {
-        statement_->last_shape_ = shape;
-        statement_->shaped_ms_ = statement_->versioned_ms_;
-    }
 
   private:
     friend class PreparedStatementTable;
@@ -191,7 +183,8 @@ class ServerStatements {
         uint32_t version = 0;
         uint32_t undecided = 0; // until the Parse is answered: the number of its ReplyNote (`batch` is its batch)
         uint32_t batch = 0;
-        uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
+        uint64_t shape = 0;    // ShapeHash if the statement was described on this connection, else 0
+        int64_t parsed_ms = 0; // the Parse was not before this time; 0 if it has declared the types of an earlier one
         // See reserve().
         uint64_t reserved_for = 0;
         uint32_t reserved_version = 0;

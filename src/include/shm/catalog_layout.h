@@ -127,6 +127,16 @@ struct CatalogVersionShm {
 };
 inline constexpr size_t kCatalogVersions = 16384;
 
+// The names of the last custom settings that DDL has brought. Any worker writes; the others copy them at once.
+struct NewSettingsShm {
+    struct Entry {
+        uint64_t database;
+        FixedText<128> name;
+    };
+    std::atomic<uint64_t> count;
+    std::array<SeqlockShm<Entry>, 128> entries; // a ring
+};
+
 // The prepared transactions that have run DDL, by a hash of their identifiers. Any worker writes. If there are too
 // many, the DDL of some is noticed only like DDL that has bypassed pgbalancer.
 class PreparedDdlShm {

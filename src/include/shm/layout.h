@@ -546,6 +546,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     NameKeysShm closed_roles;
     NameKeysShm closed_databases;
     PreparedDdlShm prepared_ddl;
+    NewSettingsShm new_settings;
     // Latest monotonic time at which any worker was about to acknowledge something that may have changed data.
     alignas(kCacheLineBytes) std::atomic<int64_t> last_write_us;
     alignas(kCacheLineBytes) RobustMutexShm mutex;

@@ -318,6 +318,7 @@ class SharedState {
 
     // -- ddl_generation grows after DDL. Workers compare it once per loop turn.
     std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
+    NewSettingsShm &new_settings() const { return segment().new_settings; }
     PreparedDdlShm &prepared_ddl() const { return segment().prepared_ddl; }
 
     // -- Renewals: requests to replace pooled server connections. Any process may call renew(), which takes the lock.

@@ -325,7 +325,10 @@ class CatalogFacts {
     UseTimes times_of(std::string_view name, bool writing) const;
     bool is_newer(int64_t time_us) const { return time_us != 0 && time_us >= snapshot_.read_us; }
     bool is_redefined(const Classification &what) const { return is_newer(times_of(what).redefined_us); }
-    bool is_redefined(std::string_view name) const { return is_newer(times_of(name, true).redefined_us); }
+    // A new plain table has only the mark for writes.
+    bool is_redefined(std::string_view name) const {
+        return is_newer(times_of(name, !snapshot_.has_relation(name)).redefined_us);
+    }
     static Classification any_use_of(std::string_view name);
     bool only_reads_listed_relations(const Classification &what) const;
 

@@ -85,6 +85,7 @@ TEST(other_statements_take_no_strong_lock_or_commit_inside_or_change_no_schema) 
 TEST(a_text_that_may_run_code_or_commit_before_its_locks_is_not_repeatable) {
     expect_repeatable(0, {
                              "ALTER TABLE t ALTER c TYPE int USING f(c)",
+                             "ALTER TABLE t ADD c int UNIQUE REFERENCES u",
                              "ALTER TABLE t ADD c bool DEFAULT pg_try_advisory_lock(1)",
                              "BEGIN; ALTER TABLE t ADD c int; COMMIT",
                              "INSERT INTO u VALUES (1); ALTER TABLE t ADD c int",
