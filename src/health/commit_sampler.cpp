@@ -118,7 +118,7 @@ int64_t CommitSampler::ask_standby(size_t node, int64_t now_us) {
     const bool for_reads = is_strict && table_.behind_since_us(static_cast<int>(node), awaited_flush_lsn_) != 0;
     // WAL can be written long before it is flushed, so only the proven lag counts for reads.
     const int64_t lag_us = for_reads ? table_.positions()[node].proven_lag_us : budget.asked_us - since_us;
-    if (for_reads ? lag_us < 0 : now_us - since_us > kLongestLagUs) {
+    if (for_reads ? lag_us < 0 : lag_us > kLongestLagUs) {
         return kNotDue;
     }
     int64_t due_us = lag_us < 0 ? 0 : budget.asked_us + std::max(kShortestRetryUs, lag_us / 2);
