@@ -19,8 +19,8 @@ AREAS: dict[str, str] = {
     "state": """settings reset_inside pinning opaque function_* state_* sequences sent_ahead role_defaults own_statements application_name
         listeners* job_queues""",
     "protocol": """prepared extended_traps differential boundaries deferred_begin answers_as_direct error_fields streaming hostile
-        cancel late_cancel backend_signals abandoned_statements database_in_use replication_connection psql psycopg node_pg pg_dump
-        pgbench support newer_servers server_proxies""",
+        cancel late_cancel failed_waits backend_signals abandoned_statements database_in_use replication_connection psql psycopg node_pg
+        pg_dump pgbench support newer_servers server_proxies""",
     "pools": """limits pool_sizes pool_scale fair_pools handover idle_session_timeout refused_logins login_checks administrator_login
         descriptor_shortage silent_peers many_names""",
     "access": """auth* login_matrix pool_hba passwd password_command rotated_password revoked_rights server_users ldap pam

@@ -49,7 +49,7 @@ constexpr std::string_view kCatchingCode =
 
 std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length, bool may_have_transaction_lock) {
     const int64_t ms = std::min<int64_t>(length.count(), INT_MAX);
-    const std::string check = fmt::format(
+    std::string check = fmt::format(
         "{}SELECT (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000)::int, "
         "current_setting('client_min_messages') NOT IN ('warning', 'error'), source = 'session', "
         "set_config(name, '{}', false) FROM pg_settings WHERE name = 'lock_timeout' AND setting = '0' "

@@ -132,7 +132,7 @@ class Scenes:
         if isinstance(self._target, Direct):
             return at_gate >= CLIENTS
         queued = RestClient(self._target.rest_port).get("/api/v1/pool/stats").json["waiting_clients"]
-        return bool(at_gate >= self._target.settings["max_pool"] and at_gate + queued >= CLIENTS)
+        return bool(at_gate >= int(str(self._target.settings["max_pool"])) and at_gate + queued >= CLIENTS)
 
     def _await_route(self, table: str, is_awaited: Callable[[list[bytes | None]], bool]) -> None:
         """Uses the primary meanwhile, because pgbalancer opens no server connection only to read the catalog."""
