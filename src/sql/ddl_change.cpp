@@ -290,6 +290,7 @@ void DdlChangeReader::rename(PgQuery__ObjectType type, const PgQuery__RangeVar *
         (is_routine(type) ? change_.code.functions : change_.code.written).emplace_back(name_without_schema(name));
         change_.code.relations.emplace_back(name_without_schema(name)); // a view's code moves to the new name
     } else {
+        change_.renames_schema |= type == PG_QUERY__OBJECT_TYPE__OBJECT_SCHEMA;
         reaches(Reach::any_object);
     }
     if (type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE || type == PG_QUERY__OBJECT_TYPE__OBJECT_FOREIGN_TABLE) {

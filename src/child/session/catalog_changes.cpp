@@ -209,7 +209,7 @@ void TableChanges::note_new_code(Session &session, const DdlChange &change, std:
     }
     pending.defines_code |= hides || (effects & kOpaque) != 0;
     if (change.reach != DdlChange::Reach::nothing) {
-        pending.ddl.brings_state |= hides || (effects & kOpaque) != 0;
+        pending.ddl.brings_state |= hides || (effects & kOpaque) != 0 || change.renames_schema;
         pending.ddl.hides_state |= hides;
         pending.needs_snapshot |= hides;
     }
@@ -226,10 +226,16 @@ void TableChanges::note_hidden_ddl(Session &session) {
 
 // Warns other sessions that code with state may be committed now. Called when such a request is sent, and at each tick.
 void TableChanges::announce_ddl(Session &session) {
+    if (!of_catalog_) {
+        return;
+    }
     const Traces &traces = session.this_lease.traces;
+    const PendingDdl &ddl = session.this_lease.pending->ddl;
     const bool in_block = in_block_ || traces.has_sent(sent_kind(StatementKind::begin));
-    if (of_catalog_ && session.this_lease.pending->ddl.brings_state && (!in_block || traces.has_sent(kSentEnds))) {
-        session.database().announce(session.this_lease.pending->ddl);
+    // Other unbounded DDL may run for long, and would have all writes probed meanwhile. A COMMIT alone is short.
+    if (ddl.brings_state ? !in_block || traces.has_sent(kSentEnds)
+                         : ddl.reach == DdlChange::Reach::any_object && traces.has_sent(kSentPlainEnds)) {
+        session.database().announce(ddl);
     }
 }
 

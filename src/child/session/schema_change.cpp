@@ -171,8 +171,8 @@ void SchemaChange::on_own_query(Session &session, std::string_view answer, const
     const bool is_sleep = stage_ == Stage::waiting || stage_ == Stage::waking;
     is_cancelled_ |= was_hit;
     if (was_hit && stage_ == Stage::ending && session.this_lease.own_query.held_ready() == 'T') {
-        append_error(held_, "ERROR", error->sqlstate,
-                     error->message); // the savepoint has failed, and the statement with it
+        // The savepoint has failed, and the statement with it.
+        append_error(held_, "ERROR", error->sqlstate, error->message);
         session.this_lease.own_query.hold('E');
     }
     if (was_hit && (stage_ == Stage::ending || stage_ == Stage::stepping_back || stage_ == Stage::leaving)) {
@@ -258,8 +258,7 @@ void SchemaChange::leave(Session &session) {
 
 // -- The statement's replies.
 
-// Returns false if the caller must pass the message on. The client sees nothing of the statement that query() has
-// added.
+// Returns false if the caller must pass the message on. The client sees nothing of what query() has added.
 bool SchemaChange::hold(std::string_view message) {
     Session &session = *server_->session();
     if (message.front() == 'C' && completed_++ == repeatable_statements_) {

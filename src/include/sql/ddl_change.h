@@ -30,7 +30,8 @@ struct DdlChange {
 
     // What the new definitions may run and write, in the form of classify_body(): a name may be no object.
     Classification code;
-    bool hides_code = false; // defines code that its text does not show: an extension, a function in C
+    bool renames_schema = false; // so a qualified name may lead to any other code
+    bool hides_code = false;     // defines code that its text does not show: an extension, a function in C
 
     std::vector<std::string> functions;    // functions that the text defines, named as in Classification
     bool has_temporary_function = false;   // one of them is temporary
