@@ -329,7 +329,8 @@ def test_concurrent_logins_get_their_own_verdicts(by_ldap, directory):
     for thread in threads:
         thread.join()
     assert len(heard) == 60
-    assert all((said == "alice") == (password == PASSWORDS["alice"]) for password, said in heard), heard
+    wrong = [(password, said) for password, said in heard if (said == "alice") != (password == PASSWORDS["alice"])]
+    assert not wrong, f"{wrong}\n{balancer.log_text()}"
 
 
 def test_hba_test_masks_ldapbindpasswd(by_ldap, directory, folder):
