@@ -333,6 +333,16 @@ def test_concurrent_logins_get_their_own_verdicts(by_ldap, directory):
     assert not wrong, f"{wrong}\n{balancer.log_text()}"
 
 
+def test_a_login_ends_if_a_server_connection_is_idle(cluster, by_ldap, directory):
+    """The second client's startup settings are new to the pool, and an idle connection already has them."""
+    balancer = by_ldap([rule(prefix(directory.port))], num_init_children=1, min_pool_size=2)
+    assert outcome(balancer, "alice", PASSWORDS["alice"], application_name="first") == "alice"
+    idle = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'alice' AND state = 'idle'"
+    await_condition(lambda: cluster.primary.query(idle) == [(2,)], what="the pool has its minimum")
+    assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+    assert "invalid value" in outcome(balancer, "alice", PASSWORDS["alice"], options="-c work_mem=much")
+
+
 def test_hba_test_masks_ldapbindpasswd(by_ldap, directory, folder):
     searched = f'ldapserver={HOST} ldapbasedn="{ROOT_DN}" ldapbinddn="{ADMIN}"'
     balancer = by_ldap([rule(f'{searched} ldapbindpasswd="a b",c #d')], "shown.conf", start=False)

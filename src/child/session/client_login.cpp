@@ -389,12 +389,9 @@ void ClientLogin::on_password_checked(Session &session, const PasswordCheckResul
 }
 
 void ClientLogin::resume_after_lookup(Session &session, Login::Outcome outcome, std::string_view answer) {
+    session.buffer.end_wait(Wait::own_query); // first, because a login is completed only if it waits for nothing
     act_on(session, outcome, answer);
-    const bool waits_again = session.phase() == Phase::refused || outcome == Login::Outcome::needs_secret ||
-                             outcome == Login::Outcome::needs_host_name || outcome == Login::Outcome::needs_members;
-    if (!waits_again) {
-        session.resume(Wait::own_query);
-    }
+    session.resume_input();
 }
 
 // -- After authentication.

@@ -196,7 +196,14 @@ void Session::pause_input(Wait reason) {
 
 // Ends one reason to wait. If it was the last one, the session handles its buffered input.
 void Session::resume(Wait reason) {
-    if (!buffer.end_wait(reason) || !buffer.can_proceed() || !is_open()) {
+    if (buffer.end_wait(reason)) {
+        resume_input();
+    }
+}
+
+// Handles the buffered input and reads from the client again, unless the session still waits.
+void Session::resume_input() {
+    if (!buffer.can_proceed() || !is_open()) {
         return;
     }
     buffer.resume();

@@ -117,6 +117,7 @@ class Session final : public Endpoint {
     void reply(std::string_view bytes);
     void pause_input(Wait reason);
     void resume(Wait reason);
+    void resume_input();
     void handle_input();
     void process_buffered();
     void update_interest();
