@@ -114,7 +114,7 @@ SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
 # A unit is so small that it compiles in 20 seconds, with or without optimization. Builds that are made once take a whole folder: that is
 # faster in all, and with --enable-optimizations it lets g++ inline calls between the files of src/child.
-unit_kilobytes := $(if $(is_quick),250,$(if $(SANITIZE)$(OPTIMIZATIONS),0,40))
+unit_kilobytes := $(if $(is_quick),250,$(if $(SANITIZE)$(OPTIMIZATIONS),0,64))
 units = $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(1) $(2) $(filter-out $(MAINS),$(SOURCES))))
 UNITS := $(call units,$(BUILD)/units,$(unit_kilobytes))
 # The dashboard and the other static files of the REST API are compiled into the program.
