@@ -594,7 +594,9 @@ def test_each_of_many_concurrent_changes_happens_once_or_reports_its_error(make_
 EVENT_TRIGGER = """CREATE FUNCTION count_run() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('runs'); END $$;
                    CREATE EVENT TRIGGER counted ON {} EXECUTE FUNCTION count_run()"""
 CATCHING_INDEX = """CREATE FUNCTION safe(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
-                    $$ BEGIN RETURN $1; EXCEPTION WHEN OTHERS THEN RETURN 0; END $$; CREATE INDEX ON items (safe(id))"""
+                    $$ BEGIN RETURN $1; EXCEPTION {} WHEN OTHERS THEN RETURN 0; END $$;
+                    CREATE FUNCTION caller(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.safe($1)';
+                    CREATE INDEX ON items ({}(id))"""
 # The superuser's SQL, the client's earlier statements, and the statement.
 LEFT_ALONE = {
     "the session's lock_timeout": ("", ["SET lock_timeout = '1min'"], ALTER),
@@ -604,7 +606,9 @@ LEFT_ALONE = {
     "a later statement of the transaction": ("", ["BEGIN", "ALTER TABLE others ADD note text"], ALTER),
     "after a write": ("", ["BEGIN", "UPDATE others SET id = 2"], ALTER),
     "with one snapshot for the transaction": ("", ["BEGIN ISOLATION LEVEL REPEATABLE READ"], ALTER),
-    "an index's function that could catch the timeout": (CATCHING_INDEX, [], ALTER),
+    "an index's function that could catch the timeout": (CATCHING_INDEX.format("", "safe"), [], ALTER),
+    "an index's function that calls such a function": (CATCHING_INDEX.format("", "caller"), [], ALTER),
+    "a comment in that function's handler": (CATCHING_INDEX.format("/* any */", "safe"), [], ALTER),
     "after a read": ("", ["BEGIN", "SELECT FROM items"], ALTER),
     "after ALTER SEQUENCE": ("", ["BEGIN", "ALTER SEQUENCE runs RESTART"], ALTER),
     "after DDL in a block": ("", ["BEGIN", "DO $$ BEGIN ALTER TABLE others ADD note text; END $$"], ALTER),

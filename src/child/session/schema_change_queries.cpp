@@ -37,13 +37,17 @@ constexpr std::string_view kHarmfulLock =
     "OR relname ~ '^({})(_id_seq|_index_seq)?$' OR CASE WHEN age(a.xmin) <= 0 THEN "
     "txid_status(own + ((a.xmin::text::int8 - own) & 4294967295)) = 'in progress' END) IS NOT TRUE";
 
-// Finds stored code that DDL may run, and that could catch the attempt's timeout. Other code passes the error on.
+// Finds stored code that DDL may run, and that could catch the attempt's timeout. Other code passes the error on. Such
+// code may call any function, so a handler anywhere in the database counts.
+// The languages 12 and 13 are `internal` and `c`.
 constexpr std::string_view kCatchingCode =
     "SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login' UNION ALL "
-    "SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND (classid IN "
-    "('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass) OR classid = 'pg_trigger'::regclass "
-    "AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)) "
-    "AND (SELECT prosrc ~* 'exception[[:space:]]+when' FROM pg_proc WHERE oid = refobjid)";
+    "SELECT FROM pg_depend JOIN pg_proc p ON p.oid = refobjid AND prolang NOT IN (12, 13) "
+    "WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND (classid IN "
+    "('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, 'pg_cast'::regclass) "
+    "OR classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)) "
+    "AND EXISTS (SELECT FROM pg_proc f JOIN pg_language l ON l.oid = prolang AND lanispl WHERE f.oid >= 16384 "
+    "AND (lanname <> 'plpgsql' OR prosrc ~* 'exception[[:space:]]*(when|--|/[*])'))";
 
 } // namespace
 
