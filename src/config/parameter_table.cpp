@@ -219,8 +219,7 @@ constexpr Parameter kTable[] = {
      "small. See PROCESS_MODEL.md."}),
     {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, kReloadToRaise,
      "Maximum number of server connections per worker, for all nodes together.",
-     "Keep num_init_children times max_pool below the servers' max_connections. Leave a few connections free for pgbalancer's health "
-     "and replication checks. To raise max_pool by more than 256 in total, restart pgbalancer."},
+     "RECIPES.md explains how to choose the value. To raise max_pool by more than 256 in total, restart pgbalancer."},
     {"io_uring", pooling, choice<&Config::io_uring>(kIoUringModes), kReload,
      "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
      "'auto' uses io_uring if the kernel allows it. Many containers forbid io_uring; check the startup log."},
@@ -554,7 +553,7 @@ constexpr Parameter kTable[] = {
      "connection is used only once."},
     {"sleep_after_idle", timeouts, seconds(&Config::sleep_after_idle, 0ms, kLongest), kReload,
      "If no client has needed a server for this long, pgbalancer stops health checks and closes unused server connections.",
-     "This lets cloud servers sleep. The next client waits up to startup_grace for the primary to wake. 0 means never."},
+     "This lets cloud servers sleep. The next client waits while the primary wakes. 0 means never."},
     {"tcp_keepalives_idle", timeouts, seconds(&Config::tcp_keepalives_idle, 0ms, kLongestKeepalive), kReload,
      "Time without traffic after which a TCP keepalive is sent to a client or a server.",
      "Keep this time below the idle timeout of your firewall or NAT. Rounded up to whole seconds. 0 means the system default."},
