@@ -155,7 +155,7 @@ def test_health_names_a_promotion_that_keeps_failing_and_a_request_ends_it(movin
 
 @pytest.mark.long
 def test_a_new_leader_that_lacks_the_promised_node_promotes_no_other(moving, guards, gate):
-    command = f"{promote_command(moving.nodes[2])} && [ %m = 2 ] && {{ {gate.command}; }}"
+    command = f"[ %m = 2 ] && {{ {gate.command}; }}"
     first = {"backend_weight2": 5, "backend_tags1": "nofailover", "failover_command": command}
     peers = guards(own={0: first, 1: WITHOUT_NODE_2, 2: WITHOUT_NODE_2})
     end(moving.nodes[0])
@@ -166,6 +166,7 @@ def test_a_new_leader_that_lacks_the_promised_node_promotes_no_other(moving, gua
     for pid in family:
         processes.send_signal(pid, signal.SIGKILL)
     first.wait()
+    moving.nodes[2].query("SELECT pg_promote()")  # only now, or the first leader could see it and tell the others
     leader = peers.balancers[peers.wait_for(lambda: peers.leader() or None, 30, "another leads")]
     await_reason(leader, "agreed to promote node 2 (operation 1), but that node is missing from this configuration")
     await_outcome(leader, "failover")  # the inherited one
