@@ -25,7 +25,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ##
 ## make deps         install the packages for building and testing (Debian, Ubuntu)
 ## make check-unit check-system check-postgres     run one kind of tests
-## make check-versions PG_BINDIRS="DIR ..."    test failover, switchover and recovery with these PostgreSQL versions
+## make check-versions PG_BINDIRS="DIR ..."    test failover, switchover, recovery and schema changes with these PostgreSQL versions
 ## make check-newer NEWER_VERSIONS="18 19"     test with PostgreSQL from Debian unstable or experimental; needs root and Debian
 ## make check-debian13        run the unit, system and package tests in a Debian 13 chroot; needs root and Debian
 ## make check-deb            install, upgrade and remove the Debian package in a chroot; needs root and Debian
@@ -299,12 +299,12 @@ check-system-long: $(PROGRAMS)
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/test_upgrade.py $(PYTEST_ARGS)
 
-# The operations on servers, with other versions of PostgreSQL than the newest.
+# Schema changes and the operations on servers, with other versions of PostgreSQL than the newest.
 PG_BINDIRS ?= $(wildcard /usr/lib/postgresql/*/bin)
 .PHONY: check-versions
 check-versions: $(PROGRAMS)
 	for bin in $(PG_BINDIRS); do PG_BINDIR=$$bin PATH=$$bin:$$PATH $(pytest) -m "not long" -n $(PYTEST_JOBS) $(PYTEST_ARGS) \
-		$(addprefix test/system/test_,first_recovery.py conditions.py server_settings_in_operations.py) || exit; done
+		$(addprefix test/system/test_,first_recovery.py conditions.py server_settings_in_operations.py schema_change_wait.py) || exit; done
 
 # With PostgreSQL versions that this machine lacks: the tests that need them, the operations on servers, and PostgreSQL's own suites.
 NEWER_VERSIONS ?= 18 19

@@ -276,6 +276,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const std::string *digest() const { return settings_.digest(); }
     void note_digest(std::string digest) { settings_.note_digest(std::move(digest)); }
     const ParameterSetRef &reported() const { return settings_.reported(); }
+    int major_version() const; // 0 if the server has reported none
     // Returns the value that the server reported for a setting at login, or null if it reported none.
     const std::string *reported_at_login(std::string_view name) const { return settings_.reported_first()->find(name); }
 

@@ -651,11 +651,16 @@ bool ServerConnection::has_reached_demoted_primary(const ParameterSet::Entries &
            worker_.shared().read_observation(node_, seen) && seen.outcome != CheckOutcome::alive;
 }
 
+int ServerConnection::major_version() const {
+    const std::string *version = reported()->find("server_version");
+    return version == nullptr ? 0 : number_or_zero<int>(version->substr(0, version->find_first_not_of("0123456789")));
+}
+
 // A refusal counts only now, because the success of the simpler packet shows what was refused.
 void ServerConnection::update_login_history() {
     LoginHistory &history = subpool_of(*this).logins;
-    if (const std::string *version = reported()->find("server_version")) {
-        history.note_major_version(number_or_zero<int>(version->substr(0, version->find_first_not_of("0123456789"))));
+    if (major_version() != 0) {
+        history.note_major_version(major_version());
     }
     if (opening_->lowered_protocol) {
         history.note_protocol_refused(worker_.now_ms());

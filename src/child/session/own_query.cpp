@@ -12,11 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-bool has_setting_grants(const ServerConnection &server) {
-    constexpr int kFirstVersion = 15;
-    const std::string *version = server.reported()->find("server_version");
-    return version != nullptr && number_or_zero<int>(std::string_view(*version).substr(0, 2)) >= kFirstVersion;
-}
+constexpr int kFirstVersionWithSettingGrants = 15;
 
 void send_probe(Session &session) {
     ServerConnection &server = *session.server();
@@ -26,7 +22,7 @@ void send_probe(Session &session) {
                                 .settings = session.this_lease.own_query.settings(),
                                 .watched = session.pool()->watched_settings(),
                                 .parts = &session.this_lease.make_pending().probe_parts,
-                                .has_setting_grants = has_setting_grants(server)};
+                                .has_setting_grants = server.major_version() >= kFirstVersionWithSettingGrants};
     if (question.is_one_statement() && !session.pool()->is_behind_pooler()) {
         const PreparedStatementRef probe = session.worker.own_statement(probe_query(question));
         server.send_internal_batch({&probe, 1}, Purpose::probe);

@@ -54,6 +54,13 @@ bool is_between_statements(const Session &session) {
                                                                : ~(kSentTraces | sent_kind(StatementKind::begin)));
 }
 
+// Whether the context of a lock timeout names a function. Since PostgreSQL 19, its first line names the lock.
+bool is_in_code(const ServerReport &timeout, const ServerConnection &server) {
+    constexpr int kFirstVersionThatNamesLock = 19;
+    return server.major_version() >= kFirstVersionThatNamesLock ? timeout.context.find('\n') != std::string_view::npos
+                                                                : !timeout.context.empty();
+}
+
 std::string list_of(const std::vector<Blocker> &blockers) {
     constexpr size_t kMaxListed = 8;
     std::string text;
@@ -285,7 +292,7 @@ bool SchemaChange::withholds(const ServerReport &report) {
     if (holds_replies_ && attempt_.length.count() != 0 && report.sqlstate == "55P03" &&
         report.routine == "ProcessInterrupts") {
         has_timed_out_ = true;
-        view_.timed_out_in_code = !report.context.empty();
+        view_.timed_out_in_code = is_in_code(report, *server_);
         held_.clear();
         return true;
     }
