@@ -241,3 +241,16 @@ def test_check_fails_for_a_configuration_that_cannot_serve(make_balancer, cluste
     for shortcoming in ("none\" does not exist", "no client can log in", "cluster_admin_user is not set"):
         assert shortcoming in checked.stderr
     assert balancer.command("check", "--online").returncode == 2
+
+
+def test_init_advises_hot_standby_feedback(installation, servers):
+    (standby,) = servers.standbys
+    standby.set(hot_standby_feedback="off")
+    standby.reload()
+    try:
+        await_condition(lambda: standby.scalar("SHOW hot_standby_feedback") == "off")
+        done = installation.init("--no-start", "--role=advised", servers.uri())
+        assert "hot_standby_feedback is off" in done.stdout + done.stderr
+    finally:
+        standby.set(hot_standby_feedback="on")
+        standby.reload()

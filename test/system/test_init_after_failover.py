@@ -81,3 +81,14 @@ def test_nothing_is_written_if_init_refuses_the_servers(configured, installation
         servers.admit(present, ADMIT_ALL)
     installation.conf.write_text(installation.by_hand)
     assert "are primaries" in refusal(servers.primary, servers.standbys[1])
+
+
+def test_a_higher_timeline_does_not_win_against_a_primary_with_a_standby(installation, session_directory):
+    """A standby was promoted, but the primary went on, and its other standby still follows it."""
+    cluster = GuardedCluster(session_directory, standbys=2)
+    try:
+        cluster.standbys[0].query("SELECT pg_promote()")
+        done = installation.init("--no-start", cluster.uri(cluster.primary, cluster.standbys[0]))
+        assert done.returncode == 1 and "are primaries" in done.stderr, done.stdout
+    finally:
+        cluster.stop()

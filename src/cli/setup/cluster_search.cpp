@@ -250,7 +250,9 @@ class ClusterSearch {
             if (other.in_recovery || &inspected_[i] == &current) {
                 continue;
             }
-            if (other.timeline == current.info.timeline && i < named_) {
+            // A higher timeline does not prove that a server has the commits. The standbys may never have followed it.
+            const bool is_followed_alone = !other.replicas.empty() && current.info.replicas.empty();
+            if ((other.timeline == current.info.timeline && i < named_) || is_followed_alone) {
                 return make_error("both {} and {} are primaries", name_of_server(current.info.address),
                                   name_of_server(other.address));
             }

@@ -100,7 +100,7 @@ struct ServerInfo {
     ServerAddress address; // as reached from this machine
     std::string cluster;   // system identifier
     std::string instance;  // unique per server: system identifier, start time and port
-    uint32_t timeline = 0; // primaries only; of two primaries, the higher timeline is the newer
+    uint32_t timeline = 0; // primaries only
     bool in_recovery = false;
     bool is_on_this_machine = false; // the server runs on this machine
     bool login_is_superuser = false;
