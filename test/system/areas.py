@@ -60,6 +60,10 @@ NO_SECOND_TRY = """
     auth* login_matrix pool_hba ldap pam directory_logins known_vulnerabilities masking revoked_rights server_users server_certificates
     pgbouncer_logins rest_security rest_strangers rest_owner rest_patroni_access
     peers_via_database::*learns_no_key* peers_via_database::*leaves_no_state*
+    listeners_seeded job_queues schema_change_schedules answers_as_direct::no_notification_is_lost* moving_names::a_former_primary*
+    moving_names::a_failover_under_load* listeners::*lost* positions *::reads_stay_fresh* bctl_local::*login* top::only_operators*
+    top::no_value* sessions::viewers* rest_openapi::403* sleeping_servers::*revoked* tls_files::*required* tls_servers
+    replication_connection::roles_without* settings::*role* rest_sql::*leak*
 """
 
 
