@@ -294,7 +294,7 @@ def test_a_recovery_is_killed_after_each_of_its_steps(pair, session_directory, w
         print("killed after", step)
         assert not boots_as_primary(old)
         assert way == "empty" or own_files(old) == files
-        run("recover", variables(old, new, FORCE="on"))
+        run("recover", variables(old, new))
         assert_recovered(old, new, files)
         end(old)
         new.stop(signal.SIGQUIT)

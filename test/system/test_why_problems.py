@@ -54,12 +54,12 @@ def assert_no_cause_for(incident, seconds):
 # ---- Lock queues ----
 
 
-def queue_behind_alter(incident, is_outside=True, **settings):
-    """Returns the 21 readers. By default, schema_change_wait keeps an ALTER TABLE through pgbalancer from causing a queue."""
+def queue_behind_alter(incident, is_outside=True, count=21, **settings):
+    """Returns the readers. By default, schema_change_wait keeps an ALTER TABLE through pgbalancer from causing a queue."""
     incident.start(**DEFAULTS | settings)
     (report,) = incident.clients(1, application_name="report")
     (migration,) = incident.clients(1, incident.cluster.primary if is_outside else None, application_name="migrate")
-    readers = incident.clients(21, application_name="web")
+    readers = incident.clients(count, application_name="web")
     report.rows("CREATE TABLE stock AS SELECT 0 AS n")
     for client, sql, event in (report, f"{SLOW} FROM stock", "PgSleep"), (migration, ALTER, "relation"):
         incident.send([client], sql)
@@ -91,6 +91,12 @@ def lock_queue_in_a_full_pool(incident):
     cause = incident.await_cause("lock_holder", "7 wait for a lock of session")
     assert cause["sessions"] == [get(incident, "sessions?application=migrate")["sessions"][0]["id"]]
     cancel_the_alter(incident, readers, cause, r"session \d+ \(migrate, ALTER TABLE\)")
+
+
+def lock_queue_in_the_full_default_pool(incident):
+    readers = queue_behind_alter(incident, count=40)
+    cause = incident.await_cause("lock_holder", "31 wait for a lock of session")
+    cancel_the_alter(incident, readers, cause, r"server process \d+ \(migrate, ALTER TABLE\)")
 
 
 def test_a_lock_is_named_although_each_waiting_statement_times_out(incident):
@@ -443,7 +449,9 @@ def test_the_incident_is_named_and_the_printed_command_ends_it(incident, plant):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("plant", [lock_queue, lock_queue_in_a_full_pool, full_disk, leaked_transactions, stopped_replay])
+@pytest.mark.parametrize(
+    "plant", [lock_queue, lock_queue_in_a_full_pool, lock_queue_in_the_full_default_pool, full_disk, leaked_transactions, stopped_replay]
+)
 def test_the_incident_is_named_in_time(incident, plant):
     plant(incident)
     print(f"{plant.__name__}: named after {incident.named - incident.planted:.1f} s")
