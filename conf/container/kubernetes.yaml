@@ -18,7 +18,7 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8080"}
     spec:
       terminationGracePeriodSeconds: 90
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: pgbalancer
           image: pgbalancer:5.0.0
@@ -33,6 +33,7 @@ spec:
             - {name: PGBALANCER_CONF_AUTH_PASSWORD_FILE, value: /etc/pgbalancer/secret/password}
             - {name: PGBALANCER_CONF_READ_YOUR_WRITES, value: strict}
             - {name: PGBALANCER_CONF_PEERS_VIA_DATABASE, value: "on"}
+            - {name: PGBALANCER_CONF_NUM_INIT_CHILDREN, value: "2"}
             # Probes and Prometheus come from elsewhere. Changes are accepted from within the container only.
             - {name: PGBALANCER_CONF_REST_API_HOSTNAME, value: "*"}
           ports:
