@@ -99,6 +99,7 @@ def follow(block, installation, stand_in, typed=""):
     names = dict.fromkeys(files, authority) | {
         ",": f":{stand_in.port},", "/DATABASE": f":{stand_in.port}/DATABASE",
         "pgbalancer ": f"{stand_in.program} -f {installation.conf} ", "/etc/pgbalancer/pgbalancer.conf": str(installation.conf),
+        "bctl ": f"{stand_in.program} -f {installation.conf} ctl ",
         "psql ": f"{postgres_program('psql')} -X ", "9999": str(installation.port), "USER": USER, "DATABASE": DATABASE,
         ".com": ".test", ".tech": ".test", ".svc": ".test", "10.1.0.": "127.54.0.",
     }  # fmt: skip
