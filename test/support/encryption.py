@@ -49,9 +49,8 @@ def of_server(data: Path) -> dict:
     return {"ssl": "on", "ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
 
 
-@functools.cache
-def client_context() -> ssl.SSLContext:
-    """Believes whatever certificate it is shown."""
+def anybody() -> ssl.SSLContext:
+    """Returns a client context that accepts any certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

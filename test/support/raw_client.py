@@ -42,7 +42,7 @@ class RawClient:
             if self.socket.family == socket.AF_INET:
                 self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if getattr(target, "encrypted", False):
-                self.encrypt(encryption.client_context())
+                self.encrypt(encryption.anybody())
         except BaseException:
             self.socket.close()
             raise

@@ -3,14 +3,8 @@
 import ssl
 from typing import Any
 
+from .encryption import anybody
 from .raw_client import RawClient
-
-
-def anybody() -> ssl.SSLContext:
-    """Believes whatever certificate it is shown."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
 
 
 class TlsClient(RawClient):

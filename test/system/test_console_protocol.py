@@ -112,7 +112,7 @@ def test_drivers_may_open_transactions_and_prepare(bouncer):
         ("BEGIN READ ONLY", "CZ"),
     ],
 )
-def test_accepted_text(console, text, expected):
+def test_an_accepted_text_gets_the_expected_messages(console, text, expected):
     assert kinds(console.query(text)) == expected
 
 

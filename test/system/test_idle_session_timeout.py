@@ -32,11 +32,6 @@ def impatient(cluster):
         yield name
 
 
-@pytest.fixture
-def pooler(module_balancer):
-    return module_balancer(num_init_children=1, max_pool=1)
-
-
 def status_of(pid: int) -> dict[str, str]:
     try:
         return dict(line.split(":\t", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
@@ -96,16 +91,16 @@ def stored(cluster, dbname) -> list[str]:
     return sorted(v for (v,) in cluster.primary.query("DELETE FROM t RETURNING v", dbname=dbname))
 
 
-def test_a_drivers_insert_runs_once(pooler, cluster, impatient):
-    with pooler.connect(dbname=impatient) as connection:
-        with timing_out(pooler, impatient):
+def test_a_drivers_insert_runs_once(one_server, cluster, impatient):
+    with one_server.connect(dbname=impatient) as connection:
+        with timing_out(one_server, impatient):
             connection.execute("INSERT INTO t VALUES (%s)", ["alone"], prepare=True)
         connection.autocommit = False
-        with timing_out(pooler, impatient):
+        with timing_out(one_server, impatient):
             connection.execute("INSERT INTO t VALUES (%s)", ["rolled back"], prepare=True)
         connection.rollback()
     assert stored(cluster, impatient) == ["alone"]
-    assert "lost while in use" not in pooler.log_text()
+    assert "lost while in use" not in one_server.log_text()
 
 
 SENT = {
@@ -116,36 +111,36 @@ SENT = {
 
 
 @pytest.mark.parametrize("case", SENT)
-def test_the_statement_is_sent_again_on_a_new_connection(pooler, cluster, impatient, case):
+def test_the_statement_is_sent_again_on_a_new_connection(one_server, cluster, impatient, case):
     data, answers, values = SENT[case]
-    with connected(pooler, impatient) as client:
-        with timing_out(pooler, impatient):
+    with connected(one_server, impatient) as client:
+        with timing_out(one_server, impatient):
             client.send(data)
         assert [sqlstates(client.receive_ready()) for _ in range(answers)] == [[]] * answers
     assert stored(cluster, impatient) == values
 
 
-def test_the_rest_of_a_message_follows_to_the_new_connection(pooler, cluster, impatient):
+def test_the_rest_of_a_message_follows_to_the_new_connection(one_server, cluster, impatient):
     data = frontend.extended(INSERT, [b"a" * 3000]) + frontend.sync()
-    with connected(pooler, impatient) as client:
-        with timing_out(pooler, impatient):
+    with connected(one_server, impatient) as client:
+        with timing_out(one_server, impatient):
             client.send(data[:1000])
             await_condition(lambda: cluster.primary.scalar(f"SELECT count(*) FROM pg_stat_activity WHERE query = '{INSERT}'") == 1)
         assert sqlstates(client.ask(data[1000:])) == []
     assert stored(cluster, impatient) == ["a" * 3000]
 
 
-def test_a_statement_that_is_too_long_to_resend_has_a_known_outcome(pooler, cluster, impatient):
-    with connected(pooler, impatient) as client:
-        with timing_out(pooler, impatient):
+def test_a_statement_that_is_too_long_to_resend_has_a_known_outcome(one_server, cluster, impatient):
+    with connected(one_server, impatient) as client:
+        with timing_out(one_server, impatient):
             told = sqlstates(client.query(f"INSERT INTO t VALUES ('{'a' * 100000}')"))
         assert client.value("SELECT 1") == "1"
     # It is sent again if the server has ended while only its beginning was read.
     assert (told, len(stored(cluster, impatient))) in [(["40001"], 0), ([], 1)]
 
 
-def test_a_login_that_brings_settings_is_not_refused(pooler, impatient):
-    with RawClient(pooler) as client, timing_out(pooler, impatient):
+def test_a_login_that_brings_settings_is_not_refused(one_server, impatient):
+    with RawClient(one_server) as client, timing_out(one_server, impatient):
         assert sqlstates(client.start(impatient, DateStyle="German")) == []
 
 

@@ -11,7 +11,8 @@ import pytest
 
 from support import frontend
 from support.authority import Authority
-from support.tls_client import TlsClient, anybody
+from support.encryption import anybody
+from support.tls_client import TlsClient
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only

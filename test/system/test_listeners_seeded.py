@@ -44,7 +44,7 @@ class Listener:
 
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))])
-def test_random_statements(make_balancer, cluster, dbname, raw, seed):
+def test_random_statements_get_the_notifications_of_postgresql(make_balancer, cluster, dbname, raw, seed):
     rng = random.Random(seed)
     with cluster.database(f"{dbname}_twin") as twin_dbname:
         for name in dbname, twin_dbname:

@@ -442,7 +442,7 @@ def test_without_a_superuser_and_removing(pool, steps):
 
 @pytest.mark.parametrize("old", ["pgpool", "pgbouncer"])
 @follows("Moving from pgpool-II or pgbouncer")
-def test_recipe_import(pool, steps, old):
+def test_the_recipe_imports_another_poolers_configuration(pool, steps, old):
     if old == "pgpool":
         path = "/etc/pgpool2/pgpool.conf"
         pool.write(path, "backend_clustering_mode = 'streaming_replication'\nbackend_hostname0 = 'db1.example.com'\n")

@@ -14,7 +14,7 @@ from support.authority import Authority
 from support.ports import free_port
 from support.postgres import HOST
 from support.raw_client import ConnectionClosed, RawClient
-from support.tls_client import anybody
+from support.encryption import anybody
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only

@@ -178,7 +178,7 @@ def test_each_example_gets_the_documented_answer(run, name, command, shown):
         ("/health/live", {"alive": True}),
     ],
 )
-def test_example_health(run, path, shown):
+def test_the_health_examples_get_the_documented_answers(run, path, shown):
     assert run(f"curl http://localhost:9090{path}") == shown
 
 
@@ -200,7 +200,7 @@ def test_example_metrics_as_text(run):
     assert names_of(run("curl http://localhost:9090/metrics/prometheus")["text"]) == names_of(TEXT)
 
 
-def test_example_sql(run, names):
+def test_the_sql_examples_get_the_documented_answers(run, names):
     """With the very values that the document shows."""
     assert run(SELECT) == json.loads(translated(SELECTED, names))
     assert run(INSERT) == json.loads(translated(INSERTED, names))

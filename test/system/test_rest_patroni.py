@@ -66,7 +66,7 @@ def nodes(shared, patroni_port):
     return clients
 
 
-def test_health_checks(nodes):
+def test_health_checks_have_patronis_status_codes(nodes):
     for path, statuses in CHECKS.items():
         for node, expected in zip(nodes, statuses):
             for method in "GET", "HEAD", "OPTIONS":
@@ -101,7 +101,7 @@ def test_get_replica_with_tags(nodes):
         assert nodes[0].get(f"{path}?tag_key1=value1&tag_key2=value2").status == 200
 
 
-def test_get_patroni(nodes, pair):
+def test_get_patroni_describes_the_node(nodes, pair):
     def told():
         status = [node.get("/patroni").json for node in nodes]
         assert status[0].get("replication") and "postmaster_start_time" in status[1], status
@@ -129,7 +129,7 @@ def test_get_patroni(nodes, pair):
     assert "pending_restart" not in primary
 
 
-def test_get_metrics(nodes):
+def test_get_metrics_has_patronis_names(nodes):
     """Every name of Patroni's documentation, with its type."""
     text = nodes[0].get("/metrics").text
     gauges = """version postgres_running postmaster_start_time master primary standby_leader replica sync_standby
@@ -144,7 +144,7 @@ def test_get_metrics(nodes):
     assert float(values["xlog_location"]) > 0 and float(values["postmaster_start_time"]) > 1e9
 
 
-def test_get_cluster(nodes, pair, patroni_port):
+def test_get_cluster_lists_the_members(nodes, pair, patroni_port):
     cluster = nodes[1].get("/cluster").json
     first, second = cluster["members"]
     assert cluster["scope"] == "batman" and "pause" not in cluster

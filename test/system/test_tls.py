@@ -17,7 +17,8 @@ from support import encryption, frontend, processes
 from support.authority import Authority
 from support.paths import postgres_program
 from support.raw_client import RawClient
-from support.tls_client import TlsClient, anybody, client_hello
+from support.encryption import anybody
+from support.tls_client import TlsClient, client_hello
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only

@@ -9,7 +9,7 @@ import pytest
 
 from support import backend, frontend
 from support.authority import Authority
-from support.tls_client import anybody
+from support.encryption import anybody
 
 pytestmark = pytest.mark.pooler_only
 
