@@ -378,7 +378,10 @@ Result<std::optional<LockFile>> write_pid_file(const Config &config) {
 } // namespace
 
 ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice) {
-    Config config = std::move(*load.config);
+    // A copy is compact. The original's small allocations would keep all the pages in use that loading has needed.
+    load.sources = {};
+    Config config = *load.config;
+    load.config.reset();
     if (const Status prepared = prepare_process(config, load.problems); !prepared) {
         return refuse_to_start(prepared.error().message);
     }
@@ -423,7 +426,6 @@ ServiceExit run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notic
     leftover_files.push_back({.lock = config.pid_file_name,
                               .companions = {status_file.path(), control_socket->api_path(), control_socket->path()}});
 
-    load.sources = {};
     release_free_memory(); // what loading needed, before the children inherit it
     Supervisor supervisor(std::move(config), {.shared = *shared,
                                               .listeners = *listeners,
