@@ -49,6 +49,8 @@ BUILD ?= build
 FUZZ_SECONDS ?= 10
 # Added to every pytest command, such as PYTEST_ARGS="-k cancel -x"
 PYTEST_ARGS ?=
+# For use between single quotes.
+quoted_pytest_args = $(subst ','\'',$(PYTEST_ARGS))
 # The number of pytest processes: two for each core, because the tests mostly wait.
 PYTEST_JOBS ?= $(shell expr 2 \* $$(nproc))
 
@@ -325,7 +327,7 @@ check-debian13:
 	@scripts/in-debian 13 scripts/install-dependencies tests
 	@scripts/in-debian 13 make -j$(shell nproc) 'CONFIGURE_ARGS=$(CONFIGURE_ARGS)' all unit-tests
 	@scripts/in-debian 13 make check-unit
-	@scripts/in-debian 13 make check-system 'PYTEST_ARGS=$(PYTEST_ARGS)' PYTEST_JOBS=$(PYTEST_JOBS)
+	@scripts/in-debian 13 make check-system 'PYTEST_ARGS=$(quoted_pytest_args)' PYTEST_JOBS=$(PYTEST_JOBS)
 	@scripts/in-debian 13 make deb
 	scripts/in-debian --fresh 13 test/packages/lifecycle build/debian13/build/deb/pgbalancer_*.deb
 
@@ -399,12 +401,12 @@ check: deps
 	+$(call timed,build,$(quickly) all unit-tests)
 	+$(call timed,unit tests,$(quickly) check-unit)
 	+$(call timed,linters on changed files; layers; generated files,$(quickly) lint-changed check-layers check-generated)
-	+$(call timed,some system tests of each area,$(quickly) check-system PYTEST_ARGS='--quick $(PYTEST_ARGS)')
+	+$(call timed,some system tests of each area,$(quickly) check-system PYTEST_ARGS='--quick $(quoted_pytest_args)')
 	@cat build/quick/unit-tests.summary
 check-area: deps
-	+@$(quickly) check-system PYTEST_ARGS='--area=$(AREA) $(PYTEST_ARGS)'
+	+@$(quickly) check-system PYTEST_ARGS='--area=$(AREA) $(quoted_pytest_args)'
 check-failed: deps
-	+@$(quickly) check-system PYTEST_JOBS=0 PYTEST_ARGS='-m "" --last-failed --last-failed-no-failures=none $(PYTEST_ARGS)'
+	+@$(quickly) check-system PYTEST_JOBS=0 PYTEST_ARGS='-m "" --last-failed --last-failed-no-failures=none $(quoted_pytest_args)'
 
 check-world: deps
 	+$(call timed,build,$(submake) all unit-tests)
