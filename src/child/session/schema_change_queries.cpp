@@ -39,15 +39,15 @@ constexpr std::string_view kHarmfulLock =
 
 // Finds stored code that DDL may run, and that could catch the attempt's timeout. Other code passes the error on. Such
 // code may call any function, so a handler anywhere in the database counts.
-// The languages 12 and 13 are `internal` and `c`.
+// The languages 12 and 13 are `internal` and `c`. CASE keeps the planner from reading all function bodies first.
 constexpr std::string_view kCatchingCode =
     "SELECT FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login' UNION ALL "
-    "SELECT FROM pg_depend JOIN pg_proc p ON p.oid = refobjid AND prolang NOT IN (12, 13) "
-    "WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND (classid IN "
+    "SELECT WHERE CASE WHEN EXISTS (SELECT FROM pg_depend JOIN pg_proc p ON p.oid = refobjid "
+    "WHERE prolang NOT IN (12, 13) AND refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND (classid IN "
     "('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_type'::regclass, 'pg_cast'::regclass) "
-    "OR classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid)) "
-    "AND EXISTS (SELECT FROM pg_proc f JOIN pg_language l ON l.oid = prolang AND lanispl WHERE f.oid >= 16384 "
-    "AND (lanname <> 'plpgsql' OR prosrc ~* 'exception[[:space:]]*(when|--|/[*])'))";
+    "OR classid = 'pg_trigger'::regclass AND (SELECT tgdeferrable FROM pg_trigger WHERE oid = objid))) "
+    "THEN EXISTS (SELECT FROM pg_proc f JOIN pg_language l ON l.oid = prolang AND lanispl WHERE f.oid >= 16384 "
+    "AND (lanname <> 'plpgsql' OR prosrc ~* 'exception[[:space:]]*(when|--|/[*])')) END";
 
 } // namespace
 
