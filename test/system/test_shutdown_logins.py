@@ -34,7 +34,7 @@ def is_refused(pooler) -> bool:
 
 
 def assert_told_of_the_shutdown(pooler, plain: RawClient, encrypted: RawClient) -> None:
-    encrypted.encrypt(encryption.client_context())
+    encrypted.encrypt(encryption.anybody())
     for client in plain, encrypted:
         client.send(frontend.startup({"user": "app", "database": "postgres"}))
     for client in plain, encrypted:
