@@ -15,6 +15,7 @@ namespace {
 
 constexpr uint32_t kUnknownCode = kOpaque | kVolatile;
 constexpr uint32_t kForWriting = 1; // offset from a relation's read entry to its write entry
+constexpr std::string_view kUserSchema = "$user";
 
 bool has_system_schema(std::string_view name) {
     return name.starts_with("pg_catalog.") || name.starts_with("information_schema.");
@@ -337,7 +338,10 @@ bool CatalogFacts::has_fewer_tables_than(const CatalogSnapshot &newer) const {
         return std::ranges::any_of(newer.*index, [&](const auto &entry) {
             const CatalogUse &now = newer.uses[entry.second + offset];
             const CatalogUse *before = find(snapshot_.*index, entry.first, offset);
-            if (before == nullptr || !(has_grown(before->changed, now.changed) || has_grown(before->read, now.read))) {
+            // A new relation may hide one of the same name.
+            if (before == nullptr ? find(snapshot_.*index, name_without_schema(entry.first)) == nullptr ||
+                                        index != &CatalogSnapshot::relations
+                                  : !has_grown(before->changed, now.changed) && !has_grown(before->read, now.read)) {
                 return false;
             }
             Classification use = any_use_of(entry.first);
@@ -542,6 +546,9 @@ void CatalogFacts::tables_of(const Classification &what, StatementTables &tables
     tables_in_snapshot(what, tables);
     const UseTimes times = times_of(what);
     tables.defined_us = times.touched_us;
+    // A new table may hide the ones that the snapshot has, and a statement may set the path for the next one.
+    tables.depends_on_path &= !unbounded_ && !is_newer(times.touched_us) && !is_newer(times.redefined_us) &&
+                              what.kind != StatementKind::multiple && !what.by_words;
     if (unbounded_ || is_newer(times.redefined_us)) {
         tables.read.add_unknown();
         if (unbounded_ || !only_defines(what)) {
@@ -550,10 +557,40 @@ void CatalogFacts::tables_of(const Classification &what, StatementTables &tables
     }
 }
 
-void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTables &tables) const {
+const StatementTables &CatalogFacts::tables_in_path(const Classification &what, const StatementTables &tables,
+                                                    SearchPath path) const {
+    if (!tables.depends_on_path || path.schemas.empty() ||
+        (path.user.empty() && std::ranges::find(path.schemas, kUserSchema) != path.schemas.end())) {
+        return tables;
+    }
+    tables_in_snapshot(what, in_path_, path);
+    in_path_.defined_us = tables.defined_us;
+    return in_path_;
+}
+
+// Calls `visit` with the use for reading each relation that the name may mean. Returns false if there is none. A role
+// skips the schemas that it may not use, so all schemas of the path count.
+template <class Visit>
+bool CatalogFacts::for_each_relation(const std::string &name, SearchPath path, Visit visit) const {
+    bool found = false;
+    for (const std::string &schema : name.find('.') == std::string::npos ? path.schemas : SearchPath().schemas) {
+        qualified_.assign(schema == kUserSchema ? path.user : schema).append(1, '.').append(name);
+        if (const CatalogUse *reading = find(snapshot_.relations, qualified_)) {
+            visit(reading);
+            found = true;
+        }
+    }
+    const CatalogUse *in_any = found ? nullptr : find(snapshot_.relations, name);
+    if (in_any != nullptr) {
+        visit(in_any);
+    }
+    return found || in_any != nullptr;
+}
+
+void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTables &tables, SearchPath path) const {
     tables.read.clear();
     tables.changed.clear();
-    tables.writes_unlisted = false;
+    tables.writes_unlisted = tables.depends_on_path = false;
     if (!loaded()) {
         tables.read.add_unknown();
         tables.changed.add_unknown();
@@ -569,19 +606,20 @@ void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTable
         tables.read.add_unknown();
     }
     add_tables_of_calls(what, tables);
-    for (const std::string &name : what.relations) {
-        const CatalogUse *reading = find(snapshot_.relations, name);
+    const auto add_read = [&tables](const CatalogUse *reading) {
         add_use(reading, tables);
-        if (reading == nullptr && !std::ranges::binary_search(what.queries, name)) {
+        tables.depends_on_path |= reading->is_shared;
+    };
+    for (const std::string &name : what.relations) {
+        if (!for_each_relation(name, path, add_read) && !std::ranges::binary_search(what.queries, name)) {
             tables.read.add_unknown(); // a system catalog, or a relation created directly at the server
         }
     }
+    const auto add_write = [&](const CatalogUse *reading) {
+        add_changes_of_write(what, reading[kForWriting], tables.changed);
+    };
     for (const std::string &name : what.written) {
-        const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
-        if (writing != nullptr) {
-            add_changes_of_write(what, *writing, tables.changed);
-        }
-        tables.writes_unlisted |= writing == nullptr;
+        tables.writes_unlisted |= !for_each_relation(name, path, add_write);
     }
     if (tables.writes_unlisted) {
         tables.changed.add(snapshot_.uses[snapshot_.defaults].changed);

@@ -145,9 +145,9 @@ void CatalogGraph::add_key(CatalogSnapshot::Index &index, std::string_view key, 
             edges_.push_back({shared + 1, object + 1, kToSharedName});
         }
     };
-    if ((roles_[shared] & kShared) == 0) {
+    if (!snapshot_.uses[shared].is_shared) {
         const Vertex first = std::exchange(shared, add_vertices(relation));
-        roles_[shared] |= kShared;
+        snapshot_.uses[shared].is_shared = true;
         share(first);
     }
     share(vertex);
@@ -500,7 +500,7 @@ uint32_t CatalogGraph::effects_along(const Edge &edge) const {
     if ((roles_[edge.used] & (kReads | kWrites)) == 0 && (effects & kSerialInsert) != 0) {
         effects |= kPinSequence;
     }
-    if ((effects & kPinSession) != 0 && (roles_[edge.user] & kShared) == 0) {
+    if ((effects & kPinSession) != 0 && !snapshot_.uses[edge.user].is_shared) {
         effects |= kOpaque;
     }
     if ((effects & kDynamicQuery) != 0 && (snapshot_.uses[edge.user].effects & kRunsCode) != 0) {

@@ -132,12 +132,11 @@ class CatalogGraph {
 
     // Flags that describe a vertex for the later steps.
     enum Role : uint8_t {
-        kWrites = 1,     // writing a relation
-        kReads = 2,      // reading a relation
-        kShared = 4,     // stands for all objects of one name
-        kChild = 8,      // a partition or child table
-        kStateless = 16, // a function that is trusted to leave nothing in the session, whatever it calls
-        kUnnamed = 32,   // the casts and operators of a type
+        kWrites = 1,    // writing a relation
+        kReads = 2,     // reading a relation
+        kChild = 4,     // a partition or child table
+        kStateless = 8, // a function that is trusted to leave nothing in the session, whatever it calls
+        kUnnamed = 16,  // the casts and operators of a type
     };
 
     uint32_t database_hash_;

@@ -42,7 +42,7 @@ class SnapshotWriter {
     }
     void put(const TableSet &tables) { (*this)(tables.unknown(), tables.keys()); }
     void put(const SequenceUse &use) { (*this)(use.filled, use.touched, use.unnamed, use.asked); }
-    void put(const CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed); }
+    void put(const CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed, use.is_shared); }
 
     std::string out_;
 };
@@ -86,7 +86,7 @@ class SnapshotReader {
         }
     }
     void get(SequenceUse &use) { (*this)(use.filled, use.touched, use.unnamed, use.asked); }
-    void get(CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed); }
+    void get(CatalogUse &use) { (*this)(use.effects, use.cause, use.read, use.changed, use.is_shared); }
 
     std::string_view rest_;
 };

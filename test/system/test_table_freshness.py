@@ -15,7 +15,7 @@ import pytest
 from support import frontend as fe
 from support.balancer import PgBalancer
 from support.freshness import (
-    HELD, NO_FACTS, SETTINGS, Sessions, answer_in, await_lock_wait, await_release, await_standby, catch_up, pause_replay, read,
+    HELD, NO_FACTS, SETTINGS, Read, Sessions, answer_in, await_lock_wait, await_release, await_standby, catch_up, pause_replay, read,
 )  # fmt: skip
 from support.paths import postgres_major
 from support.raw_client import connected
@@ -469,7 +469,7 @@ DEPENDENTS = [
          setup="ALTER TABLE @b ADD up int REFERENCES @b ON DELETE SET NULL; INSERT INTO @b VALUES (2, 1);"
          + trigger("@b", WRITE_A, "AFTER UPDATE")),
     Case("write spares another schema", "UPDATE public.@a SET n = 2", spared="TABLE @s.@a", setup="CREATE SCHEMA @s;" + table("@s.@a")),
-    Case("write without a schema", WRITE_A, "TABLE public.@a", setup="CREATE SCHEMA @s;" + table("@s.@a")),
+    Case("write without a schema", WRITE_A, "TABLE public.@a", setup="CREATE SCHEMA @s;" + table("@s.@a"), spared="TABLE @s.@a"),
     Case("update cascades", "UPDATE @b SET n = 2", setup=references("@a", "@b", "ON UPDATE CASCADE")),
     Case("upsert cascades", "INSERT INTO @b VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2",
          setup=references("@a", "@b", "ON UPDATE CASCADE")),
@@ -503,6 +503,42 @@ PARENTS = [
     Case("parent, then child", WRITE_A, "TABLE @child", setup=CHILD),
     Case("one parent, then the other", WRITE_A, "TABLE @b", UNTOLD, CHILD + "ALTER TABLE @child INHERIT @b"),
     Case("the other parent, then the one", "DELETE FROM @b", "TABLE @a", UNTOLD, CHILD + "ALTER TABLE @child INHERIT @b"),
+]  # fmt: skip
+
+TENANTS = "CREATE SCHEMA @s; CREATE SCHEMA @t;" + table("@s.@a") + table("@t.@a") + table("@s.@own") + table("@t.@own")
+USE_S = "SET search_path = @s"
+SWITCH = plpgsql("@w", "PERFORM set_config('search_path', '@s', true)")
+
+
+def tenant(name, change, read="TABLE @s.@a", setup="", **more):
+    """The table @a is in the schemas @s, @t and public. The table @own is only in @s and @t."""
+    return Case(name, change, read, setup=TENANTS + setup, **more)
+
+
+SCHEMAS = [
+    tenant("default path is read", "DELETE FROM public.@a", "TABLE @a", spared="TABLE @s.@a"),
+    tenant("read by the default path is spared", "DELETE FROM @s.@a", spared="TABLE @a"),
+    tenant("path of the session", [USE_S, WRITE_A], spared="TABLE @a UNION TABLE @t.@own"),
+    tenant("path with quotes", ["SET search_path TO \"$user\", '@s', public;", batch("DELETE FROM @own")], "TABLE @s.@own",
+           held_by="@own", spared="TABLE @t.@own"),
+    tenant("path by set_config", ["SELECT set_config('search_path', '@S', false)", "BEGIN", WRITE_A, "COMMIT"], spared="TABLE @t.@a"),
+    tenant("path skips a forbidden schema", ["SET search_path = @t, @s", WRITE_A], setup="REVOKE USAGE ON SCHEMA @t FROM app"),
+    tenant("schema of the user", WRITE_A, "TABLE app.@a", "CREATE SCHEMA app;" + table("app.@a"), database="overloads"),
+    tenant("schema of a role", ["SET ROLE @s", WRITE_A],
+           setup=as_superuser("CREATE ROLE @s ROLE app") + "GRANT ALL ON SCHEMA @s TO @s; GRANT ALL ON @s.@a TO @s"),
+    tenant("path set in the block", ["BEGIN", USE_S, WRITE_A, "COMMIT"]),
+    tenant("path set in the query", f"{USE_S}; {WRITE_A}"),
+    tenant("path set in the pipeline", pipeline(USE_S, WRITE_A)),
+    tenant("local path", ["BEGIN", "SET LOCAL search_path = @s", "TABLE @a", WRITE_A, "COMMIT"]),
+    tenant("local path by set_config", ["BEGIN", with_value("SELECT set_config($1, '@s', true)", "search_path"), WRITE_A, "COMMIT"]),
+    tenant("local path by a function", ["BEGIN", "SELECT @w()", WRITE_A, "COMMIT"], setup=SWITCH),
+    tenant("local path by a trigger", ["BEGIN", WRITE_B, WRITE_A, "COMMIT"], setup=SWITCH + trigger("@b", "PERFORM @w()")),
+    tenant("path of a function", "SELECT @w()", setup=plpgsql("@w", WRITE_A, volatility=USE_S)),
+    tenant("path of a pinned session", ["CREATE TEMP TABLE tt ()", do("SET search_path = @s"), WRITE_A]),
+    tenant("path after a rollback", [USE_S, "BEGIN", "SET search_path = @t", "ROLLBACK", WRITE_A]),
+    tenant("prepared under another path", [parse(WRITE_A), send("BES"), USE_S, send("BES")], spared="TABLE @t.@a"),
+    tenant("new table hides another", ["SET search_path = @u, @s", table("@u.@a"), WRITE_A], "TABLE @u.@a", "CREATE SCHEMA @u",
+           held_by=UNTOLD, database="small"),
 ]  # fmt: skip
 
 NAMES = [
@@ -668,7 +704,8 @@ DDL = [
         writer=SUPERUSER_ELSEWHERE),
 ]  # fmt: skip
 
-CASES = STATEMENTS + PROTOCOL + TRANSACTIONS + READS + FUNCTIONS + DEPENDENTS + PARENTS + NAMES + TEMPORARY + PAST_PGBALANCER + DDL
+CASES = STATEMENTS + PROTOCOL + TRANSACTIONS + READS + FUNCTIONS + DEPENDENTS + PARENTS + SCHEMAS + NAMES
+CASES += TEMPORARY + PAST_PGBALANCER + DDL
 
 
 class Stage:
@@ -791,3 +828,32 @@ def test_a_change_is_read(stage, case):
             assert scene.reader.rows(f"EXPLAIN ROUTE {sql}")[0][4].decode() == reason
             assert read(scene.reader, fe.query(spared)).role == "standby"
             assert read(scene.neighbour, fe.query(spared)).role == "standby"
+
+
+def test_a_read_counts_for_the_schemas_of_its_own_path(stage):
+    """The standby lacks a write to one.item, and has all of two.item."""
+    stage.cluster.primary.query("CREATE DATABASE paths OWNER app")
+    schema = "CREATE SCHEMA one; CREATE SCHEMA two;" + table("one.item") + table("two.item") + table("resting")
+    stage.cluster.primary.query(schema, dbname="paths", user="app")
+    stage.cluster.standbys[0].query("SELECT pg_wal_replay_resume()")
+    stage.cluster.await_replay()
+    with stage.sessions.open(stage.writing_worker, "paths") as writer, stage.sessions.open(stage.reading_worker, "paths") as reader:
+        for session in writer, reader:
+            await_standby(session, AT_REST)
+        pause_replay(stage.cluster.standbys[0])
+        writer.rows("SET search_path = one")
+        writer.rows("UPDATE item SET n = 2")
+        reader.rows("SET search_path = two")
+        assert read(reader, fe.query("TABLE item")) == Read([[b"1"]], "standby", "balanced")
+        assert reader.rows("EXPLAIN ROUTE TABLE item")[0][4] == b"balanced"
+        set_locally = "SELECT set_config('search_path', 'one', true)"
+        for requests in (
+            [fe.query(set_locally), fe.query("TABLE item")],
+            [fe.extended(set_locally) + fe.extended("TABLE item") + fe.sync()],
+            [fe.query("SET LOCAL search_path = one; TABLE item")],
+        ):
+            reader.rows("BEGIN")
+            assert [read(reader, request).answer for request in requests][-1][-1] == [b"2"]
+            reader.rows("COMMIT")
+        reader.rows("SET search_path = nowhere, one, two")
+        assert read(reader, fe.query("TABLE item")) == Read([[b"2"]], "primary", f"{HELD}: item")

@@ -167,8 +167,10 @@ class Worker {
     // Returns the WAL position that a standby must have replayed to satisfy the ticket; see RouteSession.
     uint64_t required_lsn(const WalTicket &ticket) const;
     // RoutingRules::need_of(), plus what a standby must have replayed: changes of the tables read, and a hinted ticket.
+    // `get_path` returns the session's SearchPath, which few statements need.
+    template <class GetPath>
     RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
-                        const ParameterSet &settings, LocalScope scope) const {
+                        const ParameterSet &settings, LocalScope scope, GetPath get_path) const {
         RoutingNeed need = routing_.need_of(statement, facts, text, &settings, scope);
         need.may_be_long =
             (statement.what().copies_out || conflicts_[statement.shape()].load(std::memory_order_relaxed) > now_ms_) &&
@@ -177,7 +179,10 @@ class Worker {
             need.visible_lsn = hinted_lsn(text);
         }
         if (routing_.balancing().by_table && (need.standby || need.hint != RoutingHint::none)) {
-            add_table_marks(need, statement.tables(facts), facts, table_marks_);
+            const StatementTables &tables = statement.tables(facts);
+            const bool narrows = tables.depends_on_path && scope != LocalScope::has_settings;
+            add_table_marks(need, narrows ? facts.tables_in_path(statement.what(), tables, get_path()) : tables, facts,
+                            table_marks_);
         }
         return need;
     }

@@ -190,7 +190,7 @@ void Pools::give_back(ServerConnection &server) {
     }
     if ((worker_.now_ms() >= server.inspection().next_ms && inspect(server)) ||
         (!lock_questions_.empty() && lock_questions_.send(server)) ||
-        (worker_.tracks_changes() && query_default_isolation(server))) {
+        (worker_.tracks_changes() && query_defaults(server))) {
         return;
     }
     if (subpool.pool->database_state().wants_read()) {

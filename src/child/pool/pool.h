@@ -344,7 +344,7 @@ class Pools {
     void renew_after_change(const Database &known, const Database::News &news);
 
     // pool_queries.cpp
-    bool query_default_isolation(ServerConnection &server);
+    bool query_defaults(ServerConnection &server);
     bool inspect(ServerConnection &server);
     [[gnu::cold]] bool check_server(ServerConnection &server);
     void begin_inspection(ServerConnection &server, const std::string &sql, Purpose purpose = Purpose::inspection);

@@ -23,14 +23,14 @@ constexpr int64_t kLoginProvesMs = 1000; // a new connection needs no server_che
 
 } // namespace
 
-// Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
-bool Pools::query_default_isolation(ServerConnection &server) {
-    if (!server.pool().wants_default_isolation() || server.pool().is_plain() || !may_query_catalog_on(server.node()) ||
+// Reads a pool's defaults once, if needed to route reads to standbys. Returns true if a query was sent.
+bool Pools::query_defaults(ServerConnection &server) {
+    if (!server.pool().wants_defaults() || server.pool().is_plain() || !may_query_catalog_on(server.node()) ||
         server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
-    server.pool().set_isolation_reader(server);
-    run_query(server, "SHOW default_transaction_isolation", Purpose::defaults);
+    server.pool().set_defaults_reader(server);
+    run_query(server, Pool::kDefaultsQuery, Purpose::defaults);
     return true;
 }
 

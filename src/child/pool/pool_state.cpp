@@ -148,17 +148,25 @@ void Pool::forget_reported_with(std::string_view startup_setting) {
     std::erase_if(reported_, [&](const Reported &known) { return known.startup->find(startup_setting) != nullptr; });
 }
 
-void Pool::take_default_isolation(const ServerConnection &from, std::string_view value) {
-    if (isolation_reader_ == &from) {
-        isolation_reader_ = nullptr;
-        default_isolation_ = isolation_named(value);
+void Pool::take_defaults(const ServerConnection &from, std::string_view values) {
+    if (defaults_reader_ != &from) {
+        return;
+    }
+    defaults_reader_ = nullptr;
+    default_isolation_ = isolation_named(take_until(values, kNextColumn));
+    const auto is_overridden = [&from](const char *name) { return from.settings()->find(name) != nullptr; };
+    if (take_until(values, kNextColumn) == "none" && target().connect_query.empty() && unpinned() == kNotPinned &&
+        !from.connection_settings().has_login_settings() &&
+        std::ranges::none_of(std::array{"role", "search_path", "session_authorization"}, is_overridden)) {
+        default_schemas_ = schemas_in_path(values.substr(0, values.rfind(kNextColumn)));
     }
 }
 
 void Pool::forget_defaults() {
     reported_.clear();
     default_isolation_ = TransactionIsolation::unspecified;
-    isolation_reader_ = nullptr;
+    default_schemas_.clear();
+    defaults_reader_ = nullptr;
 }
 
 void run_query(ServerConnection &server, std::string_view sql, Purpose purpose) {

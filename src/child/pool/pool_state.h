@@ -205,11 +205,16 @@ class Pool {
     // The default_transaction_isolation that the pool's sessions start with, as read from the primary. The value is
     // `unspecified` until the primary has answered.
     TransactionIsolation default_isolation() const { return default_isolation_; }
-    bool wants_default_isolation() const {
-        return default_isolation_ == TransactionIsolation::unspecified && isolation_reader_ == nullptr;
+    // The schemas of their search_path. Empty if those are not known, or if the sessions start with another role.
+    const std::vector<std::string> &default_schemas() const { return default_schemas_; }
+    bool wants_defaults() const {
+        return default_isolation_ == TransactionIsolation::unspecified && defaults_reader_ == nullptr;
     }
-    void set_isolation_reader(const ServerConnection &of) { isolation_reader_ = &of; }
-    void take_default_isolation(const ServerConnection &from, std::string_view value);
+    void set_defaults_reader(const ServerConnection &of) { defaults_reader_ = &of; }
+    // `values` are the answer to kDefaultsQuery, as from append_columns().
+    void take_defaults(const ServerConnection &from, std::string_view values);
+    static constexpr std::string_view kDefaultsQuery =
+        "SHOW default_transaction_isolation; SHOW role; SHOW search_path";
 
     // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
     // connection to a standby gets the new defaults only after the standby has replayed that change.
@@ -218,7 +223,7 @@ class Pool {
     // Drops the cached defaults, because the servers now give other values to new sessions.
     void forget_defaults();
     void forget(const ServerConnection &closed) {
-        isolation_reader_ = isolation_reader_ == &closed ? nullptr : isolation_reader_;
+        defaults_reader_ = defaults_reader_ == &closed ? nullptr : defaults_reader_;
     }
 
     // Names of the settings that a probe reads (ProbeResult::watched). The list depends on the role's privileges.
@@ -296,7 +301,8 @@ class Pool {
     std::vector<Reported> reported_;
     std::string watched_settings_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
-    const ServerConnection *isolation_reader_ = nullptr; // the connection that is reading the default isolation level
+    const ServerConnection *defaults_reader_ = nullptr; // the connection that runs kDefaultsQuery
+    std::vector<std::string> default_schemas_;
     int64_t defaults_us_ = 0;
     bool is_uniform_ = true;
     bool has_idle_timeout_ = false;

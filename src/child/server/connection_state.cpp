@@ -96,10 +96,10 @@ void OwnQueryResult::add_row(Purpose purpose, std::string_view body) {
     FieldReader fields(body);
     uint16_t columns = fields.u16();
     if (purpose == Purpose::sequence_values || purpose == Purpose::ticket || purpose == Purpose::check ||
-        purpose == Purpose::schema_change || purpose == Purpose::locks) {
+        purpose == Purpose::schema_change || purpose == Purpose::locks || purpose == Purpose::defaults) {
         append_columns(body, value_);
-    } else if (purpose == Purpose::defaults || purpose == Purpose::login_right || purpose == Purpose::server_id ||
-               purpose == Purpose::channels || purpose == Purpose::isolation) {
+    } else if (purpose == Purpose::login_right || purpose == Purpose::server_id || purpose == Purpose::channels ||
+               purpose == Purpose::isolation) {
         value_ = fields.bytes(fields.u32());
     } else if (purpose == Purpose::facts && catalog_reader_ != nullptr) {
         CatalogRow row;

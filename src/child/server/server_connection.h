@@ -281,6 +281,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const std::string *reported_at_login(std::string_view name) const { return settings_.reported_first()->find(name); }
 
     ConnectionSettings &connection_settings() { return settings_; }
+    const ConnectionSettings &connection_settings() const { return settings_; }
     Inspection &inspection() { return inspection_; }
     void reset_before_next_lease() {
         inspection_.reset_due = true;

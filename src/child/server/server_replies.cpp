@@ -607,10 +607,12 @@ void ServerConnection::on_own_query_end(Purpose purpose) {
     switch (purpose) {
     case Purpose::cleanup:
     case Purpose::discard: on_cleaned_up(failed, purpose == Purpose::discard); return;
-    case Purpose::defaults:
-        pool_.take_default_isolation(*this, failed ? std::string() : own_result_.take_value());
+    case Purpose::defaults: {
+        const std::string values = own_result_.take_value();
+        pool_.take_defaults(*this, failed ? std::string_view() : values);
         return_to_pool();
         return;
+    }
     case Purpose::login_right: // a role that cannot read the catalog still counts as allowed to log in
         pools_.login_checks().on_login_rights(*this, own_result_.take_value() != "f");
         if (session_ != nullptr) { // see interrupt_listeners()

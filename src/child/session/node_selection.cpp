@@ -134,11 +134,15 @@ StayReason stay_reason_of(const Session &session) {
     return session.server() != nullptr ? StayReason::transaction : StayReason::none;
 }
 
+RoutingNeed need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope) {
+    return session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(), scope,
+                                  [&session] { return search_path_of(session); });
+}
+
 void merge_need_of(Session &session, const PreparedStatement &statement, RoutingNeed &need) {
     (void)effects_of(session, statement.statement()); // drops outdated catalog facts first
-    need.merge(session.worker.need_of(
-        *statement.statement(), session.database().facts, statement.text(), *session.settings.now(),
-        need.sets_locally ? LocalScope::has_settings : session.transaction.local_scope()));
+    need.merge(need_of(session, statement.statement(), statement.text(),
+                       need.sets_locally ? LocalScope::has_settings : session.transaction.local_scope()));
 }
 
 // Adds the need of statement `name`. Returns null if the statement is unknown, or is prepared under the client's name.
@@ -291,8 +295,7 @@ bool ensure_server_for_batch(Session &session, std::string_view data) {
 
 // Returns false if the Query waits for a standby.
 bool route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes) {
-    RoutingNeed need = session.worker.need_of(*statement, session.database().facts, text, *session.settings.now(),
-                                              session.transaction.local_scope());
+    RoutingNeed need = need_of(session, statement, text, session.transaction.local_scope());
     if (need.sets_locally) {
         check_local_settings(need, statement->what(), text, {});
     }
@@ -344,7 +347,8 @@ CommandContext console_context(Session &session) {
             .node = session.server() != nullptr ? session.server()->node() : -1,
             .reported = *session.settings.reported(),
             .plain_hosts = session.pool()->target().hosts,
-            .plain_port = session.pool()->target().port};
+            .plain_port = session.pool()->target().port,
+            .path = search_path_of(session)};
 }
 
 // -- Counting.

@@ -66,9 +66,7 @@ bool may_read_sequences(const Session &session) {
 }
 
 std::string sources_in(const Session &session, const Classification &what, uint32_t effects, std::string_view text) {
-    const Lease &lease = session.this_lease;
-    const bool knows_path = !lease.statements.has_private_context() && !lease.traces.ever_had(kOpaque | kRunsCode) &&
-                            (session.pins() & ~kPinnedBySequence) == 0 && what.kind != StatementKind::multiple;
+    const bool knows_path = settings_show_path(session) && what.kind != StatementKind::multiple;
     return sources_of(what, effects, text, session.settings.lex_rules(),
                       {&session.database().facts.snapshot(), knows_path ? &*session.settings.now() : nullptr,
                        session.pool()->user()});

@@ -479,6 +479,25 @@ void note_session_state(Session &session, const Classification &what, uint32_t e
     }
 }
 
+bool settings_show_path(const Session &session) {
+    const Lease &lease = session.this_lease;
+    return !lease.statements.has_private_context() && !lease.traces.ever_had(kOpaque | kRunsCode) &&
+           (session.pins() & ~kPinnedBySequence) == 0;
+}
+
+SearchPath search_path_of(const Session &session) {
+    const Pool &pool = *session.pool();
+    // A stale connection may have the defaults from before an ALTER ROLE.
+    if (!settings_show_path(session) || pool.unpinned() != kNotPinned ||
+        session.transaction.local_settings() != nullptr || (session.server() != nullptr && session.server()->stale())) {
+        return {};
+    }
+    const ParameterSet &settings = *session.settings.now();
+    const bool knows_user = !pool.default_schemas().empty() && !session.settings.has_role();
+    return {.schemas = settings.find("search_path") != nullptr ? settings.schemas() : pool.default_schemas(),
+            .user = knows_user ? std::string_view(pool.user()) : std::string_view()};
+}
+
 // Whether recording these changes gives settings that any connection can get. A privileged setting may have needed
 // another role than the one that the session has now. A reset may bring back a startup role, or remove a setting of
 // the connection's login.

@@ -11,6 +11,7 @@
 #include "child/state/named_settings.h"
 #include "child/state/parameter_set.h"
 #include "common/network.h"
+#include "sql/catalog_facts.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 
@@ -125,6 +126,10 @@ inline bool may_set_indirectly(StatementKind kind) {
 }
 
 // -- Between a session and its server connection (settings.cpp).
+// Whether the session's settings have its search_path and role, because nothing in the lease may have changed these.
+bool settings_show_path(const Session &session);
+// Returns the path under which the session's next statement runs, if that is certain.
+SearchPath search_path_of(const Session &session);
 void replay_settings(Session &session);
 void apply_settings(Session &session, bool deallocate = false);
 void note_session_state(Session &session, const Classification &what, uint32_t effects, std::string_view text,

@@ -80,7 +80,9 @@ void TableChanges::note_statement(Session &session, const StatementRef &statemen
         const CatalogFacts &facts = session.database().facts;
         const RoutingNeed need = session.worker.routing().need_of(*statement, facts, text, nullptr);
         if (need.changes && !defines) {
-            note_tables(session, what, statement->tables(facts));
+            const StatementTables &tables = statement->tables(facts);
+            note_tables(session, what,
+                        tables.depends_on_path ? facts.tables_in_path(what, tables, search_path_of(session)) : tables);
             keep_statement(session, statement);
         }
         // Two kinds of read may write any table: one with unknown tables that a standby has refused, and one in a

@@ -312,7 +312,8 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
                           context.plain_port, "plain", "the database has a server of its own", probe,
                           explained_remedy(context, *statement, RouteReason::single, probe.text.has_value())}};
     }
-    RoutingNeed need = worker.need_of(*statement, context.facts, text, context.settings, context.route.local_scope);
+    RoutingNeed need = worker.need_of(*statement, context.facts, text, context.settings, context.route.local_scope,
+                                      [&context] { return context.path; });
     check_local_settings(need, statement->what(), text, {});
     RouteSession state = context.route;
     state.changed_us = worker.last_change_us();

@@ -32,6 +32,7 @@ struct CommandContext {
     const ParameterSet &reported;                  // the values that the client got in ParameterStatus messages
     std::span<const std::string> plain_hosts = {}; // empty unless the session's database is on a plain server
     uint16_t plain_port = 0;
+    SearchPath path = {};
 };
 
 // The answer to one command, with text columns. The rows are read from shared memory when append_rows() is called.

@@ -55,8 +55,45 @@ bool equal(const std::vector<ParameterSet::SharedEntry> &kept, const ParameterSe
 }
 
 constexpr std::string_view kSetConfig = "SELECT pg_catalog.set_config(";
+constexpr size_t kLongestIdentifier = 63; // PostgreSQL cuts a longer one
+
+// `quotes` are the characters that may enclose a name.
+std::vector<std::string> schemas_in_list(std::string_view list, std::string_view quotes) {
+    const auto is_plain = [](char c) { return is_ascii(c) && (std::isalnum(c) != 0 || c == '_' || c == '$'); };
+    std::vector<std::string> schemas;
+    while (!list.empty()) {
+        std::string_view name = take_until(list, ',');
+        name.remove_prefix(std::min(name.find_first_not_of(' '), name.size()));
+        name = name.substr(0, name.find_last_not_of(' ') + 1);
+        const bool quoted =
+            name.size() >= 2 && name.front() == name.back() && quotes.find(name[0]) != std::string_view::npos;
+        name = quoted ? name.substr(1, name.size() - 2) : name;
+        if (name.empty() || name.size() > kLongestIdentifier ||
+            !std::ranges::all_of(name, [&](char c) { return is_plain(c) || (quoted && c == '-'); }) ||
+            (!quoted && name.front() == '$')) { // a dollar-quoted string
+            return {};
+        }
+        schemas.push_back(quoted ? std::string(name) : lower_case(name));
+    }
+    return schemas;
+}
 
 } // namespace
+
+std::vector<std::string> schemas_in_path(std::string_view value) { return schemas_in_list(value, "\""); }
+
+std::vector<std::string> schemas_set_by(std::string_view statement) {
+    constexpr std::string_view kName = "search_path";
+    if (statement.starts_with(kSetConfig)) {
+        return statement.ends_with("', false)") ? schemas_in_path(setting_in_statement(statement).value)
+                                                : std::vector<std::string>();
+    }
+    const size_t at = lower_case(statement).find(kName);
+    std::string_view list = at == std::string::npos ? "" : statement.substr(at + kName.size());
+    list.remove_prefix(std::min(list.find_first_not_of(" ="), list.size()));
+    list.remove_prefix(equals_ignoring_case(list.substr(0, 3), "to ") ? 3 : 0);
+    return schemas_in_list(list.substr(0, list.find_last_not_of(" ;\n") + 1), "\"'");
+}
 
 ParameterSet::Entries ParameterSet::copy() const {
     Entries out;
@@ -149,6 +186,9 @@ ParameterSetRef ParameterSetTable::intern(ParameterSet::Entries entries) {
         }
         if (name == "application_name") {
             set->application_key_ = std::hash<std::string_view>{}(without_host(set->entries_.back().value));
+        }
+        if (name == "search_path") {
+            set->schemas_ = schemas_set_by(set->entries_.back().value);
         }
         if (name == "default_transaction_isolation") {
             set->default_isolation_ = isolation_named(set->entries_.back().value);
@@ -292,7 +332,6 @@ std::string without_query(std::string_view statement) {
     // These settings are lists of names (GUC_LIST_QUOTE). SET would take the whole quoted value as one name.
     static constexpr const char *kNameLists[] = {"local_preload_libraries", "search_path", "session_preload_libraries",
                                                  "temp_tablespaces"};
-    constexpr size_t kLongestIdentifier = 63; // SET cuts a longer one
     const bool has_value = statement.ends_with("', false)") || statement.ends_with("$, false)");
     if (!statement.starts_with(kSetConfig) || !has_value) {
         return std::string(statement);

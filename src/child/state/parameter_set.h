@@ -45,6 +45,8 @@ class ParameterSet {
     const std::string &parse_context() const { return parse_context_; }
     // For a set of settings: its default_transaction_isolation, or `unspecified` if the set has none.
     TransactionIsolation default_isolation() const { return default_isolation_; }
+    // For a set of settings: schemas_set_by() its search_path. Empty if the set has none.
+    const std::vector<std::string> &schemas() const { return schemas_; }
     // For a set of reported values: a hash of its application_name without_host(), or 0 if the set has none.
     uint64_t application_key() const { return application_key_; }
 
@@ -55,6 +57,7 @@ class ParameterSet {
     friend class ParameterSetRef;
     std::vector<SharedEntry> entries_;
     std::string parse_context_;
+    std::vector<std::string> schemas_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
     uint64_t hash_ = 0;
     uint64_t application_key_ = 0;
@@ -124,6 +127,11 @@ class ParameterSetTable {
 // Returns the isolation level named in a value of default_transaction_isolation, or in a statement that sets it.
 // Searches for "repeatable", then for "committed" without "serial". Any other text counts as serializable.
 TransactionIsolation isolation_named(std::string_view text);
+
+// Returns the schemas in a value of search_path, or in a statement that sets it. Returns none unless all have plain
+// names.
+std::vector<std::string> schemas_in_path(std::string_view value);
+std::vector<std::string> schemas_set_by(std::string_view statement);
 
 std::string quote_literal(std::string_view text);
 // Quotes bytes of a startup packet with hex escapes, so that the server does not convert them from client_encoding.

@@ -312,31 +312,6 @@ void append(std::string &sources, SourceKind kind, std::string_view name) {
     append_whole(sources, kind, name_without_schema(name));
 }
 
-// Returns the schemas in a statement that sets search_path. Returns none unless all have plain names.
-std::vector<std::string> schemas_in(const std::string &statement) {
-    std::string value;
-    if (statement.starts_with("SELECT")) {
-        value = setting_in_statement(statement).value;
-    } else if (const size_t at = lower_case(statement).find("search_path"); at != std::string::npos) {
-        value = statement.substr(at + std::string_view("search_path").size());
-        value.erase(0, value.find_first_not_of(" ="));
-        value.erase(0, equals_ignoring_case(value.substr(0, 3), "to ") ? 3 : 0);
-    }
-    const auto is_plain = [](char c) { return is_ascii(c) && (std::isalnum(c) != 0 || c == '_' || c == '-'); };
-    std::vector<std::string> schemas;
-    for (std::string_view rest = value; !rest.empty();) {
-        const std::string_view written = take_until(rest, ',');
-        const size_t first = std::min(written.find_first_not_of(" '\""), written.size());
-        const std::string_view name = written.substr(first, written.find_last_not_of(" ;'\"") + 1 - first);
-        if (name.empty() || !std::ranges::all_of(name, is_plain)) {
-            return {};
-        }
-        schemas.push_back(written.find_first_of("'\"") != std::string_view::npos ? std::string(name)
-                                                                                 : lower_case(name));
-    }
-    return schemas;
-}
-
 // The role is part of the source, so that each role gets its own search.
 void append_hiding(std::string &sources, std::string_view relation, const NameScope &scope) {
     std::string source = std::string(take_until(relation, '.')).append(".").append(scope.user);
@@ -351,12 +326,11 @@ void append_hiding(std::string &sources, std::string_view relation, const NameSc
 void append_relation(std::string &sources, SourceKind kind, const std::string &name, NameScope scope) {
     const std::string_view bare = name_without_schema(name);
     const auto dots = std::ranges::count(name, '.');
-    const std::string *search_path = scope.settings != nullptr ? scope.settings->find("search_path") : nullptr;
     std::vector<std::string> candidates;
     if (dots == 1 && scope.snapshot != nullptr) {
         candidates = {name};
-    } else if (dots == 0 && search_path != nullptr) {
-        candidates = schemas_in(*search_path);
+    } else if (dots == 0 && scope.settings != nullptr && std::ranges::count(scope.settings->schemas(), "$user") == 0) {
+        candidates = scope.settings->schemas();
         std::ranges::for_each(candidates, [&name](std::string &schema) { schema.append(".").append(name); });
     }
     for (size_t i = 0; i < candidates.size(); i++) {

@@ -2,7 +2,7 @@
 //
 // A statement's text does not show whether its functions, triggers or views change the session, or which tables they
 // use. One catalog query gives a CatalogSnapshot of that, and CatalogFacts looks up the names of a Classification in
-// it. Matching is cautious: a name without a schema matches that name in any schema, regardless of search_path. An
+// it. Matching is cautious: a name without a schema matches that name in any schema, except in tables_in_path(). An
 // unlisted function or operator counts as harmful; an unlisted relation or type counts as harmless.
 //
 // DDL after the snapshot marks the names that it changes (ddl_change.h). A statement that can reach a redefined name
@@ -27,6 +27,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -91,7 +92,14 @@ struct StatementTables {
     // The statement writes a relation that the catalog facts do not list. `changed` omits that relation, because only
     // the session knows whether it is a temporary table.
     bool writes_unlisted = false;
+    bool depends_on_path = false; // CatalogFacts::tables_in_path() may find fewer tables
     int64_t defined_us = 0; // when DDL last changed an object that the statement can reach; a standby needs that DDL
+};
+
+// The schemas in which a session looks for a relation. `schemas` is empty if they are not known.
+struct SearchPath {
+    std::span<const std::string> schemas;
+    std::string_view user; // the schema that $user stands for; empty if that is not known
 };
 
 // The effects and tables of one use: calling a function or operator, casting to a type, reading or writing a relation.
@@ -100,6 +108,7 @@ struct CatalogUse {
     uint32_t cause = 0;   // index in CatalogSnapshot::causes: what causes kOpaque or kPinSession, else kRunsCode
     TableSet read;
     TableSet changed;
+    bool is_shared = false; // stands for the objects of one name in several schemas
 };
 
 // How the texts of some functions use sequences. The search for sequences (child/state/sequences.h) starts from this.
@@ -299,7 +308,11 @@ class CatalogFacts {
     // Replaces the contents of `tables` with the tables that the statement reads and changes.
     void tables_of(const Classification &what, StatementTables &tables) const;
     // The same as the snapshot has it, whatever DDL has followed.
-    void tables_in_snapshot(const Classification &what, StatementTables &tables) const;
+    void tables_in_snapshot(const Classification &what, StatementTables &tables, SearchPath path = {}) const;
+    // Returns `tables`, the result of tables_of(), without the tables that the statement's own names cannot mean under
+    // `path`. The names in a function's text still match in any schema. The result is valid until the next call.
+    const StatementTables &tables_in_path(const Classification &what, const StatementTables &tables,
+                                          SearchPath path) const;
     // Whether the snapshot has a permanent relation of that name, or DDL that names it may have made one.
     bool has_relation(std::string_view name) const { return snapshot_.has_relation(name) || is_redefined(name); }
     // Returns "" if no table has this key, or if the table's name is not ASCII.
@@ -336,6 +349,7 @@ class CatalogFacts {
     const CatalogUse *find_attribute(uint32_t hash) const;
     template <class Visit> void for_each_call(const Classification &what, Visit visit) const;
     template <class Visit> void for_each_implicit_call(const Classification &what, Visit visit) const;
+    template <class Visit> bool for_each_relation(const std::string &name, SearchPath path, Visit visit) const;
     std::vector<const CatalogUse *> uses_of_query(const Classification &what) const;
     uint32_t known_effects(const Classification &what) const;
     uint32_t unnamed_effects(const Classification &what) const;
@@ -349,8 +363,10 @@ class CatalogFacts {
     uint32_t generation_ = 0;
     CatalogSnapshot snapshot_;
     const DefinitionMarksShm *marks_ = nullptr;
-    std::vector<UseTimes> times_; // for each of the snapshot's uses
-    bool unbounded_ = false;      // DDL since the snapshot may have redefined anything
+    std::vector<UseTimes> times_;     // for each of the snapshot's uses
+    bool unbounded_ = false;          // DDL since the snapshot may have redefined anything
+    mutable StatementTables in_path_; // these two keep their memory between calls of tables_in_path()
+    mutable std::string qualified_;
 };
 
 } // namespace pgbalancer

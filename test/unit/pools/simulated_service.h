@@ -230,11 +230,17 @@ class SimulatedService {
             const auto is_only = [&](std::string_view sql) {
                 return process.received.size() == kHeaderBytes + sql.size() + 1 && has(sql);
             };
-            if (is_only("SHOW default_transaction_isolation")) {
-                const std::string_view level = "read committed";
+            if (is_only(Pool::kDefaultsQuery)) {
                 isolation_shown_ms[process.database + process.user] = now_ms;
-                MessageWriter(process.reply).begin('D').u16(1).u32(level.size()).bytes(level).end();
-                append_command_complete(process.reply, "SHOW");
+                for (const std::string_view value : {"read committed", "none", "public"}) {
+                    MessageWriter(process.reply)
+                        .begin('D')
+                        .u16(1)
+                        .u32(static_cast<uint32_t>(value.size()))
+                        .bytes(value)
+                        .end();
+                    append_command_complete(process.reply, "SHOW");
+                }
                 append_ready(process.reply, process.model.status());
             } else if (is_only(kWork) || is_only(kWorkOnPrimary) || is_only(kWorkOnStandby)) { // the model is slower
                 append_command_complete(process.reply, "SELECT 0");
