@@ -74,6 +74,21 @@ def test_a_transaction_with_row_security_reads_on_the_standby(client, name):
     assert read(client, fe.query(READ)) == Read([[b"a"], [b"b"]], "standby", "balanced")
 
 
+TENANT_A = "SELECT set_config('app.tenant', 'a', true)"
+WHOLE = ["BEGIN READ ONLY", "SET LOCAL ROLE visitor", TENANT_A, READ, "COMMIT"]
+
+
+@pytest.mark.parametrize("cuts", [(), (1,), (2,), (3,), (4,), (1, 4)])
+@pytest.mark.parametrize("request_of", [lambda part: fe.query("; ".join(part)), lambda part: batch(*zip(part))], ids=["query", "batch"])
+def test_a_transaction_in_few_requests_reads_on_the_standby(client, request_of, cuts):
+    for begin, end in zip((0, *cuts), (*cuts, len(WHOLE))):
+        result = read(client, request_of(WHOLE[begin:end]))
+        if READ in WHOLE[begin:end]:
+            assert result == Read([[b"a"]] * (1 + (TENANT_A in WHOLE[begin:end])), "standby", "balanced")
+    assert client.ask(fe.sync())[-1].payload == b"I"
+    assert read(client, fe.query(READ)) == Read([[b"a"], [b"b"]], "standby", "balanced")
+
+
 @pytest.mark.parametrize("sql", [
     "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", "SET TRANSACTION READ WRITE", "SET LOCAL client_encoding = LATIN1",
     "SELECT set_config('app.tenant', random()::text, true)", "SELECT set_config('app.tenant', tenant, true) FROM notes",
@@ -114,6 +129,9 @@ def test_a_retry_on_the_primary_keeps_the_completed_settings(client, pair):
         client.rows("BEGIN")
         result = read(client, batch((SET_CONFIG, "app.tenant", "b"), ("SELECT tenant() FROM young",)))
         assert result == Read([[b"b"], [b"b"]], "primary", "retried")
+        client.rows("COMMIT")
+        result = read(client, fe.query(f"BEGIN; {TENANT_A}; SELECT tenant() FROM young; COMMIT"))
+        assert (result.answer, result.role, client.ask(fe.sync())[-1].payload) == ([[b"a"], [b"a"]], "primary", b"I")
     finally:
         pair.standbys[0].query("SELECT pg_wal_replay_resume()")
 
@@ -142,16 +160,16 @@ def random_statement(rng):
 
 
 def random_request(rng, status):
-    if status == b"I" and rng.random() < 0.3:
-        return batch(("BEGIN",), random_statement(rng))
-    if status == b"I":
+    if status == b"I" and rng.random() < 0.6:
         return fe.query(rng.choice(["BEGIN", "BEGIN", "BEGIN READ ONLY", READ]))
-    if rng.random() < (0.7 if status == b"E" else 0.15):
+    if status != b"I" and rng.random() < (0.7 if status == b"E" else 0.15):
         end = rng.choice(["COMMIT", "COMMIT", "ROLLBACK", "ROLLBACK AND CHAIN"])
         return rng.choice([fe.query(end), batch((end,))])
-    if rng.random() < 0.15:
+    if status != b"I" and rng.random() < 0.15:
         return fe.bind("", "read") + fe.execute() + fe.sync()
-    statements = [random_statement(rng) for _ in range(rng.choice([1, 1, 2, 3]))]
+    statements = [("BEGIN",)] * (status == b"I") + [random_statement(rng) for _ in range(rng.choice([1, 1, 2, 3]))]
+    if rng.random() < 0.2:
+        statements += rng.choice([[("COMMIT",)]] * 3 + [[("COMMIT",), (READ,)]])
     if rng.random() < 0.5 and all(len(statement) == 1 for statement in statements):
         return fe.query("; ".join(sql for sql, in statements))
     return batch(*statements)

@@ -10,13 +10,14 @@ namespace pgbalancer {
 void LocalSettings::note_query(Session &session, const Classification &what, std::string_view text) {
     constexpr std::string_view kNoTypes("\0\0", 2);
     constexpr std::string_view kNoValues("\0\0\0\0\0\0", 6);
-    if (what.kind != StatementKind::multiple || !what.only_sets_locally) {
+    if (what.kind != StatementKind::multiple) {
         note_bind(session, what, text, kNoTypes, kNoValues);
         return;
     }
-    for (const std::string_view statement : split_statements(text, session.settings.lex_rules())) {
-        if (classify_for(session, statement)->what().kind != StatementKind::empty) {
-            note_bind(session, what, statement, kNoTypes, kNoValues);
+    for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
+        if (const StatementRef statement = classify_for(session, part);
+            statement->what().kind != StatementKind::empty) {
+            note_bind(session, statement->what(), part, kNoTypes, kNoValues);
         }
     }
 }

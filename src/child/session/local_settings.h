@@ -1,8 +1,8 @@
 // local_settings.h: the statements that have changed settings for a deferred transaction, such as SET LOCAL ROLE.
 //
 // Such a statement runs on a standby like a read, so its client gets a server's answer. It is then repeated before each
-// later read, in a transaction block that is rolled back after that read. It is repeated once more if the transaction
-// opens on the primary.
+// later read, in a transaction block that ends after that read: by a rollback, or by the client's COMMIT if the read's
+// Query or batch has that. It is repeated once more if the transaction opens on the primary.
 #pragma once
 
 #include "child/state/parameter_set.h"

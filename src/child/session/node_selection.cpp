@@ -4,6 +4,7 @@
 #include "child/show/pooler_commands.h"
 #include "child/state/statement_text.h"
 #include "common/passwords.h"
+#include "sql/statement_text.h"
 
 #include <fmt/core.h>
 #include <utility>
@@ -139,10 +140,43 @@ RoutingNeed need_of(Session &session, const StatementRef &statement, std::string
                                   [&session] { return search_path_of(session); });
 }
 
+bool is_plain_commit(const Classification &what) {
+    return what.kind == StatementKind::commit && (what.effects & kChain) == 0;
+}
+
+// Adds the need of one among several statements. A deferred transaction's COMMIT can end the block in which the standby
+// runs the others, so it needs such a block.
+void merge_need_of(Session &session, const StatementRef &statement, std::string_view text, LocalScope scope,
+                   RoutingNeed &need) {
+    (void)effects_of(session, statement); // drops outdated catalog facts first
+    need.merge(scope != LocalScope::none && is_plain_commit(statement->what())
+                   ? RoutingNeed{.sets_locally = true}
+                   : need_of(session, statement, text, need.sets_locally ? LocalScope::has_settings : scope));
+}
+
 void merge_need_of(Session &session, const PreparedStatement &statement, RoutingNeed &need) {
-    (void)effects_of(session, statement.statement()); // drops outdated catalog facts first
-    need.merge(need_of(session, statement.statement(), statement.text(),
-                       need.sets_locally ? LocalScope::has_settings : session.transaction.local_scope()));
+    merge_need_of(session, statement.statement(), statement.text(), session.transaction.local_scope(), need);
+}
+
+// Returns the need of a Query in a deferred transaction, taking its statements like those of a batch.
+RoutingNeed need_of_statements(Session &session, std::span<const std::string_view> texts, LocalScope scope) {
+    RoutingNeed need{.standby = !texts.empty(), .several = true};
+    bool committed = false;
+    for (size_t i = 0; i < texts.size() && need.standby; i++) {
+        const StatementRef statement = classify_for(session, texts[i]);
+        if (statement->what().kind != StatementKind::empty) {
+            need.standby = !std::exchange(committed, is_plain_commit(statement->what()));
+            merge_need_of(session, statement, texts[i], scope, need);
+            check_local_settings(need, statement->what(), texts[i], {});
+        }
+    }
+    return need;
+}
+
+// Whether need_of_statements() may allow a standby.
+bool may_read_in_block(const Classification &what) {
+    return what.kind == StatementKind::multiple && !what.writes_relations && what.hint == RoutingHint::none &&
+           !what.hint_ticket && (what.effects & (kDdl | kLocks)) == 0;
 }
 
 // Adds the need of statement `name`. Returns null if the statement is unknown, or is prepared under the client's name.
@@ -185,7 +219,9 @@ bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size
         }
         bytes = reader.bytes();
         FieldReader fields(reader.body());
-        bool fits = step == BatchReader::Step::message;
+        // Only Sync may follow a COMMIT.
+        bool fits = step == BatchReader::Step::message && (portal || bound == nullptr || reader.type() == 'S' ||
+                                                           !is_plain_commit(bound->statement()->what()));
         switch (fits ? reader.type() : '\0') {
         case 'S':
             if (portal && !session.transaction.none()) {
@@ -299,6 +335,13 @@ bool route_query(Session &session, const StatementRef &statement, std::string_vi
     if (need.sets_locally) {
         check_local_settings(need, statement->what(), text, {});
     }
+    if (!need.standby && session.transaction.deferred() && may_read_in_block(statement->what()) &&
+        need.why != RouteReason::refused) {
+        RoutingNeed in_block = need_of_statements(session, split_statements(text, session.settings.lex_rules()),
+                                                  session.transaction.local_scope());
+        in_block.may_be_long |= need.may_be_long;
+        need = in_block.standby ? in_block : need;
+    }
     if (bytes > BatchReader::kMaxBytes) {
         need.merge(unfit_batch());
     }
@@ -310,6 +353,30 @@ bool route_query(Session &session, const StatementRef &statement, std::string_vi
         shows_no_transaction_state(statement->what()) && session.primary() >= 0) {
         session.node_choice.choose_as_read(bytes);
     }
+    return true;
+}
+
+// Answers the BEGIN with which a Query starts, if a standby may run the other statements. Returns whether it has done
+// so. The BEGIN is then overwritten with spaces in the session's input, so that error positions stay the same.
+bool answer_leading_begin(Session &session, const Classification &what, std::string_view text) {
+    if (session.server() != nullptr || !session.transaction.none() || !session.has_standbys() ||
+        !may_read_in_block(what)) {
+        return false;
+    }
+    const std::vector<std::string_view> texts = split_statements(text, session.settings.lex_rules());
+    const std::string_view first = texts.empty() ? "" : texts[0];
+    const StatementRef begin = classify_for(session, first);
+    if (begin->what().kind != StatementKind::begin || !std::ranges::all_of(first, is_ascii)) {
+        return false;
+    }
+    const RoutingNeed need = need_of_statements(session, std::span(texts).subspan(1), LocalScope::deferred);
+    std::string out;
+    if (!need.standby || !session.transaction.run_command(session, begin, first, out)) {
+        return false;
+    }
+    session.transaction.note_bound(false);
+    session.reply(out);
+    std::fill_n(const_cast<char *>(first.data()), first.size(), ' ');
     return true;
 }
 

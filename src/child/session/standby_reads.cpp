@@ -26,7 +26,7 @@ void empty(std::string &text) {
 
 // The effects of a read that leave no state on its server connection.
 constexpr uint32_t kLeavesNoState = kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks |
-                                    kReadsSequenceState | kSignalsBackend | kSetsLocally;
+                                    kReadsSequenceState | kSignalsBackend | kSetsLocally | kTransactionControl;
 
 // A read that has run for this long has probably caused a recovery conflict, or waits behind the standby's replay.
 constexpr int64_t kLongReadMs = 1000;
@@ -190,8 +190,10 @@ bool end_read(Session &session) {
         session.server()
             ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
     }
+    if (LocalSettings *local = session.transaction.local_settings()) {
+        local->end_read(session.server()->read_guard()->completed());
+    }
     if (lease.reads_in_block) {
-        session.transaction.local_settings()->end_read(session.server()->read_guard()->completed());
         report_settings(session);
     }
     lease.ends = true;

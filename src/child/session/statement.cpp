@@ -244,6 +244,9 @@ bool Session::on_query(std::string_view message) {
         return true;
     }
     StatementRef statement = classify(text);
+    if (statement->what().kind == StatementKind::multiple && answer_leading_begin(*this, statement->what(), text)) {
+        statement = classify(text);
+    }
     note_statement(statement);
     Step step = answer_here(statement, text);
     if (step == Step::next) {
@@ -456,6 +459,9 @@ void Session::on_command_complete(std::string_view tag) {
     }
     if (this_lease.changes.of_catalog() && (tag == "PREPARE TRANSACTION" || tag.ends_with(" PREPARED"))) {
         TableChanges::on_two_phase_tag(*this, tag);
+    }
+    if (this_lease.reads_in_block && tag == "COMMIT") {
+        transaction = {};
     }
     if (tag == "COMMIT" && this_lease.changes.any()) { // a client may act before ReadyForQuery
         this_lease.changes.publish_ddl(*this);

@@ -66,6 +66,7 @@ size_t on_large_message(Session &session, MessageHeader header, std::string_view
 bool ensure_server(Session &session);
 bool ensure_server_for_batch(Session &session, std::string_view data);
 bool route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes);
+[[gnu::cold]] bool answer_leading_begin(Session &session, const Classification &what, std::string_view text);
 void choose_only_node(Session &session);
 void keep_route(Session &session);
 CommandContext console_context(Session &session);
