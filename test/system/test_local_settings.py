@@ -11,6 +11,7 @@ from support import frontend as fe
 from support.balancer import PgBalancer
 from support.freshness import SETTINGS, Read, answer_in, await_standby, pause_replay, read
 from support.raw_client import connected
+from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -134,6 +135,22 @@ def test_a_retry_on_the_primary_keeps_the_completed_settings(client, pair):
         assert (result.answer, result.role, client.ask(fe.sync())[-1].payload) == ([[b"a"], [b"a"]], "primary", b"I")
     finally:
         pair.standbys[0].query("SELECT pg_wal_replay_resume()")
+
+
+@pytest.mark.parametrize("constant", [b"'\xff'", rb"E'\xff'", rb"U&'\zz'"])
+def test_a_query_that_the_server_refuses_whole_begins_no_transaction(client, constant):
+    replies = client.ask(fe.query(b"BEGIN; SELECT " + constant + b"; COMMIT"))
+    assert [(m.kind, m.payload[-1:]) for m in replies if m.kind in b"CEZ"] == [(b"E", b"\0"), (b"Z", b"I")]
+
+
+def test_losing_the_standby_before_the_commit_fails_only_the_transaction(client, pair):
+    client.send(fe.query(f"BEGIN; {TENANT_A}; SELECT count(*) FROM (SELECT generate_series(1, 1e10)) endless; COMMIT"))
+    terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query ~ 'endless;' AND pid <> pg_backend_pid()"
+    await_condition(lambda: pair.standbys[0].query(terminate), 20, "the standby runs the read")
+    replies = client.receive_ready()
+    assert (answer_in(replies)[-1], replies[-1].payload) == ("57P01", b"E")
+    client.rows("ROLLBACK")
+    assert client.rows(READ) == [[b"a"], [b"b"]]
 
 
 def test_a_chain_stays_read_only_after_an_error_on_the_standby(client):

@@ -531,6 +531,9 @@ SCHEMAS = [
     tenant("path set in the pipeline", pipeline(USE_S, WRITE_A)),
     tenant("local path", ["BEGIN", "SET LOCAL search_path = @s", "TABLE @a", WRITE_A, "COMMIT"]),
     tenant("local path by set_config", ["BEGIN", with_value("SELECT set_config($1, '@s', true)", "search_path"), WRITE_A, "COMMIT"]),
+    tenant("local path among queries", ["BEGIN; SELECT set_config('search_path', '@s', true); SELECT 1", WRITE_A, "COMMIT"]),
+    tenant("schema of a session user", ["BEGIN", "SET LOCAL SESSION AUTHORIZATION @s", WRITE_A, "COMMIT"], writer={"user": "postgres"},
+           setup=as_superuser("CREATE ROLE @s") + "GRANT ALL ON SCHEMA @s TO @s; GRANT ALL ON @s.@a TO @s"),
     tenant("local path by a function", ["BEGIN", "SELECT @w()", WRITE_A, "COMMIT"], setup=SWITCH),
     tenant("local path by a trigger", ["BEGIN", WRITE_B, WRITE_A, "COMMIT"], setup=SWITCH + trigger("@b", "PERFORM @w()")),
     tenant("path of a function", "SELECT @w()", setup=plpgsql("@w", WRITE_A, volatility=USE_S)),
@@ -857,3 +860,7 @@ def test_a_read_counts_for_the_schemas_of_its_own_path(stage):
             reader.rows("COMMIT")
         reader.rows("SET search_path = nowhere, one, two")
         assert read(reader, fe.query("TABLE item")) == Read([[b"2"]], "primary", f"{HELD}: item")
+
+        # A reload may change the default path, and writes may run under it before pgbalancer notices.
+        stage.cluster.primary.query("SELECT pg_reload_conf()")
+        await_condition(lambda: read(reader, fe.query("TABLE two.item")).reason == HELD, 20, "all tables count as written")

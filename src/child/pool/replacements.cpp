@@ -99,6 +99,9 @@ void Replacements::renew(const std::vector<SharedState::Renewed> &wanted) {
         };
         for (const auto &[key, pool] : table_) {
             if ((defaults && is_named(*pool)) || renewal.why == Renewal::configuration) {
+                if (!pool->default_schemas().empty() && pool->database_state().facts.has_shared_names()) {
+                    pool->database_state().note_unmarked_writes(); // the latest writes may have had another search_path
+                }
                 pool->forget_defaults();
                 if (defaults) {
                     pool->note_defaults_changed(renewal.time_us);

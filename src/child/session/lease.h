@@ -83,6 +83,7 @@ class Traces {
     void end_batch() { failed_ = false; }
     // Called when all replies have arrived. `idle` means that no transaction is open.
     void note_ready(bool idle) { sent_ &= idle ? kSentTraces : ~(kSentEnds | kSentSeveral); }
+    void forget_ends() { sent_ &= ~(kSentEnds | kSentHiddenEnd | kSentSeveral); }
     // What was noted between two boundaries. After pass_boundary(), these effects remain only in earlier_effects().
     struct Passed {
         uint32_t effects; // without kPinTempObject if all temporary tables were dropped at commit

@@ -179,6 +179,14 @@ bool may_read_in_block(const Classification &what) {
            !what.hint_ticket && (what.effects & (kDdl | kLocks)) == 0;
 }
 
+// Whether a server may refuse a parsed text before it runs any statement, for its encoding or for an escape.
+bool may_be_refused_whole(const Session &session, std::string_view text) {
+    const std::string *encoding = session.settings.reported()->find("server_encoding");
+    const bool is_unconverted = session.settings.uses_utf8() && encoding != nullptr && *encoding == "UTF8";
+    return text.find('\\') != std::string_view::npos ||
+           !(is_unconverted ? is_utf8(text) : std::ranges::all_of(text, is_ascii));
+}
+
 // Adds the need of statement `name`. Returns null if the statement is unknown, or is prepared under the client's name.
 const PreparedStatement *merge_need_of(Session &session, std::string_view name, const ParsedAhead &parsed,
                                        RoutingNeed &need) {
@@ -360,7 +368,7 @@ bool route_query(Session &session, const StatementRef &statement, std::string_vi
 // so. The BEGIN is then overwritten with spaces in the session's input, so that error positions stay the same.
 bool answer_leading_begin(Session &session, const Classification &what, std::string_view text) {
     if (session.server() != nullptr || !session.transaction.none() || !session.has_standbys() ||
-        !may_read_in_block(what)) {
+        !may_read_in_block(what) || may_be_refused_whole(session, text)) {
         return false;
     }
     const std::vector<std::string_view> texts = split_statements(text, session.settings.lex_rules());

@@ -98,7 +98,10 @@ struct Interrupted {
 };
 
 Interrupted interrupted(const Session &session, const ServerConnection &server, const Owed &owed) {
-    const Traces &traces = session.this_lease.traces;
+    Traces traces = session.this_lease.traces;
+    if (session.this_lease.reads_in_block) {
+        traces.forget_ends(); // the deferred transaction fails, so a COMMIT after the read does not run
+    }
     // Whether a COMMIT or ROLLBACK tag proves that the transaction ended. ROLLBACK TO has the same tag as ROLLBACK.
     using ReportedEnd = ServerConnection::ReportedEnd;
     const bool over_by_tag =

@@ -30,10 +30,10 @@ bool changes_parse_context(const Classification &what, uint32_t effects, std::st
     case StatementKind::set_local: return affects_parsing(what.name);
     case StatementKind::set:
     case StatementKind::reset: return what.name.empty() || what.name == "all" || affects_parsing(what.name);
-    case StatementKind::multiple: return !what.only_queries;
     case StatementKind::unknown: return true;
     default:
-        return (effects & (kResets | kResetsInside)) != 0 ||
+        return (what.kind == StatementKind::multiple && !what.only_queries) ||
+               (effects & (kResets | kResetsInside)) != 0 ||
                ((effects & (kSetsSetting | kSetsLocally)) != 0 && calls_set_config_for_others(text));
     }
 }

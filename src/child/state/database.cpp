@@ -358,7 +358,6 @@ void Database::note_bypass(int64_t time_us) {
     note_unmarked_writes();
 }
 
-// Writes since DDL that has bypassed pgbalancer may have changed tables that were not marked.
 void Database::note_unmarked_writes() {
     shared_.table_marks().raise(facts.unknown_change_key(), monotonic_now_us());
     shared_.table_marks().raise(facts.any_change_key(), monotonic_now_us());

@@ -152,6 +152,8 @@ class Database {
                                              : static_cast<SequenceReads>(version.sequence_reads.load());
     }
     void note_sequence_reads(SequenceReads asked) { raise_time(version.sequence_reads, static_cast<int64_t>(asked)); }
+    // Keeps reads on the primary until a standby has all commits so far, because some may have marked the wrong tables.
+    void note_unmarked_writes();
 
   private:
     bool is_outdated_by(const std::atomic<int64_t> &time_us) const { return !covers(time_us.load()); }
@@ -160,7 +162,6 @@ class Database {
     News take(CatalogSnapshot snapshot);
     void mark_redefined(const PendingDdl &ddl, int64_t now_us);
     void note_bypass(int64_t time_us);
-    void note_unmarked_writes();
     void take_shared_settings();
     void forget_sequences_since(int64_t time_us);
 

@@ -29,6 +29,7 @@ constexpr std::string_view kParseSettings[] = {
     "quote_all_identifiers",
     "role", // "$user" in search_path
     "search_path",
+    "session_authorization", // as for the role
     "standard_conforming_strings",
     "timezone",
     "timezone_abbreviations",
@@ -70,7 +71,7 @@ std::vector<std::string> schemas_in_list(std::string_view list, std::string_view
         name = quoted ? name.substr(1, name.size() - 2) : name;
         if (name.empty() || name.size() > kLongestIdentifier ||
             !std::ranges::all_of(name, [&](char c) { return is_plain(c) || (quoted && c == '-'); }) ||
-            (!quoted && name.front() == '$')) { // a dollar-quoted string
+            (!quoted && (name[0] == '$' || std::isdigit(name[0]) != 0))) { // a dollar-quoted string, or a number
             return {};
         }
         schemas.push_back(quoted ? std::string(name) : lower_case(name));

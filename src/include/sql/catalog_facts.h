@@ -315,6 +315,11 @@ class CatalogFacts {
                                           SearchPath path) const;
     // Whether the snapshot has a permanent relation of that name, or DDL that names it may have made one.
     bool has_relation(std::string_view name) const { return snapshot_.has_relation(name) || is_redefined(name); }
+    // Whether several schemas have a relation of the same name.
+    bool has_shared_names() const {
+        return std::ranges::any_of(snapshot_.relations,
+                                   [this](const auto &entry) { return snapshot_.uses[entry.second].is_shared; });
+    }
     // Returns "" if no table has this key, or if the table's name is not ASCII.
     std::string_view table_name(TableKey key) const;
     // The key of a name's definition mark. A schema in the name is ignored.

@@ -181,3 +181,32 @@ TEST(the_default_isolation_is_recognized) {
     assert_true(isolation("SET default_transaction_isolation = serializable -- not committed") ==
                 TransactionIsolation::serializable);
 }
+
+TEST(a_search_path_is_known_only_if_all_its_names_are_plain) {
+    const std::pair<std::string, std::string> cases[] = {
+        {"SET search_path = a, B, \"C-d\", 'E' ;", "a b C-d E "},
+        {"set session SEARCH_PATH to \"$user\",public", "$user public "},
+        {setting_statement("search_path", "\"$user\", A, \"B\""), "$user a B "},
+        {unconverted_setting_statement("search_path", "a,b"), "a b "},
+        {setting_statement("search_path", "'a'"), ""},
+        {setting_statement("search_path", "a, \"\""), ""},
+        {setting_statement("search_path", std::string(64, 'a')), ""},
+        {reset_statement("search_path"), ""},
+        {"SET search_path = 'a, b'", ""},
+        {"SET search_path = $$a$$", ""},
+        {"SET search_path = a--b", ""},
+        {"SET search_path = 007", ""},
+        {"SET search_path = a, U&\"\\0062\"", ""},
+        {"/* search_path = a */ SET search_path = b", ""},
+        {"SET SCHEMA 'a'", ""},
+    };
+    ParameterSetTable table;
+    for (const auto &[statement, expected] : cases) {
+        std::string names;
+        const ParameterSetRef settings = table.intern({{"search_path", statement}});
+        for (const std::string &schema : settings->schemas()) {
+            names += schema + ' ';
+        }
+        assert_string_equal(names.c_str(), expected.c_str());
+    }
+}
