@@ -194,6 +194,9 @@ $(BUILD)/units/test/%.cpp: scripts/test-program test/unit/% $$(wildcard test/uni
 	@scripts/test-program $@ $(filter %.cpp,$^)
 # A unit test runs about once for each build, so optimization and full debug information would cost more time than they save.
 $(BUILD)/obj/test/unit/%.o $(BUILD)/obj/units/test/%.o: test_flags = -O0 -g1
+# The watchdog's simulations are the exception: optimized, they take a tenth of the time.
+build/quick/obj/units/test/watchdog.o: test_flags = -O1 -g1
+build/quick/obj/units/watchdog-%.o: compile_flags += -O1
 # To debug into the library, build with TEST_LDFLAGS=
 TEST_LDFLAGS ?= -Wl,--strip-debug
 # There are many tests, and gold links each in a third of the time.
