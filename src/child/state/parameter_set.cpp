@@ -2,6 +2,8 @@
 
 #include "common/text.h"
 
+#include "common/text.h"
+
 #include <algorithm>
 #include <cstdlib>
 #include <cstring>
