@@ -4,8 +4,8 @@
 // The invariants, as the server and the clients see them:
 // - No login exceeds a limit, and a full server is not flooded with logins.
 // - No client waits for long while its limits have room, or are filled only by idle connections.
-// - No client starves, unless pinned sessions alone fill one of its limits, or those of its own pool may have
-//   used up the pool's share. None gets an error.
+// - No client starves, unless one of its limits is filled by connections that need not give way: pinned ones, and
+//   the busy ones of a pool that has fewer connections than the client's pool has pinned. None gets an error.
 // - A statement with a hint runs where the hint says, once its worker knows the default isolation level.
 // - No place is lost: in the end, the places are those of the server's processes.
 // - A steady load opens no connections.
@@ -43,7 +43,7 @@ struct Client : SimulatedPeer {
     std::string_view only_statement; // empty = random ones
 };
 
-enum class Processes : uint8_t { all, in_use, pinned };
+enum class Processes : uint8_t { all, in_use, out_of_reach };
 
 unsigned from_environment(const char *name, unsigned otherwise) {
     const char *text = getenv(name);
@@ -187,19 +187,41 @@ class Scenario {
         });
     }
 
+    bool is_in_use(const ServerProcess &process) const {
+        return process.listens || now_ms_ - process.busy_until_ms < kIdleMs;
+    }
+
+    // Whether the process need not give way to a waiting client, which may pin the next connection too.
+    // Under max_pool, only the connections of one worker are compared.
+    bool is_out_of_reach(const ServerProcess &process, const SimulatedPeer &client, bool in_one_worker) const {
+        const auto count = [&](const SimulatedPeer &pool, bool is_pinned) {
+            return std::ranges::count_if(service_.processes, [&](const ServerProcess &other) {
+                return other.database == pool.database && other.user == pool.user && other.listens == is_pinned &&
+                       (!in_one_worker || other.worker == process.worker);
+            });
+        };
+        const auto unpinned = count(process, false); // a pool's last one gives way only to a pool with no more pins
+        return process.listens ||
+               (is_in_use(process) && count(client, true) > count(process, true) + (unpinned > 1 ? unpinned : 0));
+    }
+
     // Returns a limit of `peer` that the other server processes fill, or null.
     const char *full_limit(const SimulatedPeer &peer, int worker, int node, Processes counted) const {
         Limits used{.worker = 0};
         for (const ServerProcess &other : service_.processes) {
-            if (&other != &peer && !other.user.empty() &&
-                (counted == Processes::all || other.listens ||
-                 (counted == Processes::in_use && now_ms_ - other.busy_until_ms < kIdleMs))) {
+            const auto counts = [&](bool in_one_worker) {
+                return &other != &peer && !other.user.empty() &&
+                       (counted == Processes::all ||
+                        (counted == Processes::in_use ? is_in_use(other)
+                                                      : is_out_of_reach(other, peer, in_one_worker)));
+            };
+            if (counts(false)) {
                 used.pool += other.database == peer.database && other.user == peer.user ? 1 : 0;
                 used.database += other.database == peer.database ? 1 : 0;
                 used.user += other.user == "u0" && peer.user == "u0" ? 1 : 0;
-                used.worker += other.worker == worker ? 1 : 0;
                 used.server += other.node == node ? 1 : 0;
             }
+            used.worker += other.worker == worker && counts(true) ? 1 : 0;
         }
         const auto is_full = [&](int Limits::*limit) { return limits_.*limit != 0 && used.*limit >= limits_.*limit; };
         return is_full(&Limits::pool)       ? "pool_size"
@@ -235,15 +257,12 @@ class Scenario {
     }
 
     void check_wait(Client &client) {
-        const bool pool_has_pins = std::ranges::any_of(service_.processes, [&](const ServerProcess &process) {
-            return process.listens && process.database == client.database && process.user == client.user;
-        });
         for (int worker = 0; worker < workers_; worker++) {
             for (int node = 0; node <= standbys_ && (clients_move_ || worker == client.worker); node++) {
                 if (full_limit(client, worker, node, Processes::in_use) != nullptr) {
                     client.blocked_ms = now_ms_;
                 }
-                if (pool_has_pins || full_limit(client, worker, node, Processes::pinned) != nullptr) {
+                if (full_limit(client, worker, node, Processes::out_of_reach) != nullptr) {
                     client.shut_out_ms = now_ms_;
                 }
             }
