@@ -1,7 +1,6 @@
 #include "child/state/parameter_set.h"
 
-#include "common/text.h"
-
+#include "child/protocol/wire.h"
 #include "common/text.h"
 
 #include <algorithm>
