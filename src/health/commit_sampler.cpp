@@ -14,7 +14,7 @@ namespace {
 
 constexpr int64_t kNotDue = INT64_MAX;
 // Each server gets one query in this time on average. After a quiet time, kBurstQueries may follow each other at once.
-constexpr int64_t kQuerySpacingUs = 3000;
+constexpr int64_t kQuerySpacingUs = 4000;
 constexpr int64_t kBurstQueries = 8;
 // The same for strict reads, and all servers together. With the large queries, that stays below 2,000 in a second. The
 // standbys have a longer burst, so that a read waits for the budget only once.
