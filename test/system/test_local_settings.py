@@ -90,6 +90,10 @@ def test_a_transaction_in_few_requests_reads_on_the_standby(client, request_of, 
     assert read(client, fe.query(READ)) == Read([[b"a"], [b"b"]], "standby", "balanced")
 
 
+def test_explain_route_knows_a_whole_transaction_in_one_query(client):
+    assert client.rows("EXPLAIN ROUTE " + "; ".join(WHOLE))[0][3:5] == [b"standby", b"balanced"]
+
+
 @pytest.mark.parametrize("sql", [
     "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", "SET TRANSACTION READ WRITE", "SET LOCAL client_encoding = LATIN1",
     "SELECT set_config('app.tenant', random()::text, true)", "SELECT set_config('app.tenant', tenant, true) FROM notes",

@@ -103,7 +103,6 @@ struct RouteSession {
     int16_t chosen = -1;         // index of the node chosen for the session or transaction, or -1
     StayReason stay_reason = StayReason::none;
     DeferredKind announced = DeferredKind::no_transaction;
-    LocalScope local_scope = LocalScope::none; // set only for EXPLAIN ROUTE
     DefaultIsolation isolation = DefaultIsolation::read_committed;
     bool wrote = false;                // the session may have written since its login
     bool wrote_in_transaction = false; // the session may have written in an explicit transaction

@@ -90,15 +90,20 @@ Loss DeferredTransaction::refuse() {
 
 // -- Answers to the client, and messages to the server.
 
+bool DeferredTransaction::can_defer(const Session &session, const Classification &what, std::string_view text) {
+    // The last two rules look at the server's transaction.
+    return what.kind == StatementKind::begin && session.worker.config().lazy_begin && keeps(text) &&
+           session.pins() == kNotPinned && !session.pool()->refuses_blocks() &&
+           limits_of(session).transaction_timeout.count() == 0;
+}
+
 // Answers a transaction command without a server, in `out` and without ReadyForQuery. Returns false if a server must.
 bool DeferredTransaction::run_command(Session &session, const StatementRef &statement, std::string_view text,
                                       std::string &out) {
     using Answer = DeferredTransaction::Answer;
     const Classification &what = statement->what();
     if (none()) {
-        if (what.kind != StatementKind::begin || !session.worker.config().lazy_begin ||
-            !DeferredTransaction::keeps(text) || session.pins() != kNotPinned || session.pool()->refuses_blocks() ||
-            limits_of(session).transaction_timeout.count() != 0) { // these two rules look at the server's transaction
+        if (!can_defer(session, what, text)) {
             return false;
         }
         begin(intern_statement(session, text, std::string_view("\0\0", 2)));

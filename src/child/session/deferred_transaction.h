@@ -46,6 +46,8 @@ class DeferredTransaction {
     // A longer BEGIN is sent at once. A much longer message is not even checked for BEGIN (local_answers.cpp).
     static constexpr size_t kMaxText = 256;
     static bool keeps(std::string_view begin) { return begin.size() <= kMaxText; }
+    // Whether the statement is a BEGIN that this session answers itself.
+    static bool can_defer(const Session &session, const Classification &what, std::string_view text);
 
     State state() const { return state_; }
     bool none() const { return state_ == State::none; }

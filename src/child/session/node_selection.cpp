@@ -173,18 +173,56 @@ RoutingNeed need_of_statements(Session &session, std::span<const std::string_vie
     return need;
 }
 
-// Whether need_of_statements() may allow a standby.
-bool may_read_in_block(const Classification &what) {
-    return what.kind == StatementKind::multiple && !what.writes_relations && what.hint == RoutingHint::none &&
-           !what.hint_ticket && (what.effects & (kDdl | kLocks)) == 0;
-}
-
 // Whether a server may refuse a parsed text before it runs any statement, for its encoding or for an escape.
 bool may_be_refused_whole(const Session &session, std::string_view text) {
     const std::string *encoding = session.settings.reported()->find("server_encoding");
     const bool is_unconverted = session.settings.uses_utf8() && encoding != nullptr && *encoding == "UTF8";
     return text.find('\\') != std::string_view::npos ||
            !(is_unconverted ? is_utf8(text) : std::ranges::all_of(text, is_ascii));
+}
+
+// Whether need_of_statements() may allow a standby.
+bool may_read_in_block(const Classification &what) {
+    return what.kind == StatementKind::multiple && !what.writes_relations && what.hint == RoutingHint::none &&
+           !what.hint_ticket && (what.effects & (kDdl | kLocks)) == 0;
+}
+
+struct LeadingBegin {
+    std::string_view text;
+    StatementRef statement;
+    RoutingNeed need; // of the other statements
+};
+
+// Returns the BEGIN with which a Query starts, if it can be deferred and a standby may run the other statements.
+std::optional<LeadingBegin> leading_begin(Session &session, const Classification &what, std::string_view text) {
+    if (session.server() != nullptr || !session.transaction.none() || !session.has_standbys() ||
+        !may_read_in_block(what) || may_be_refused_whole(session, text)) {
+        return {};
+    }
+    const std::vector<std::string_view> texts = split_statements(text, session.settings.lex_rules());
+    const std::string_view first = texts.empty() ? "" : texts[0];
+    StatementRef begin = classify_for(session, first);
+    if (!DeferredTransaction::can_defer(session, begin->what(), first) || !std::ranges::all_of(first, is_ascii) ||
+        deferred_kind_of(begin->what(), update_route_state(session).isolation) != DeferredKind::plain) {
+        return {};
+    }
+    const RoutingNeed need = need_of_statements(session, std::span(texts).subspan(1), LocalScope::deferred);
+    return need.standby ? std::optional(LeadingBegin{first, std::move(begin), need}) : std::nullopt;
+}
+
+RoutingNeed need_of_query(Session &session, const StatementRef &statement, std::string_view text) {
+    RoutingNeed need = need_of(session, statement, text, session.transaction.local_scope());
+    if (need.sets_locally) {
+        check_local_settings(need, statement->what(), text, {});
+    }
+    if (!need.standby && session.transaction.deferred() && may_read_in_block(statement->what()) &&
+        need.why != RouteReason::refused) {
+        RoutingNeed in_block = need_of_statements(session, split_statements(text, session.settings.lex_rules()),
+                                                  session.transaction.local_scope());
+        in_block.may_be_long |= need.may_be_long;
+        need = in_block.standby ? in_block : need;
+    }
+    return need;
 }
 
 // Adds the need of statement `name`. Returns null if the statement is unknown, or is prepared under the client's name.
@@ -339,17 +377,7 @@ bool ensure_server_for_batch(Session &session, std::string_view data) {
 
 // Returns false if the Query waits for a standby.
 bool route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes) {
-    RoutingNeed need = need_of(session, statement, text, session.transaction.local_scope());
-    if (need.sets_locally) {
-        check_local_settings(need, statement->what(), text, {});
-    }
-    if (!need.standby && session.transaction.deferred() && may_read_in_block(statement->what()) &&
-        need.why != RouteReason::refused) {
-        RoutingNeed in_block = need_of_statements(session, split_statements(text, session.settings.lex_rules()),
-                                                  session.transaction.local_scope());
-        in_block.may_be_long |= need.may_be_long;
-        need = in_block.standby ? in_block : need;
-    }
+    RoutingNeed need = need_of_query(session, statement, text);
     if (bytes > BatchReader::kMaxBytes) {
         need.merge(unfit_batch());
     }
@@ -364,27 +392,17 @@ bool route_query(Session &session, const StatementRef &statement, std::string_vi
     return true;
 }
 
-// Answers the BEGIN with which a Query starts, if a standby may run the other statements. Returns whether it has done
-// so. The BEGIN is then overwritten with spaces in the session's input, so that error positions stay the same.
+// Answers a Query's leading_begin(), and returns whether there was one. The BEGIN is then overwritten with spaces in
+// the session's input, so that error positions stay the same.
 bool answer_leading_begin(Session &session, const Classification &what, std::string_view text) {
-    if (session.server() != nullptr || !session.transaction.none() || !session.has_standbys() ||
-        !may_read_in_block(what) || may_be_refused_whole(session, text)) {
-        return false;
-    }
-    const std::vector<std::string_view> texts = split_statements(text, session.settings.lex_rules());
-    const std::string_view first = texts.empty() ? "" : texts[0];
-    const StatementRef begin = classify_for(session, first);
-    if (begin->what().kind != StatementKind::begin || !std::ranges::all_of(first, is_ascii)) {
-        return false;
-    }
-    const RoutingNeed need = need_of_statements(session, std::span(texts).subspan(1), LocalScope::deferred);
+    const std::optional<LeadingBegin> begin = leading_begin(session, what, text);
     std::string out;
-    if (!need.standby || !session.transaction.run_command(session, begin, first, out)) {
+    if (!begin || !session.transaction.run_command(session, begin->statement, begin->text, out)) {
         return false;
     }
     session.transaction.note_bound(false);
     session.reply(out);
-    std::fill_n(const_cast<char *>(first.data()), first.size(), ' ');
+    std::fill_n(const_cast<char *>(begin->text.data()), begin->text.size(), ' ');
     return true;
 }
 
@@ -411,7 +429,6 @@ void keep_route(Session &session) {
 CommandContext console_context(Session &session) {
     RouteSession state = update_route_state(session);
     state.stay_reason = stay_reason_of(session);
-    state.local_scope = session.transaction.local_scope();
     return {.worker = session.worker,
             .database = session.pool()->database(),
             .facts = current_facts(session),
@@ -423,7 +440,10 @@ CommandContext console_context(Session &session) {
             .reported = *session.settings.reported(),
             .plain_hosts = session.pool()->target().hosts,
             .plain_port = session.pool()->target().port,
-            .path = search_path_of(session)};
+            .need_of = [&session](const StatementRef &statement, std::string_view text) {
+                const std::optional<LeadingBegin> begin = leading_begin(session, statement->what(), text);
+                return begin ? begin->need : need_of_query(session, statement, text);
+            }};
 }
 
 // -- Counting.

@@ -312,9 +312,7 @@ PoolerRows explain_rows(const CommandContext &context, std::string_view text) {
                           context.plain_port, "plain", "the database has a server of its own", probe,
                           explained_remedy(context, *statement, RouteReason::single, probe.text.has_value())}};
     }
-    RoutingNeed need = worker.need_of(*statement, context.facts, text, context.settings, context.route.local_scope,
-                                      [&context] { return context.path; });
-    check_local_settings(need, statement->what(), text, {});
+    const RoutingNeed need = context.need_of(statement, text);
     RouteSession state = context.route;
     state.changed_us = worker.last_change_us();
     Route route = decide_route(need, state, worker.topology(), how, worker.global_mark_us(), worker.rng().next());

@@ -10,6 +10,7 @@
 #include "sql/catalog_facts.h"
 #include "sql/fingerprint.h"
 
+#include <functional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -32,7 +33,7 @@ struct CommandContext {
     const ParameterSet &reported;                  // the values that the client got in ParameterStatus messages
     std::span<const std::string> plain_hosts = {}; // empty unless the session's database is on a plain server
     uint16_t plain_port = 0;
-    SearchPath path = {};
+    std::function<RoutingNeed(const StatementRef &, std::string_view text)> need_of = {}; // of a Query, in this session
 };
 
 // The answer to one command, with text columns. The rows are read from shared memory when append_rows() is called.
