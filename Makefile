@@ -274,10 +274,10 @@ check-generated: $(BUILD)/bin/pgbalancer
 
 # --- Tests ---
 
-# Python's caches go to build/, not into the source tree.
-pytest = PYTHONPYCACHEPREFIX=$(CURDIR)/build/pycache PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer \
-	/usr/bin/python3 -m pytest
-python = PYTHONPYCACHEPREFIX=$(CURDIR)/build/pycache /usr/bin/python3
+# Python's caches go to build/, not into the source tree. Python then ignores the installed caches, so it must be allowed to write.
+python_caches = PYTHONPYCACHEPREFIX=$(CURDIR)/build/pycache PYTHONDONTWRITEBYTECODE=
+pytest = $(python_caches) PGBALANCER_BIN=$(abspath $(BUILD))/bin/pgbalancer /usr/bin/python3 -m pytest
+python = $(python_caches) /usr/bin/python3
 
 .PHONY: unit-tests fuzzers check-unit check-simulation check-system check-system-long check-upgrade check-postgres fuzz asan ubsan bench
 unit-tests: $(UNIT_TESTS)
