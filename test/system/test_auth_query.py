@@ -10,6 +10,7 @@ import pytest
 
 from support import frontend as fe
 from support.fake_server import ScriptedServer
+from support.logins import login_outcome
 from support.paths import ROOT, postgres_program
 from support.postgres import USERS
 from support.raw_client import RawClient
@@ -72,12 +73,7 @@ def plain(module_balancer, roles):
 
 
 def outcome(target, user, password, dbname="auth_scram", **parameters):
-    """The role that the server knows us as, or what PostgreSQL's clients show of the refusal."""
-    try:
-        with psycopg.connect(**target.parameters(user=user, password=password, dbname=dbname, connect_timeout=20, **parameters)) as c:
-            return c.execute("SELECT current_user").fetchone()[0]
-    except psycopg.OperationalError as error:
-        return str(error).split("FATAL:", 1)[-1].strip()
+    return login_outcome(target, user, password, dbname, **parameters)
 
 
 def same_as_postgres(balancer, cluster, *login, **parameters):

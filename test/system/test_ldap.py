@@ -5,13 +5,13 @@ import threading
 import time
 from contextlib import contextmanager
 
-import psycopg
 import pytest
 
 from support import frontend as fe
 from support import processes
 from support.authority import Authority
 from support.directory import ADMIN, ADMIN_PASSWORD, ROOT_DN, Directory, SilentServer, person, unit
+from support.logins import login_outcome
 from support.ports import free_port
 from support.postgres import HOST
 from support.raw_client import RawClient
@@ -62,7 +62,7 @@ def server_rules(server, lines):
     path.write_text("".join(line + "\n" for line in ["host in_force all all reject", *lines]) + before)
 
     def rejects():
-        return "rejects" in outcome(server, "app", "", "in_force")
+        return "rejects" in login_outcome(server, "app", "", "in_force")
 
     try:
         server.reload()
@@ -72,15 +72,6 @@ def server_rules(server, lines):
         path.write_text(before)
         server.reload()
         await_condition(lambda: not rejects(), what="the old rules are in force")
-
-
-def outcome(target, user, password, dbname="postgres", **parameters):
-    """What the server calls us, or why we are refused."""
-    try:
-        with psycopg.connect(**target.parameters(user=user, password=password, dbname=dbname, connect_timeout=20, **parameters)) as c:
-            return c.execute("SELECT current_user").fetchone()[0]
-    except psycopg.OperationalError as error:
-        return str(error).split("FATAL:", 1)[-1].strip()
 
 
 def rule(options, database="all", connection="host"):
@@ -138,13 +129,13 @@ def test_the_same_rules_admit_the_same_users_as_postgresql(cluster, by_ldap, dir
                 logins += [*PASSWORDS.items(), ("alice", "wrong"), *((name, "her own") for name in STRANGE)]
             for name, password in logins:
                 login = name, password, f"ldap{number}"
-                through = outcome(balancer, *login)
+                through = login_outcome(balancer, *login)
                 # PostgreSQL puts a name into the directory's as it is: there it may be another one, or none.
                 is_one_value = "ldapsuffix" in text and name in ("Doe, John", "al\\69ce")
-                assert is_one_value or through == outcome(cluster.primary, *login), (text, login)
+                assert is_one_value or through == login_outcome(cluster.primary, *login), (text, login)
                 let_in += "does not exist" in through
         assert let_in > 20
-        assert "LDAP authentication failed" in outcome(balancer, "al\\69ce", "her own", "ldap0")
+        assert "LDAP authentication failed" in login_outcome(balancer, "al\\69ce", "her own", "ldap0")
     log = balancer.log_text()
     assert 'LDAP user "twice" is not unique' in log and "invalid character in user name" in log
     for secret in (*PASSWORDS.values(), ADMIN_PASSWORD):
@@ -153,7 +144,7 @@ def test_the_same_rules_admit_the_same_users_as_postgresql(cluster, by_ldap, dir
 
 def test_a_user_name_is_escaped_and_an_empty_password_is_refused(by_ldap, directory):
     balancer = by_ldap([rule(prefix(directory.port))])
-    assert outcome(balancer, "Doe, John", PASSWORDS["Doe, John"]) == "Doe, John"
+    assert login_outcome(balancer, "Doe, John", PASSWORDS["Doe, John"]) == "Doe, John"
     with RawClient(balancer) as client:
         client.send(fe.startup({"user": "alice", "database": "postgres"}))
         assert client.receive().payload == b"\0\0\0\3"
@@ -189,7 +180,7 @@ def test_the_proven_password_opens_server_connections(cluster, by_ldap, director
     cluster.primary.query("ALTER ROLE alice PASSWORD 'her own'")
     balancer = by_ldap([rule(prefix(directory.port))], max_pool=2)
     for database in ("auth_scram", "auth_md5", "auth_password"):
-        assert outcome(balancer, "alice", PASSWORDS["alice"], database) == "alice"
+        assert login_outcome(balancer, "alice", PASSWORDS["alice"], database) == "alice"
     with server_rules(cluster.primary, [rule(prefix(directory.port), dbname)]):
         with balancer.connect(user="alice", password=PASSWORDS["alice"], dbname=dbname) as client:
             first = client.execute("SELECT pg_backend_pid()").fetchone()
@@ -199,17 +190,17 @@ def test_the_proven_password_opens_server_connections(cluster, by_ldap, director
     cluster.primary.query("ALTER ROLE alice PASSWORD 'the server''s'")
     balancer.write_secrets(["alice:TEXTthe server's"])
     balancer.reload()
-    await_condition(lambda: outcome(balancer, "alice", PASSWORDS["alice"], "auth_scram") == "alice", what="pool_passwd is read")
+    await_condition(lambda: login_outcome(balancer, "alice", PASSWORDS["alice"], "auth_scram") == "alice", what="pool_passwd is read")
     cluster.primary.query("ALTER ROLE alice PASSWORD NULL")
 
 
 def test_a_changed_password_counts_at_once(by_ldap, directory):
     balancer = by_ldap([rule(prefix(directory.port))])
-    assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+    assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
     directory.change_password("alice", "changed")
     try:
-        assert "LDAP authentication failed" in outcome(balancer, "alice", PASSWORDS["alice"])
-        assert outcome(balancer, "alice", "changed") == "alice"
+        assert "LDAP authentication failed" in login_outcome(balancer, "alice", PASSWORDS["alice"])
+        assert login_outcome(balancer, "alice", "changed") == "alice"
     finally:
         directory.change_password("alice", PASSWORDS["alice"])
 
@@ -220,8 +211,8 @@ def test_a_directory_that_hangs_delays_no_other_login(by_ldap, directory, silent
     waiting = [begin_login(balancer, "alice", "her own", "hangs") for _ in range(40)]
     await_condition(lambda: len(authentications(balancer)[1]) == 16, what="so many are asked for at once")
     began = time.monotonic()
-    assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
-    assert outcome(balancer, "app", "") == "app"
+    assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+    assert login_outcome(balancer, "app", "") == "app"
     assert time.monotonic() - began < 30, "as long as they wait themselves"
     for client in waiting:
         client.close()
@@ -253,8 +244,8 @@ def test_a_lost_directory_fails_the_login_unless_another_answers(by_ldap, direct
             silent.accept().close()
             assert client.receive().fields["M"] == 'LDAP authentication failed for user "alice"'
         assert "Can't contact LDAP server" in balancer.log_text()
-        assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
-        assert "LDAP authentication failed" in outcome(balancer, "alice", PASSWORDS["alice"], "silent")
+        assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+        assert "LDAP authentication failed" in login_outcome(balancer, "alice", PASSWORDS["alice"], "silent")
         assert "127.0.0.2" in balancer.log_text()
     finally:
         second.stop()
@@ -269,7 +260,7 @@ def test_a_killed_authenticator_process_fails_only_its_own_login(by_ldap, direct
         await_condition(lambda: "PAM passwords exited without an answer" in balancer.log_text(), what="one is told")
         os.kill(authenticator, 9)
         await_condition(lambda: authentications(balancer)[0] not in ([], [authenticator]), what="there is another")
-        assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+        assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
         assert processes.is_alive(asking[1])
         for connection in connections:
             connection.close()
@@ -290,14 +281,14 @@ def test_a_login_in_progress_keeps_its_rule_across_a_reload(by_ldap, directory, 
         await_condition(lambda: balancer.log_text().count("configuration reloaded") > count, what="reloaded")
 
     reload([rule(prefix(directory.port))])
-    assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+    assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
     with RawClient(balancer) as client:
         client.send(fe.startup({"user": "alice", "database": "postgres"}))
         assert client.receive().payload == b"\0\0\0\3"
         reload([rule(prefix(free_port()))])
         client.send(fe.password(PASSWORDS["alice"]))
         assert client.receive().payload == b"\0\0\0\0"
-    assert "LDAP authentication failed" in outcome(balancer, "alice", PASSWORDS["alice"])
+    assert "LDAP authentication failed" in login_outcome(balancer, "alice", PASSWORDS["alice"])
 
 
 def test_ldaps_and_starttls_verify_the_certificate(by_ldap, directory, authority):
@@ -311,9 +302,9 @@ def test_ldaps_and_starttls_verify_the_certificate(by_ldap, directory, authority
     trusting = by_ldap(lines, environment={"LDAPTLS_CACERT": str(authority.certificate)})
     doubting = by_ldap(lines)
     for database in ("postgres", "auth_scram", "template1"):
-        assert "LDAP authentication failed" not in outcome(trusting, "alice", PASSWORDS["alice"], database)
-        assert "LDAP authentication failed" in outcome(trusting, "alice", "wrong", database)
-        assert "LDAP authentication failed" in outcome(doubting, "alice", PASSWORDS["alice"], database)
+        assert "LDAP authentication failed" not in login_outcome(trusting, "alice", PASSWORDS["alice"], database)
+        assert "LDAP authentication failed" in login_outcome(trusting, "alice", "wrong", database)
+        assert "LDAP authentication failed" in login_outcome(doubting, "alice", PASSWORDS["alice"], database)
 
 
 def test_concurrent_logins_get_their_own_verdicts(by_ldap, directory):
@@ -321,7 +312,7 @@ def test_concurrent_logins_get_their_own_verdicts(by_ldap, directory):
     heard = []
 
     def log_in(password):
-        heard.append((password, outcome(balancer, "alice", password)))
+        heard.append((password, login_outcome(balancer, "alice", password)))
 
     threads = [threading.Thread(target=log_in, args=(PASSWORDS["alice"] if i % 2 else "wrong",)) for i in range(60)]
     for thread in threads:
@@ -336,11 +327,11 @@ def test_concurrent_logins_get_their_own_verdicts(by_ldap, directory):
 def test_a_login_ends_if_a_server_connection_is_idle(cluster, by_ldap, directory):
     """The second client's startup settings are new to the pool, and an idle connection already has them."""
     balancer = by_ldap([rule(prefix(directory.port))], num_init_children=1, min_pool_size=2)
-    assert outcome(balancer, "alice", PASSWORDS["alice"], application_name="first") == "alice"
+    assert login_outcome(balancer, "alice", PASSWORDS["alice"], application_name="first") == "alice"
     idle = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'alice' AND state = 'idle'"
     await_condition(lambda: cluster.primary.query(idle) == [(2,)], what="the pool has its minimum")
-    assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
-    assert "invalid value" in outcome(balancer, "alice", PASSWORDS["alice"], options="-c work_mem=much")
+    assert login_outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"
+    assert "invalid value" in login_outcome(balancer, "alice", PASSWORDS["alice"], options="-c work_mem=much")
 
 
 def test_hba_test_masks_ldapbindpasswd(by_ldap, directory, folder):
