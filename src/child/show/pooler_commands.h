@@ -9,6 +9,7 @@
 #include "child/state/statement_text.h"
 #include "sql/catalog_facts.h"
 #include "sql/fingerprint.h"
+#include "sql/statement_cache.h"
 
 #include <functional>
 #include <span>
