@@ -128,6 +128,7 @@ def test_a_local_role_decides_who_may_be_terminated(target, client):
 
 
 def test_a_retry_on_the_primary_keeps_the_completed_settings(client, pair):
+    await_standby(client, "SELECT count(*) FROM pg_class")  # like the new table below, this read needs all earlier writes
     pause_replay(pair.standbys[0])
     try:
         pair.primary.query("CREATE TABLE young AS SELECT 1", dbname=DBNAME, user="app")
