@@ -297,3 +297,16 @@ TEST(the_stamp_changes_with_the_snapshot_and_with_ddl) {
     assert_int_not_equal(loaded, facts.stamp());
     assert_int_not_equal(CatalogFacts(1).stamp(), CatalogFacts(2).stamp());
 }
+
+TEST(a_new_table_counts_as_a_change_only_if_it_may_hide_another) {
+    const auto gains = [](const std::string &row) {
+        const std::string known = "relation|r1|rp|public|item\n";
+        CatalogFacts before(1);
+        CatalogFacts after(2);
+        test::load_rows(before, known);
+        test::load_rows(after, known + row);
+        return before.has_fewer_tables_than(after.snapshot());
+    };
+    assert_true(gains("relation|r2|rp|tenant|item\n"));
+    assert_false(gains("relation|r2|rp|tenant|other\n"));
+}
