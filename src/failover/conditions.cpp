@@ -466,8 +466,8 @@ constexpr Condition kConditions[] = {
      .problem = becomes_asynchronous,
      .hint = kSynchronousHint},
 
-    // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it. It
-    // ignores a database whose DROP was interrupted.
+    // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it.
+    // PostgreSQL ignores a database whose DROP was interrupted.
     {.name = "wraparound",
      .query = "SELECT min(datname::text) FROM pg_database WHERE datconnlimit <> -2 "
               "AND greatest(age(datfrozenxid), mxid_age(datminmxid)) > 2107483647",

@@ -147,7 +147,7 @@ struct Classification {
     // `access` and `isolation` are the options of BEGIN or SET TRANSACTION. For kinds set and reset, `name` is the
     // lower-cased setting ("all" for RESET ALL, "timezone" for SET TIME ZONE), or empty if there is none. Likewise for
     // show and discard ("all", "temp" …). For deallocate, execute, prepare and EXPLAIN EXECUTE, `name` is the prepared
-    // statement ("" for ALL).
+    // statement ("" for ALL). For kind multiple, see only_deallocates().
     TransactionAccess access = TransactionAccess::unspecified;
     TransactionIsolation isolation = TransactionIsolation::unspecified;
     RoutingHint hint = RoutingHint::none;
