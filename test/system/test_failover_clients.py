@@ -1,5 +1,6 @@
 """The loss of a server as its clients see it: writers and readers through pgbalancer, before real servers."""
 
+import contextlib
 import itertools
 import signal
 import statistics
@@ -11,7 +12,7 @@ import psycopg
 import pytest
 
 from support.balancer import PgBalancer
-from support.moving_cluster import MovingCluster, await_outcome, demotion, held_ms, pid_in
+from support.moving_cluster import MovingCluster, await_outcome, demotion, end, held_ms, pid_in
 from support.postgres import PostgresCluster
 from support.raw_client import ConnectionClosed, connected
 from support.routes import Routes, tag
@@ -113,6 +114,26 @@ def test_a_lost_primary(cluster, before, immediate_shutdown):
     writers, new, lost = lose_primary(cluster, before(failover_confirm_time=0), lose)
     writers.check_promises(until=lost + NOTICED)
     writers.check_books(new)
+
+
+def test_a_read_outlasts_its_standby_and_then_a_hanging_primary(cluster, before):
+    balancer = before(backend_weight0=0, backend_weight2=0, failover_confirm_time=0)
+    primary, standby, _ = cluster.servers
+    waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'relation' AND usename = 'app'"
+    with balancer.connect(dbname="bank", options="-c pgbalancer.report_route=on") as reader, ThreadPoolExecutor(1) as pool:
+        count = "SELECT count(*) FROM ledger"
+        await_condition(lambda: reader.execute(count) and reader.info.parameter_status("pgbalancer.node_role") == "standby")
+        with contextlib.closing(primary.connect(dbname="bank")) as locker:
+            locker.execute("BEGIN; LOCK ledger")
+            primary.query("CREATE TABLE flushes_the_lock ()")
+            cluster.await_replay()
+            read = pool.submit(lambda: reader.execute(count).fetchone())
+            await_condition(lambda: standby.query(waits), what="the read waits at the standby")
+            end(standby)
+            await_condition(lambda: primary.query(waits), what="the read waits at the primary")
+            standby.start()
+            primary.freeze()
+            assert read.result(60) == (0,)
 
 
 @pytest.mark.parametrize("signum", [pytest.param(signal.SIGINT, marks=pytest.mark.long), signal.SIGQUIT], ids=["fast", "immediate"])

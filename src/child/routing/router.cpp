@@ -414,7 +414,7 @@ void NodeChoice::choose(const Route &route, int primary, size_t bytes, bool repe
     if (route.node != primary) {
         left_ = static_cast<uint32_t>(bytes);
         state_ = State::chosen;
-    } else if (repeatable && bytes <= kMaxKeptBytes && !is_retried()) { // retry once: the read may crash servers
+    } else if (repeatable && bytes <= kMaxKeptBytes && state_ != State::retried_after_refusal) { // that one may write
         kept_ = static_cast<uint16_t>(bytes);
     }
 }

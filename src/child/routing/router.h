@@ -213,7 +213,7 @@ class NodeChoice {
     bool is_fully_sent() const { return is_read() && left_ == 0; }
     bool is_refused() const { return state_ == State::refused; }
     // The request is being retried, so it must go to the primary.
-    bool is_retried() const { return state_ == State::retried; }
+    bool is_retried() const { return state_ == State::retried || state_ == State::retried_after_refusal; }
     // The bytes of the request that the session has not handled yet.
     uint32_t left() const { return left_; }
 
@@ -222,7 +222,7 @@ class NodeChoice {
     void refuse() { state_ = State::refused; } // the standby refused; the request is retried when the lease ends
     // Marks the request for a retry. Returns the number of its unhandled bytes, which the retry replaces too.
     uint32_t retry() {
-        state_ = State::retried;
+        state_ = is_refused() ? State::retried_after_refusal : State::retried;
         return std::exchange(left_, 0U);
     }
     // Call when the request has been answered or lost.
@@ -235,7 +235,7 @@ class NodeChoice {
     bool has_retry_bytes() const { return kept_ != 0; }
 
   private:
-    enum class State : uint8_t { none, chosen, sent, refused, retried };
+    enum class State : uint8_t { none, chosen, sent, refused, retried, retried_after_refusal };
 
     RouteSession memory_;
     Route route_;

@@ -197,11 +197,17 @@ Lease forget_server(Session &session) {
     return std::exchange(session.this_lease, {});
 }
 
-// Repeats a read outside a transaction, of which the client has received nothing. Unless `anywhere` is set, the read
-// may have crashed the server, so it is repeated only once, on the primary.
-void run_again(Session &session, const std::string &batch, bool anywhere) {
+// Whether the unanswered read is repeated. A read may have crashed its server, so it is repeated only once for that
+// reason. It is no suspect if pgbalancer itself has dropped the connection.
+bool may_run_again(const Session &session, const ServerConnection &server) {
+    return session.pins() == kNotPinned && server.termination() != Termination::alone &&
+           (server.given_up() || !session.node_choice.is_retried());
+}
+
+// Repeats a read outside a transaction, of which the client has received nothing. A suspect runs on the primary.
+void run_again(Session &session, const std::string &batch, bool is_suspect) {
     forget_server(session);
-    if (!anywhere && !session.worker.pools().isolated()) {
+    if (is_suspect && !session.worker.pools().isolated()) {
         (void)session.node_choice.retry();
     }
     session.buffer.put_back(batch);
@@ -286,9 +292,9 @@ void on_server_lost(Session &session, const ServerConnection &server) {
     }
     const Owed owed(server.expected());
     if (const std::string *read = server.unanswered_read();
-        read != nullptr && owed.one && session.pins() == kNotPinned && server.termination() != Termination::alone) {
+        read != nullptr && owed.one && may_run_again(session, server)) {
         const std::string batch = *read;
-        run_again(session, batch, server.given_up());
+        run_again(session, batch, !server.given_up() || session.node_choice.is_retried());
         return;
     }
     const Interrupted was = interrupted(session, server, owed);
