@@ -12,7 +12,7 @@ import random
 import psycopg
 import pytest
 
-from support.waiting import await_condition
+from support.waiting import ConditionNotMet, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -171,10 +171,14 @@ class Scenario:
         ]
         self.run(client, *self.random.choice(choices))
 
+    def discard(self, client):
+        self.run(client, "DISCARD ALL")
+        self.run(client, "ROLLBACK")  # makes psycopg forget the statements that it has prepared
+
     def changes_by_name(self, client):
         """Outside a transaction, or in one that is partly or wholly rolled back."""
         if self.random.random() < 0.3:
-            return self.change_by_name(client) if self.random.random() < 0.8 else self.run(client, "DISCARD ALL")
+            return self.change_by_name(client) if self.random.random() < 0.8 else self.discard(client)
         self.run(client, "BEGIN")
         late = self.random.choice([None, None, "work_mem", self.names[-1]])
         if late:
@@ -228,11 +232,14 @@ class Scenario:
         self.clients = [self.connect() for _ in range(CLIENTS)]
 
     def replace_directly(self, _):
-        """No function is called until pgbalancer has noticed, which closes all its connections to the database."""
+        """No function is called for the ten seconds that DIFFERENCES.md asks for, or until pgbalancer has closed its connections.
+        It keeps them if the new function can leave no state that the old one could not.
+        """
         backends = "SELECT pid FROM pg_stat_activity WHERE datname = %s AND usename = 'app'"
         pooled = {int(row["pool_backendpid"]) for row in self.balancer.show("POOL_POOLS") if row["database"] == self.dbname}
         self.define_directly(self.any_function())
-        await_condition(lambda: not pooled & {pid for pid, in self.server.query(backends, [self.dbname])}, 10, "it is noticed")
+        with contextlib.suppress(ConditionNotMet):
+            await_condition(lambda: not pooled & {pid for pid, in self.server.query(backends, [self.dbname])}, 10)
 
     def another(self, client):
         return self.random.choice([other for other in self.clients if other is not client])
