@@ -108,7 +108,7 @@ def cascade(cluster: MovingCluster, node: int, source: int, port: int | None = N
     standby, sender = cluster.nodes[node], cluster.nodes[source]
     conninfo = f"host={sender.host} port={port or sender.port} user=postgres application_name=server{node}"
     standby.query(f"ALTER SYSTEM SET primary_conninfo = '{conninfo}'")
-    standby.reload()
+    standby.query("SELECT pg_reload_conf()")
     await_condition(lambda: sender.query("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"), 20, "the standby cascades")
 
 

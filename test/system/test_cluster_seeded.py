@@ -1,5 +1,5 @@
-"""Three servers with random settings are lost, come back, switch over and are recovered at random, while clients write
-and read. After each step:
+"""Three servers with random settings are lost, come back, cascade, are restored from backups, switch over and are recovered
+at random, while clients write and read. After each step:
 
 - only the primary has taken pgbalancer's writes,
 - no read has shown a row of a dead branch,
@@ -11,6 +11,7 @@ A failure prints the seed's settings and steps. To run one seed again: -k "long 
 
 import itertools
 import random
+import shutil
 import threading
 import time
 from dataclasses import dataclass
@@ -18,10 +19,12 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
+from support import processes
 from support.balancer import PgBalancer
 from support.moving_cluster import (
     ADMIN,
     MovingCluster,
+    cascade,
     end,
     forecast,
     installed,
@@ -142,7 +145,7 @@ def make_cluster(session_directory, choose: random.Random) -> tuple[MovingCluste
 
 class Play:
     def __init__(self, cluster: MovingCluster, balancer: PgBalancer, choose: random.Random):
-        self.servers = cluster.nodes
+        self.cluster, self.servers = cluster, cluster.nodes
         self.balancer = balancer
         self.rest = RestClient(balancer.rest_port)
         self.choose = choose
@@ -223,13 +226,14 @@ class Play:
     def lose_standby(self) -> None:
         end(self.servers[self.pick([node for node in NODES if node != self.primary and node not in self.down()])])
 
-    def lose_primary(self, with_standby: bool = False) -> None:
-        told = None if with_standby else self.fresh_forecast()
+    def lose_primary(self, together=None) -> None:
+        """`together()` is another fault at the same moment."""
+        told = None if together else self.fresh_forecast()
         old = self.servers[self.primary]
         synchronous = old.scalar("SHOW synchronous_standby_names") != ""
         failovers, refusals = len(outcomes(self.balancer, "failover")), self.balancer.log_text().count("no failover:")
-        if with_standby:
-            self.lose_standby()
+        if together:
+            together()
         end(old)
 
         def outcome():
@@ -252,7 +256,38 @@ class Play:
             await_condition(self.commits_go_on, 20, f"commits go on, as the forecast has promised: {told}")
 
     def lose_primary_and_standby(self) -> None:
-        self.lose_primary(with_standby=True)
+        self.lose_primary(self.lose_standby)
+
+    def lose_primary_and_restore_standby(self) -> None:
+        """The standby returns without commits that it has confirmed, and that the other standby may lack."""
+        node = self.pick(self.followers())
+        server, backup = self.servers[node], self.servers[node].directory / "backup"
+        end(server)
+        processes.run_as_server_user(["cp", "-a", server.data, backup])
+        server.start()
+        await_condition(lambda: node in self.followers(), 20, "the standby follows again")
+        others = [self.servers[other] for other in self.members() if other not in (node, self.primary)]
+        for other in others:
+            end(other)
+        self.check()
+        self.fresh_forecast()
+
+        def restore():
+            end(server)
+            end(self.servers[self.primary])
+            shutil.rmtree(server.data)
+            backup.rename(server.data)
+            for returning in server, *others:
+                returning.start()
+
+        self.lose_primary(restore)
+
+    def begin_cascade(self) -> None:
+        node, source = self.choose.sample(self.followers(), 2)
+        print(f"  node {node} streams from node {source}")
+        self.servers[node].query("ALTER SYSTEM SET primary_slot_name = ''")
+        cascade(self.cluster, node, source)
+        await_condition(lambda: node not in self.followers(), 20, "the primary has lost the standby")
 
     def take_new_primary(self) -> None:
         def known():
@@ -310,6 +345,7 @@ class Play:
         followers, down = self.followers(), self.down()
         steps = [self.lose_primary] * (3 if followers else 1)
         steps += [self.lose_standby, self.lose_primary_and_standby] if len(down) < 2 else []
+        steps += [self.begin_cascade, self.begin_cascade, self.lose_primary_and_restore_standby] if len(followers) == 2 else []
         steps += [self.bring_back] * 5 * len(down)
         steps += [self.switch_over] * 3 if followers and self.commits_go_on() else []
         steps += [self.recover] * 3 if len(self.members()) < 3 else []

@@ -25,6 +25,7 @@ TABLES = 14
 ROUNDS = 20
 LEAST_SHARE = 0.1
 KEYS = 30  # ids are below this
+PATHS = ["tenant, public", "tenant, public", "public", "public, tenant"]
 # A random write may break a constraint, a partition's bounds or a policy, or meet a lock or a failed transaction.
 TOLERATED = {"23503", "23505", "23514", "42501", "55P03", "25P02", "0A000"}
 
@@ -43,6 +44,7 @@ class Schema:
         self.routines = []  # statements that call a function or procedure that writes
         self.materialized = []
         self.replaceable = []  # views and functions that read, each with the sources that are older
+        self.hidden = []  # tables whose name also exists in the schema tenant
         self.count = 0
 
     def name(self, prefix):
@@ -137,12 +139,18 @@ class Schema:
         self.routines.append(f"SELECT {name}()" if kind == "FUNCTION" else f"CALL {name}()")
         return f"CREATE {kind} {name}() {'RETURNS void' * (kind == 'FUNCTION')} LANGUAGE plpgsql AS $$ BEGIN {body}; END $$"
 
+    def tenant(self):
+        """A schema whose tables hide some of the others, for a session that has it in search_path."""
+        self.hidden = [family[0] for family in self.families if "." not in family[0]][:4]
+        copies = [f"CREATE TABLE tenant.{name} AS SELECT id, ref, 1 AS v FROM {name}" for name in self.hidden]
+        return "; ".join(["CREATE SCHEMA tenant", *copies])
+
     def definitions(self):
         makers = [self.foreign_key, self.trigger] * 3 + [self.view_or_function] * 7 + [self.updatable_view] * 2 + [self.routine] * 4
         makers += [self.materialized_view]
         self.random.shuffle(makers)
         first = ["CREATE SCHEMA side; CREATE TYPE shape AS (id int, ref int, v int); CREATE TABLE resting ()"]
-        return first + [make() for make in [self.table] * TABLES + makers + [self.policy]]
+        return first + [make() for make in [self.table] * TABLES + makers + [self.policy, self.tenant]]
 
     def ddl(self):
         """A statement that may fail, and adds no name that later statements would use."""
@@ -172,9 +180,9 @@ class Schema:
             choices.append(f"MERGE INTO {self.member()} t USING (VALUES (1), (20)) s(i) ON id = i WHEN MATCHED THEN UPDATE SET v = v + 1")
         return self.random.choice(choices)
 
-    def read(self):
+    def read(self, sources=None):
         def digest():
-            return f"(SELECT sum(hashtext(concat(id, ' ', ref, ' ', v))) FROM {self.random.choice(self.sources)})"
+            return f"(SELECT sum(hashtext(concat(id, ' ', ref, ' ', v))) FROM {self.random.choice(sources or self.sources)})"
 
         return f"SELECT {digest()}" if self.random.random() < 0.85 else f"SELECT {digest()}, {digest()}"
 
@@ -189,6 +197,7 @@ class Scenario:
             oracle.rows(sql)
         self.clients = []
         self.in_block = []  # clients that have written in an open transaction
+        self.paths = {}  # by client: its search_path, once it has changed that
         self.named = {}  # by client and text: the name of a prepared statement
         self.reads = self.reads_on_late_standby = 0
         self.standby_is_late = False
@@ -227,9 +236,31 @@ class Scenario:
     def run(self, client, *statements):
         return self.tolerate(client.ask(*self.messages(client, statements)))
 
+    def path_change(self, path, local):
+        by_function = f"SELECT set_config('search_path', '{path}', {local})"
+        return self.random.choice([f"SET {'LOCAL' * local} search_path = {path}", by_function])
+
+    def read_under_local_path(self, client, sql, path):
+        """In one batch, the read is parsed before or after the path changes."""
+        steps = [fe.parse("local", sql), fe.extended(change := f"SET LOCAL search_path = {path}")]
+        parses_first = self.random.random() < 0.5
+        self.note(client, f"{parses_first=}: {change}; {sql}")
+        client.rows("BEGIN")
+        result = read(client, *steps[:: 1 if parses_first else -1], fe.bind("", "local"), fe.execute(), fe.sync())
+        client.ask(fe.close_statement("local"), fe.extended("COMMIT"), fe.sync())
+        return result
+
     def compare(self):
         client, sql = self.idle_client(), self.schema.read()
-        result = read(client, *self.messages(client, [sql]))
+        if (earlier := [text for owner, text in self.named if owner is client and text.startswith("SELECT (")]) and self.reads % 3 == 0:
+            sql = self.random.choice(earlier)  # it may have been prepared with another search_path
+        path = self.paths.get(client, "public")
+        if self.random.random() < 0.15:
+            sql = self.schema.read(self.schema.hidden)
+            result = self.read_under_local_path(client, sql, path := self.random.choice(PATHS))
+        else:
+            result = read(client, *self.messages(client, [sql]))
+        self.oracle.rows(f"SET search_path = {path}")
         self.history[-1] += f" -- {result.role}, {result.reason}"
         assert result.answer == self.oracle.rows(sql), f"a stale read: {self.history[-1]}"
         self.reads += 1
@@ -275,7 +306,8 @@ class Scenario:
     def begin(self):
         if len(self.in_block) < 2:
             client = self.idle_client()
-            self.run(client, "BEGIN")
+            with_path = [self.path_change(self.random.choice(PATHS), local=True), "SELECT 1"]
+            self.run(client, "BEGIN", *with_path[: self.random.randrange(3)])
             self.in_block.append(client)
         client = self.random.choice(self.in_block)
         if not self.run(client, self.schema.write()):
@@ -291,11 +323,21 @@ class Scenario:
                 return
             self.in_block.remove(client)
 
+    def set_path(self, client, path):
+        assert self.run(client, self.path_change(path, local=False))
+        self.paths[client] = path
+
+    def change_paths(self):
+        for _ in range(3):
+            self.set_path(client := self.idle_client(), self.random.choice(PATHS))
+        table = self.random.choice(["", "tenant.", "public."]) + self.random.choice(self.schema.hidden)
+        self.standby_is_late |= self.run(client, f"UPDATE {table} SET v = v + 1")
+
     def empty(self):
         self.run(self.idle_client(), f"TRUNCATE {self.schema.member()} {self.random.choice(['', 'CASCADE'])}")
 
     def define(self):
-        client = self.idle_client()
+        self.set_path(client := self.idle_client(), "public")
         sql = self.schema.ddl() if self.random.random() < 0.8 else f"REFRESH MATERIALIZED VIEW {self.schema.materialized[0]}"
         self.note(client, sql)
         self.tolerate(client.query(sql))
@@ -317,6 +359,7 @@ class Scenario:
         self.open = lambda worker: sessions.open(workers[worker], self.dbname, lock_timeout="20ms")
         self.clients = [self.open(number % 2) for number in range(CLIENTS)]
         weights = {self.write: 20, self.commit_unanswered: 5, self.copy: 2, self.begin: 5, self.end: 6, self.empty: 0.5}
+        weights[self.change_paths] = 6
         with_ddl = self.random.sample(range(ROUNDS), 2)
         for number in range(ROUNDS):
             if number in with_ddl:

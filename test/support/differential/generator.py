@@ -27,9 +27,10 @@ _RESETS = re.compile(r"RESET|TO DEFAULT|DISCARD ALL")
 # What draws a number from a sequence where the text does not show it: asked for the number afterwards, another server may answer.
 _DRAWS_INSIDE = re.compile(r"scribble|sly|logged|writer|commits|fails_late")
 # A documented difference: statements of the protocol that are older than a temporary table, once their names have been asked for,
-# or may have been among several statements.
+# may have been among several statements, or were used with an earlier temporary table.
 _HIDES = re.compile(r"CREATE TEMP|INTO TEMP|pg_temp\.|makes_temp")
 _NAMES_PREPARED = re.compile(r"pg_prepared_statements|(PREPARE|EXECUTE|DEALLOCATE)\b.*;|;.*(PREPARE|EXECUTE|DEALLOCATE)\b", re.DOTALL)
+_HIDES_PERMANENT = re.compile(r"CREATE TEMP TABLE [abc]_")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
 
 
@@ -41,6 +42,7 @@ class _Session:
         self.parameters = parameters
         self.in_transaction = False
         self.prepared: dict[str, int] = {}  # name → parameters
+        self.has_fetch = False  # the prepared statement "f"
         self.hides = False  # has temporary tables, which may have the name of a permanent one
 
 
@@ -59,7 +61,7 @@ class Generator:
         self._forms = {
             self._simple: 40, self._several: 8, self._queries_at_once: 5, self._one_shot: 18, self._prepare: 5,
             self._execute_prepared: 14, self._pipeline: 14, self._pipelines: 3, self._limited: 5, self._flushed: 5,
-            self._copy_in: 1 if readers else 3, self._copy_out: 4, self._odd: 4,
+            self._copy_in: 1 if readers else 3, self._copy_out: 4, self._odd: 4, self._prepared_fetch: 1 if readers else 6,
         }  # fmt: skip
 
     def conversation(self, steps: int) -> Conversation:
@@ -90,6 +92,7 @@ class Generator:
             text = self._any_statement(session, alone)
             refused = not alone and session.parameters and _RESETS.search(text)
             refused = refused or session.hides and _NAMES_PREPARED.search(text)
+            refused = refused or session.hides and session.prepared and _HIDES_PERMANENT.search(text)
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
                 session.hides |= bool(_HIDES.search(text))
                 return text
@@ -201,6 +204,21 @@ class Generator:
         if portal and chance.random() < 0.5:
             parts.append(Part("close_portal", (portal,)))
         return [*parts, Part("sync")]
+
+    def _prepared_fetch(self, session):
+        """One prepared FETCH reads cursors with different columns, and was described before any existed."""
+        if not session.has_fetch:
+            session.has_fetch = True
+            text = f"FETCH {self._chance.randrange(1, 10**6)} FROM c3"  # no server connection has it yet
+            return [Part("parse", ("f", text)), Part("describe_statement", ("f",)), Part("sync")]
+        columns = self._chance.choice(["n", "t", "id, t"])
+        declare = f"DECLARE c3 CURSOR FOR SELECT {columns} FROM constants ORDER BY id"
+        fetch = [Part("bind", ("", "f")), Part("describe_portal"), Part("execute"), Part("close_portal", ("c3",)), Part("sync")]
+        if session.in_transaction:
+            return [Part("query", (declare,)), *fetch]
+        if self._chance.random() < 0.7:
+            return [Part("query", (f"BEGIN; {declare}",)), *fetch, Part("query", ("COMMIT",))]
+        return [Part("parse", ("", declare)), Part("bind"), Part("execute"), *fetch]
 
     def _flushed(self, session):
         """What is asked for with Flush is read before the rest is sent."""

@@ -97,6 +97,7 @@ FAMILIES = {
         SELECT sly_next('{own}_sequence')
         SELECT name, statement FROM pg_prepared_statements WHERE NOT from_sql ORDER BY name
         SELECT name FROM pg_prepared_statements ORDER BY name
+        SAVEPOINT odbc; DEALLOCATE p{small}; RELEASE odbc
     """,
     "error": """
         SELECT 1 / {zero}

@@ -55,6 +55,7 @@ class Scenario {
     std::string violation;
     int logins = 0;
     int64_t longest_wait_ms = 0;
+    int statements = 0;
     int standby_reads = 0;
     bool has_pins = false;
     bool has_standby_hints = false;
@@ -68,6 +69,7 @@ class Scenario {
                 (process.node != 0 || !may_lack_isolation(process))) {
                 report("a statement runs against its hint");
             }
+            statements++;
             standby_reads += process.node != 0 ? 1 : 0;
             return 10 + below(20);
         };
@@ -84,6 +86,8 @@ class Scenario {
         client.next_ms = simulated_ms() + below(200);
         return client;
     }
+
+    void slow_down_logins(int64_t login_ms) { service_.login_ms = login_ms; }
 
     void run(int64_t duration_ms) {
         for (int64_t passed_ms = 0; passed_ms < duration_ms && violation.empty(); passed_ms += kStepMs) {
@@ -382,6 +386,7 @@ std::string run_disturbed_load(unsigned seed) {
         scenario.add_client(database, user, worker, dice.one_in(3) ? 0 : dice.between(20, 400)).is_listener =
             i <= listeners;
     }
+    scenario.slow_down_logins(dice.one_in(2) ? dice.between(4, 20) : 0);
     for (int round = 0; round < 4; round++) {
         scenario.run(dice.between(600, 900));
         switch (dice.between(0, 7)) {
@@ -478,6 +483,17 @@ TEST(an_idle_connection_gives_way_to_another_pool_at_once) {
     });
     assert_string_equal(figures.violation.c_str(), "");
     assert_in_range(figures.longest_wait_ms, 1, 140); // two statements and two logins
+}
+
+TEST(many_pools_under_one_limit_do_not_log_in_for_each_statement) {
+    Scenario scenario(1, {.database = 3}, 1, false, 0);
+    scenario.slow_down_logins(40);
+    for (int i = 0; i < 24; i++) {
+        scenario.add_client(0, i % 12, 0, 0);
+    }
+    scenario.run(6000);
+    assert_string_equal(scenario.violation.c_str(), "");
+    assert_in_range(scenario.logins, 12, scenario.statements / 3);
 }
 
 TEST(a_small_pool_of_many_workers_reopens_no_connection) {

@@ -54,6 +54,7 @@ class SimulatedService {
     // Called for each login. Returns the PostgreSQL function that refuses it as one too many, or null.
     std::function<const char *(const ServerProcess &)> on_login;
     std::function<int64_t(const ServerProcess &)> work_ms;
+    int64_t login_ms = 0;
     std::list<ServerProcess> processes;
     std::map<std::string, int64_t> isolation_shown_ms; // when a worker last asked for it, by database and user
 
@@ -220,12 +221,13 @@ class SimulatedService {
             return now_ms < process.busy_until_ms;
         }
         if (!process.received.empty()) {
-            if (process.user.empty() && !log_in(process)) {
+            const bool is_login = process.user.empty();
+            if (is_login && !log_in(process)) {
                 return false;
             }
             const auto has = [&](std::string_view text) { return process.received.find(text) != std::string::npos; };
             process.has_worked |= has(kWork);
-            process.busy_until_ms = now_ms + (has(kWork) ? work_ms(process) : 0);
+            process.busy_until_ms = now_ms + (is_login ? login_ms : has(kWork) ? work_ms(process) : 0);
             process.listens = has("LISTEN news") || (process.listens && !has("UNLISTEN") && !has("DISCARD ALL"));
             const auto is_only = [&](std::string_view sql) {
                 return process.received.size() == kHeaderBytes + sql.size() + 1 && has(sql);
