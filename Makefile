@@ -337,12 +337,14 @@ check-debian13:
 	scripts/in-debian --fresh 13 test/packages/lifecycle build/debian13/build/deb/pgbalancer_*.deb
 
 # Installs, upgrades and removes the package in a chroot of this machine's release. Needs root, on Debian 12 or 13.
+# FORMER_DEB may name an earlier release's package below build/, which is then upgraded too.
 .PHONY: check-deb
 check-deb: deb
 	@scripts/install-dependencies demo lintian
 	lintian --allow-root --fail-on error,warning build/deb/pgbalancer_*.deb build/deb/pgbalancer-pgbouncer_*.deb
 	scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/lifecycle build/deb/pgbalancer_*.deb
 	scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/replace-pgbouncer build/deb
+	$(if $(FORMER_DEB),scripts/in-debian --fresh $$(. /etc/os-release; echo $$VERSION_ID) test/packages/upgrade $(FORMER_DEB) build/deb/pgbalancer_*.deb)
 
 .PHONY: check-image
 check-image: image image-pgbouncer
