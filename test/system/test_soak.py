@@ -21,7 +21,7 @@ from support import processes, writers
 from support.busy_application import application, schema
 from support.busy_application.drivers import Programs
 from support.busy_application.oracle import Oracle
-from support.busy_application.plan import plan
+from support.busy_application.plan import Use, plan
 from support.moving_cluster import ADMIN, MovingCluster, end, installed, primary_of, recovery, states
 from support.peers import Peers
 from support.rest_client import RestClient
@@ -32,6 +32,7 @@ pytestmark = [pytest.mark.pooler_only, pytest.mark.long, pytest.mark.timeout(SEC
 
 SERVER_LOST = {writers.ROLLED_BACK, writers.UNKNOWN}
 CONNECTION_LOST = {None, "08003", "08006", "ECONNRESET", "EPIPE"}
+SESSION_ENDED = CONNECTION_LOST | {"57P01"}
 
 
 class Site:
@@ -103,7 +104,7 @@ DISTURBANCES = {
     Site.pause: set(),
     Site.kill_worker: CONNECTION_LOST,
     Site.switch_over: set(),
-    Site.fail_over_and_recover: SERVER_LOST,
+    Site.fail_over_and_recover: SERVER_LOST | SESSION_ENDED,
 }
 
 
@@ -123,12 +124,16 @@ def play(site, programs, seed) -> Counter:
         events = application.run(programs, site.balancers, "busy", with_disturbance(), DISTURBANCES[disturb])
         begun[0].result()
     site.await_all_up()
+    # A session ends with its server only if a probe had yet to find its state (DIFFERENCES.md).
+    ended = [event.request for event in events if SESSION_ENDED & set(event.repeats) and disturb is not Site.kill_worker]
+    assert not [request for request in ended if isinstance(request, Use) and not request.workload.may_be_probed], f"seed {seed}"
     oracle = Oracle(events)
     assert not (findings := oracle.findings()), "\n".join([f"seed {seed}, {disturb.__name__}", *findings[:5], *oracle.migrations()])
     with site.cluster.nodes[site.primary].connect(dbname="busy", row_factory=dict_row) as primary:
         for table in schema.TABLES:
             assert primary.execute(f"TABLE {table} ORDER BY id").fetchall() == oracle.last_rows(table), f"seed {seed}"
-    return Counter({disturb.__name__: 1, "requests": len(events), "repeated": sum(event.repeats > 0 for event in events)})
+    repeated = sum(bool(event.repeats) for event in events)
+    return Counter({disturb.__name__: 1, "requests": len(events), "repeated": repeated, "sessions ended by a failover": len(ended)})
 
 
 def test_the_application_stays_right_and_no_process_grows(session_directory, stack):

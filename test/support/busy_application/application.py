@@ -23,7 +23,7 @@ class Event:
     sent: int
     answered: int = 0
     reply: Message = field(default_factory=dict)
-    repeats: int = 0  # earlier attempts, which may have committed
+    repeats: list[str | None] = field(default_factory=list)  # the SQLSTATEs of earlier attempts, which may have committed
 
     @property
     def failed(self) -> bool:
@@ -73,8 +73,8 @@ def run(
             raise TimeoutError("\n".join(["no reply to:", *waiting])) from None
         for reply in replies:
             event, sqlstate = events[reply["id"]], reply["error"].get("sqlstate") if "error" in reply else "00000"
-            if sqlstate in repeat_after and event.repeats < _MAX_REPEATS:
-                event.repeats += 1
+            if sqlstate in repeat_after and len(event.repeats) < _MAX_REPEATS:
+                event.repeats.append(sqlstate)
                 programs.send(event.request.driver, {"id": reply["id"]} | _message(event.request))
                 continue
             if event.repeats and isinstance(event.request, Change) and sqlstate in _ALREADY_MIGRATED:

@@ -31,6 +31,11 @@ class Workload:
     def written(self) -> set[str]:
         return {statement.relation for statement in self.statements if statement.writes}
 
+    @property
+    def may_be_probed(self) -> bool:
+        """A call of the function is probed while pgbalancer rereads the catalog."""
+        return any(statement in self.statements for statement in (_CHOOSE, _LIMIT, _CALL))
+
 
 def _select(columns: str, relation: str) -> Statement:
     return Statement(f"SELECT {columns} FROM {relation} WHERE id = :id", relation, columns)
