@@ -144,7 +144,8 @@ def fail_over_under_load(servers: Provider, balancer, loss: str) -> float:
     writers.check_promises(**promises)
     writers.check_books(servers.second)
     # A server that stops sends what it has of an answer, and then the read cannot be repeated.
-    assert loss == "stops" or readers.failures == []
+    # Nor is a read repeated that ends with the open transactions after the move, because no standby is up then.
+    assert loss == "stops" or all(servers.kind == "proxies" and failure.at > changed for failure in readers.failures), readers.failures
     readers.check_promises(**promises)
     assert "SPLIT BRAIN" not in balancer.log_text()
     return resumed - changed
