@@ -173,7 +173,7 @@ class Scenario:
 
     def discard(self, client):
         self.run(client, "DISCARD ALL")
-        self.run(client, "ROLLBACK")  # makes psycopg forget the statements that it has prepared
+        self.run(client, f"ROLLBACK -- {len(self.history)}")  # a new text with this tag makes psycopg forget what it has prepared
 
     def changes_by_name(self, client):
         """Outside a transaction, or in one that is partly or wholly rolled back."""
