@@ -242,7 +242,7 @@ struct CheckRow {
         expect_refused(parameter, {"", "2", "o", "onn", "enable"});
     }
     void operator()(const IntType &type) const {
-        const std::string below = std::to_string(type.min - 1), above = std::to_string(type.max + 1);
+        const std::string below = std::to_string(type.min - 1L), above = std::to_string(type.max + 1L);
         expect_range(parameter, below, std::to_string(type.min), std::to_string(type.max), above);
         expect_range(parameter, "-99999999999999999999", std::to_string(type.min), std::to_string(type.max),
                      "99999999999999999999");
