@@ -199,7 +199,7 @@ Lease forget_server(Session &session) {
 
 // Whether the unanswered read is repeated. A read may have crashed its server, so it is repeated only once for that
 // reason. It is no suspect if pgbalancer itself has dropped the connection.
-bool may_run_again(const Session &session, const ServerConnection &server) {
+bool repeats_lost_read(const Session &session, const ServerConnection &server) {
     return session.pins() == kNotPinned && server.termination() != Termination::alone &&
            (server.given_up() || !session.node_choice.is_retried());
 }
@@ -292,7 +292,7 @@ void on_server_lost(Session &session, const ServerConnection &server) {
     }
     const Owed owed(server.expected());
     if (const std::string *read = server.unanswered_read();
-        read != nullptr && owed.one && may_run_again(session, server)) {
+        read != nullptr && owed.one && repeats_lost_read(session, server)) {
         const std::string batch = *read;
         run_again(session, batch, !server.given_up() || session.node_choice.is_retried());
         return;
