@@ -138,6 +138,38 @@ def test_a_parse_after_a_migration_does_not_get_the_former_types(one_server, raw
 
 
 @pytest.mark.pooler_only
+@pytest.mark.parametrize("describe", [fe.describe_statement("s"), b""], ids=["described", "not described"])
+def test_a_parse_after_a_direct_migration_does_not_get_the_former_types(one_server, cluster, dbname, raw, describe):
+    first, client = raw(one_server), raw(one_server)
+    cluster.primary.query(ITEMS, dbname=dbname, user="app")
+    prepare = fe.parse("s", "SELECT id FROM items") + fe.sync()
+    first.ask(prepare)
+    cluster.primary.query("ALTER TABLE items ALTER id TYPE bigint", dbname=dbname)
+    first.rows("BEGIN; SELECT txid_current()")
+    assert not errors(client.ask(prepare))
+    first.rows("COMMIT")
+    assert [row.values for row in client.ask(describe + run("s")) if row.kind == b"D"] == [[struct.pack("!q", 7)]]
+    first.rows("ALTER TABLE items ALTER id TYPE int")
+    assert [error.sqlstate for error in errors(client.ask(run("s")))] == ["0A000"]
+
+
+@pytest.mark.pooler_only
+def test_a_full_pool_answers_a_parse_with_the_newest_types_that_it_knows(make_balancer, cluster, dbname, raw):
+    cluster.primary.query(ITEMS, dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=2)
+    before, after, client = (raw(balancer) for _ in range(3))
+    prepare = fe.parse("s", "SELECT id FROM items") + fe.sync()
+    before.ask(prepare)
+    before.rows("BEGIN; SELECT txid_current()")
+    cluster.primary.query("ALTER TABLE items ALTER id TYPE bigint", dbname=dbname)
+    after.ask(prepare)
+    after.rows("BEGIN; SELECT txid_current()")
+    assert not errors(client.ask(prepare))
+    after.rows("CREATE TABLE unrelated (); COMMIT")
+    assert not errors(client.ask(run("s")))
+
+
+@pytest.mark.pooler_only
 def test_a_full_pool_answers_a_parse_after_ddl_too(one_server, raw):
     """pgbench waits for that answer in the thread that would end the other clients' transactions."""
     first, client = raw(one_server), raw(one_server)

@@ -136,16 +136,18 @@ bool Pools::is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statem
     });
 }
 
-uint64_t Pools::shape_since(Pool &pool, const PreparedStatement &statement, int64_t time_ms) const {
+uint64_t Pools::shape_since(Pool &pool, const PreparedStatement &statement, int64_t time_us) const {
+    const ServerStatements::Prepared *newest = nullptr;
     for (ServerConnection *server : slots_) {
         const auto *there =
             &subpool_of(*server) == &pool.subpool(primary_) ? server->statements().touch(statement) : nullptr;
         if (there != nullptr && there->shape != 0 &&
-            (there->version == statement.version() || there->parsed_ms > time_ms)) {
-            return there->shape;
+            (there->version == statement.version() || there->parsed_us > time_us) &&
+            (newest == nullptr || there->parsed_us > newest->parsed_us)) {
+            newest = there;
         }
     }
-    return 0;
+    return newest != nullptr ? newest->shape : 0;
 }
 
 bool Pools::has_free_slot() const { return static_cast<uint32_t>(slots_.first_free()) < worker_.shared().max_pool(); }

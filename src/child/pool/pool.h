@@ -89,9 +89,9 @@ class Pools {
     // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
     // pool's connections to the primary has the statement prepared.
     bool is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const;
-    // The ShapeHash that the primary has given to a Parse from after this time, or 0 if no connection of the pool has
+    // The ShapeHash that the primary has given to the last Parse after this time, or 0 if no connection of the pool has
     // one.
-    uint64_t shape_since(Pool &pool, const PreparedStatement &statement, int64_t time_ms) const;
+    uint64_t shape_since(Pool &pool, const PreparedStatement &statement, int64_t time_us) const;
 
     // -- Holds, during which no new work may begin on a node (pool_pause.cpp).
     bool is_held(int node) const { return hold_.stops(node, primary_); }

@@ -249,6 +249,9 @@ StatementReplay::Ready StatementReplay::prepare(std::string_view name, ClientSta
     } else if (const auto *prepared = server_.statements().touch(*known.statement)) {
         there = {.exists = true, .version = prepared->version_for(parse_context), .shape = prepared->shape};
         just_parsed = prepared->undecided != 0;
+        if (known.shape == 0 && !just_parsed && depends_on_catalog(*known.statement)) {
+            there.version = 0; // this use fixes the types, so they must be the current ones
+        }
     }
     const LeaseStatements::Need need = here_.need_of(known, there);
     if (need == LeaseStatements::Need::parse_and_compare && !name.empty() && there.shape != 0 &&

@@ -90,6 +90,11 @@ StatementNeeds needs_of(Session &session, const PreparedStatement &statement, st
     return executes_prepared(*statement, session.statements) && awaits_answers(session) ? Step::wait : Step::next;
 }
 
+// A number that changes when pgbalancer sees DDL. It is never 0.
+uint16_t ddl_mark(const Session &session) {
+    return static_cast<uint16_t>(session.worker.shared().ddl_generation().load() % UINT16_MAX + 1);
+}
+
 // Answers a lone Parse and Sync without a server, if all server connections are taken and a server has accepted the
 // statement before. Otherwise a program like pgbench would deadlock: its one thread waits for this answer while its
 // other clients' transactions hold all connections.
@@ -110,11 +115,12 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
         const int64_t defined_us =
             facts.loaded() ? statement->statement()->tables(facts).defined_us : version.changed_us.load();
         named.shape = session.worker.pools().shape_since(*session.pool(), *statement,
-                                                         std::max(defined_us, version.any_table_us.load()) / 1000);
+                                                         std::max(defined_us, version.any_table_us.load()));
         if (named.shape == 0 && !has_waited) { // after a short wait, the first use fixes the types instead
             session.this_lease.parse_lacks_types = true;
             return false;
         }
+        named.borrowed_at = ddl_mark(session);
     }
     session.statements.define(std::move(named));
     session.reply({kParseComplete, sizeof kParseComplete});
@@ -228,12 +234,14 @@ ClientStatement *statement_named(Session &session, std::string_view name, bool &
         wait = true;
         return nullptr;
     }
-    if (session.server() == nullptr) {
-        return session.statements.find(name);
-    }
-    ClientStatement *known = replay_for(session).find(name, wait);
+    ClientStatement *known =
+        session.server() == nullptr ? session.statements.find(name) : replay_for(session).find(name, wait);
     if (wait) {
         session.buffer.await(Wait::outcome);
+    }
+    // A borrowed shape may be older than DDL that bypassed pgbalancer, so it counts only if DDL has followed the Parse.
+    if (known != nullptr && known->borrowed_at != 0 && std::exchange(known->borrowed_at, 0) == ddl_mark(session)) {
+        known->shape = 0;
     }
     return known;
 }

@@ -62,6 +62,7 @@ class StateWriter {
     void statement(std::string_view name, const ClientStatement &named) {
         text(name);
         plain(named.shape);
+        plain(named.borrowed_at);
         plain(static_cast<bool>(named.statement));
         if (named.statement) {
             text(named.statement->text());
@@ -103,6 +104,7 @@ class StateReader {
     NamedStatement statement(Worker &worker) {
         NamedStatement named(text(), ClientStatement());
         const auto shape = plain<uint64_t>();
+        const auto borrowed_at = plain<uint16_t>();
         if (plain<bool>()) {
             const std::string_view sql = text();
             const std::string_view types = text();
@@ -118,6 +120,7 @@ class StateReader {
             }
         }
         named.shape = shape;
+        named.borrowed_at = borrowed_at;
         return named;
     }
     bool complete() const { return ok_ && rest_.empty(); }

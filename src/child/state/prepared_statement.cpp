@@ -1,6 +1,7 @@
 #include "child/state/prepared_statement.h"
 
 #include "child/protocol/wire.h"
+#include "common/clock.h"
 #include "common/passwords.h"
 
 #include <algorithm>
@@ -149,12 +150,12 @@ void ServerStatements::add(PreparedStatementRef statement, uint32_t version, uin
     if (node.prepared.statement) {
         unlink(node);
     }
-    const int64_t parsed_ms = version == statement->version() ? statement->versioned_ms() : 0;
+    const int64_t parsed_us = version == statement->version() ? monotonic_now_us() : 0;
     node.prepared = {.statement = std::move(statement),
                      .version = version,
                      .undecided = undecided,
                      .batch = batch,
-                     .parsed_ms = parsed_ms};
+                     .parsed_us = parsed_us};
     push_newest(node);
 }
 

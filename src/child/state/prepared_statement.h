@@ -41,7 +41,6 @@ class PreparedStatement {
     // Increases when a client parses the statement again and the catalog may have changed since the last Parse. A
     // connection with an older version would answer according to the old catalog.
     uint32_t version() const { return version_; }
-    int64_t versioned_ms() const { return versioned_ms_; } // when version() began
 
   private:
     friend class PreparedStatementTable;
@@ -146,6 +145,8 @@ struct ClientStatement {
     PreparedStatementRef statement;
     uint64_t shape = 0; // ShapeHash of the statement when the client prepared it; 0 if it was not described yet
     uint32_t version = 0;
+    // Until the first use, if `shape` comes from another session's Parse: ddl_mark() at the client's Parse. Else 0.
+    uint16_t borrowed_at = 0;
     bool has_client_name = false; // exists on the leased server connection under the client's own name
 
     ClientStatement() = default;
@@ -184,7 +185,7 @@ class ServerStatements {
         uint32_t undecided = 0; // until the Parse is answered: the number of its ReplyNote (`batch` is its batch)
         uint32_t batch = 0;
         uint64_t shape = 0;    // ShapeHash if the statement was described on this connection, else 0
-        int64_t parsed_ms = 0; // the Parse was not before this time; 0 if it has declared the types of an earlier one
+        int64_t parsed_us = 0; // the Parse was not before this time; 0 if it has declared the types of an earlier one
         // See reserve().
         uint64_t reserved_for = 0;
         uint32_t reserved_version = 0;
