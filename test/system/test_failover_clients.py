@@ -17,7 +17,7 @@ from support.postgres import PostgresCluster
 from support.raw_client import ConnectionClosed, connected
 from support.routes import Routes, tag
 from support.waiting import await_condition
-from support.writers import SCHEMA, UNKNOWN, Readers, Writers
+from support.writers import ROLLED_BACK, SCHEMA, UNKNOWN, Readers, Writers
 
 pytestmark = pytest.mark.pooler_only
 
@@ -134,6 +134,25 @@ def test_a_read_outlasts_its_standby_and_then_a_hanging_primary(cluster, before)
             standby.start()
             primary.freeze()
             assert read.result(60) == (0,)
+
+
+def test_a_query_that_a_standby_has_refused_is_not_repeated_after_a_failover(cluster, before):
+    """It writes, so the lost primary may have committed it. pgbalancer trusts the false declarations of the compiled functions."""
+    primary = cluster.primary
+    schema = """CREATE FUNCTION writes(text, text) RETURNS void STABLE LANGUAGE internal AS 'pg_notify';
+                CREATE FUNCTION waits(bigint) RETURNS void STABLE LANGUAGE internal AS 'pg_advisory_xact_lock_int8'"""
+    primary.query(schema, dbname="bank")
+    cluster.await_replay()
+    balancer = before(backend_weight0=0, failover_confirm_time=0)
+    with balancer.connect(dbname="bank", options="-c pgbalancer.report_route=on") as client, ThreadPoolExecutor(1) as pool:
+        await_condition(lambda: client.execute("TABLE ledger") and client.info.parameter_status("pgbalancer.node_role") == "standby")
+        with contextlib.closing(primary.connect(dbname="bank")) as locker:
+            locker.execute("SELECT pg_advisory_lock(1)")
+            call = pool.submit(client.execute, "SELECT writes('a', ''), waits(1)")
+            await_condition(lambda: primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the query waits at the primary")
+            assert any("cannot execute NOTIFY" in standby.log_text() for standby in cluster.standbys)
+            primary.freeze()
+            assert call.exception(60).sqlstate == ROLLED_BACK
 
 
 @pytest.mark.parametrize("signum", [pytest.param(signal.SIGINT, marks=pytest.mark.long), signal.SIGQUIT], ids=["fast", "immediate"])
