@@ -459,7 +459,12 @@ def test_a_standby_that_was_cut_off_is_promoted_by_force_only(moving, guard):
     end(moving.nodes[0], signal.SIGKILL)
     await_condition(lambda: "bytes of the primary's WAL" in balancer.log_text(), 20)
     assert primary_of(balancer) is None
-    assert balancer.command("ctl", "promote", "2", "--force").returncode == 0
+
+    def promotion():
+        done = balancer.command("ctl", "promote", "2", "--force")
+        return "a failover is in progress" not in done.stderr and done  # the automatic failover tries again and again
+
+    assert await_condition(promotion, 20).returncode == 0
     await_writes(balancer)
     assert primary_of(balancer) == 2
 

@@ -460,6 +460,7 @@ def test_many_workers_with_a_small_pool(make_balancer, dbname, notify, tmp_path,
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_five_thousand_listeners(make_balancer, cluster, raw):
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     balancer = make_balancer(max_client_conn=5100)

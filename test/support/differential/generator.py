@@ -31,6 +31,8 @@ _DRAWS_INSIDE = re.compile(r"scribble|sly|logged|writer|commits|fails_late")
 _HIDES = re.compile(r"CREATE TEMP|INTO TEMP|pg_temp\.|makes_temp")
 _NAMES_PREPARED = re.compile(r"pg_prepared_statements|(PREPARE|EXECUTE|DEALLOCATE)\b.*;|;.*(PREPARE|EXECUTE|DEALLOCATE)\b", re.DOTALL)
 _HIDES_PERMANENT = re.compile(r"CREATE TEMP TABLE [abc]_")
+# A documented difference: restoring a search_path from the login takes a snapshot, after which SET TRANSACTION can fail.
+_RESETS_PATH = re.compile(r"RESET (ALL|search_path)|search_path TO DEFAULT")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
 
 
@@ -44,6 +46,7 @@ class _Session:
         self.prepared: dict[str, int] = {}  # name → parameters
         self.has_fetch = False  # the prepared statement "f"
         self.hides = False  # has temporary tables, which may have the name of a permanent one
+        self.has_reset_path = False
 
 
 class Generator:
@@ -93,8 +96,10 @@ class Generator:
             refused = not alone and session.parameters and _RESETS.search(text)
             refused = refused or session.hides and _NAMES_PREPARED.search(text)
             refused = refused or session.hides and session.prepared and _HIDES_PERMANENT.search(text)
+            refused = refused or session.has_reset_path and "SET TRANSACTION" in text
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
                 session.hides |= bool(_HIDES.search(text))
+                session.has_reset_path |= "options" in session.parameters and bool(_RESETS_PATH.search(text))
                 return text
 
     def _any_statement(self, session: _Session, alone: bool) -> str:
