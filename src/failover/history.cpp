@@ -166,6 +166,19 @@ void add_position(AcceptedHistory &accepted, uint64_t lsn) {
     accepted.lsn = std::max(accepted.lsn, lsn);
 }
 
+bool is_same_history(const AcceptedHistory &one, const AcceptedHistory &other) {
+    return one.system_identifier == other.system_identifier && one.generation == other.generation &&
+           one.timeline == other.timeline && one.writer == other.writer;
+}
+
+bool has_only_advanced(const AcceptedHistory &earlier, const AcceptedHistory &later) {
+    AcceptedHistory moved = earlier;
+    moved.lsn = std::max(moved.lsn, later.lsn);
+    moved.record_lsn = later.record_lsn;
+    moved.next_xid = later.next_xid;
+    return moved == later;
+}
+
 void add_progress(AcceptedHistory &accepted, const AcceptedHistory &other) {
     if (other.lsn != accepted.lsn) {
         add_position(accepted, other.lsn);

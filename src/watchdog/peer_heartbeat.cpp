@@ -47,6 +47,13 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("lost_1", heartbeat.lost[1]);
     each("known_0", heartbeat.known[0]);
     each("known_1", heartbeat.known[1]);
+    each("system_identifier", heartbeat.history.system_identifier);
+    each("generation", heartbeat.history.generation);
+    each("timeline", heartbeat.history.timeline);
+    each("writer", heartbeat.history.writer);
+    each("lsn", heartbeat.history.lsn);
+    each("record_lsn", heartbeat.history.record_lsn);
+    each("next_xid", heartbeat.history.next_xid);
 }
 
 // No peer makes a longer promise. A longer reported promise is cut to this length.

@@ -72,6 +72,9 @@ struct PeerHeartbeat {
     int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
     std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it checks
     std::array<uint64_t, 2> known{};
+    // The sender's position, with the fields that is_same_history() compares. The position advances as long as the
+    // primary writes, so the log, which never shrinks, cannot carry it.
+    AcceptedHistory history = {};
 
     bool operator==(const PeerHeartbeat &) const = default;
     std::string text() const;

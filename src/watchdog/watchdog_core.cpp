@@ -105,6 +105,9 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
     if (!related) {
         return;
     }
+    if (reported.history.lsn != 0) {
+        shm_.histories[number].write(reported.history);
+    }
     // Only the leader's own heartbeat proves who leads a term. The engine may still name the previous term's leader.
     if (reported.leads && reported.term > former_.term) {
         former_ = {.term = reported.term, .heard_of_us = now_us_};
@@ -606,6 +609,7 @@ void WatchdogCore::send_heartbeats() {
         }
         heartbeat.sent_us = now_us_;
         heartbeat.wall_us = environment_.wall_us();
+        heartbeat.history = shared_.accepted_history();
         heartbeat.to_process = peer.reported.process;
         heartbeat.echo_us = peer.reported.sent_us;
         heartbeat.promise_us = promised_[i] ? promise_us() : 0;

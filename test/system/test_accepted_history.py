@@ -31,6 +31,7 @@ from support.peers import Peers
 from support.ports import free_port
 from support.postgres import USERS, PostgresCluster
 from support.raw_client import connected
+from support.rest_client import RestClient
 from support.server_settings import follow
 from support.waiting import await_condition
 
@@ -442,6 +443,21 @@ def test_a_commit_survives_that_only_a_standby_with_an_unknown_name_has_confirme
         old.start()
         await_log([balancer], SPARED.format(0))
     assert (confirming if is_node else old).scalar(ROWS) == 1000
+
+
+def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the_watchdogs_log_does_not_grow(moving, guards):
+    leader, blind, _ = guards(3)
+    blind.write_conf(health_check_user="nobody", sr_check_user="nobody", cluster_admin_user=None)
+    blind.reload()
+    await_log([blind], '"nobody"')
+
+    def revision_after_a_commit():
+        commit(leader, moving.primary)
+        position = moving.primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+        await_condition(lambda: all(saved(one)["history"]["lsn"] >= position for one in (leader, blind)), 20, "the position is saved")
+        return RestClient(leader.rest_port).get("/api/v1/watchdog").json["revision"]
+
+    assert revision_after_a_commit() == revision_after_a_commit()
 
 
 def test_the_limit_for_the_lag_holds_after_a_restart(moving, guard):

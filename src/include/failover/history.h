@@ -59,8 +59,14 @@ bool shows_more(const AcceptedHistory &accepted, const ServerHistory &witness, c
 // Takes in a flush position of the primary on the accepted timeline.
 void add_position(AcceptedHistory &accepted, uint64_t lsn);
 
+// Returns true if the positions of the two records can be compared.
+bool is_same_history(const AcceptedHistory &one, const AcceptedHistory &other);
+
 // Takes in how far `other` has got, which must be a record of the same timeline and writer.
 void add_progress(AcceptedHistory &accepted, const AcceptedHistory &other);
+
+// Returns true if `later` is `earlier`, except that the position may have advanced.
+bool has_only_advanced(const AcceptedHistory &earlier, const AcceptedHistory &later);
 
 // Returns the record after a check of the primary in use. If that primary does not continue the accepted history, it
 // was imposed by an operator or another manager, and the result is that of start_anew().

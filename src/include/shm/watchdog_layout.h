@@ -4,6 +4,7 @@
 // Times are microseconds of CLOCK_MONOTONIC.
 #pragma once
 
+#include "shm/node_layout.h"
 #include "shm/primitives.h"
 
 #include <array>
@@ -125,6 +126,8 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     SeqlockShm<FixedText<200>> gap;
     CommitNoticeShm commit_notice;
     std::array<PeerVotesShm, kPeerSlots> votes;
+    // Each peer's last PeerHeartbeat::history, also after the peer has failed.
+    std::array<DoubleSeqlockShm<AcceptedHistory>, kPeerSlots> histories;
     DoubleSeqlockShm<WatchdogView> view;
 
     // Returns the time until which a server may be promoted under the latest hold; 0 = not now. Check it immediately

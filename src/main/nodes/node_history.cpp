@@ -150,7 +150,25 @@ AcceptedHistory NodeTable::latest_history() const {
     return history;
 }
 
-void NodeTable::take_position() { position_monotonic_us_ = add_latest_progress(lineage_.history); }
+// A follower also takes in the positions of its peers. So a new leader knows the last position that a majority knew,
+// even if it has not reached the primary itself.
+void NodeTable::take_position() {
+    position_monotonic_us_ = add_latest_progress(lineage_.history);
+    for (const auto &peer : shared_.watchdog().histories) {
+        if (AcceptedHistory theirs; !decides() && peer.read(theirs) && is_same_history(lineage_.history, theirs)) {
+            AcceptedHistory both = lineage_.history;
+            add_progress(both, theirs);
+            take_history_of_peers(both);
+        }
+    }
+}
+
+void NodeTable::take_history_of_peers(const AcceptedHistory &history) {
+    if (history.lsn > lineage_.history.lsn || history.next_xid > lineage_.history.next_xid) {
+        position_monotonic_us_ = monotonic_now_us();
+    }
+    lineage_.history = history;
+}
 
 // Nothing can be compared with what the primary refuses to show. Without this, it would never be accepted again.
 void NodeTable::forget_what_is_hidden() {
@@ -250,18 +268,11 @@ void NodeTable::adopt_history(const SavedNodes &agreed) {
     for (GivenUpTail &tail : theirs.given_up) {
         renumber(tail.writer);
     }
-    const AcceptedHistory before = std::exchange(lineage_.history, merge(lineage_.history, theirs));
-    if (lineage_.history.lsn > before.lsn || lineage_.history.next_xid > before.next_xid) {
-        position_monotonic_us_ = monotonic_now_us();
-    }
+    take_history_of_peers(merge(lineage_.history, theirs));
 }
 
 void NodeTable::note_unsaved(bool is_new_primary) {
-    AcceptedHistory moved = saved_history_;
-    moved.lsn = std::max(moved.lsn, lineage_.history.lsn);
-    moved.record_lsn = lineage_.history.record_lsn;
-    moved.next_xid = lineage_.history.next_xid;
-    const bool may_wait = moved == lineage_.history && !is_new_primary && primary_ >= 0 &&
+    const bool may_wait = has_only_advanced(saved_history_, lineage_.history) && !is_new_primary && primary_ >= 0 &&
                           clock_() - history_saved_at_ < kPositionSaveInterval;
     if (saved_history_ != lineage_.history && !may_wait) {
         saved_history_ = lineage_.history;

@@ -646,7 +646,7 @@ std::optional<std::chrono::nanoseconds> NodeTable::next_check() const {
     if (!first_check_over_ && first_check_deadline_ != 0ns) {
         no_later_than(first_check_deadline_);
     }
-    if (primary_ >= 0 && lineage_.history.lsn != 0) {
+    if ((primary_ >= 0 && lineage_.history.lsn != 0) || !decides()) {
         no_later_than(clock_() + kPositionPoll);
     }
     for (int i = 0; i < size(); i++) {

@@ -154,7 +154,7 @@ class NodeTable {
     bool check();
 
     // While the primary writes, the position in the result advances only every few seconds, because each change costs
-    // every pgbalancer a disk write. latest_history() has the newest position.
+    // a disk write. latest_history() has the newest position.
     SavedNodes saved_nodes() const;
     AcceptedHistory latest_history() const;
     // Returns how urgently a change of the accepted history must be saved. The caller takes over that duty.
@@ -246,6 +246,7 @@ class NodeTable {
     void adopt_history(const SavedNodes &agreed);
     int64_t add_latest_progress(AcceptedHistory &history) const;
     void take_position();
+    void take_history_of_peers(const AcceptedHistory &history);
     void forget_what_is_hidden();
     void note_missed_wal();
     void advance_history();

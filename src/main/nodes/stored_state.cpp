@@ -4,6 +4,7 @@
 #include "common/files.h"
 #include "common/json.h"
 #include "common/log.h"
+#include "failover/history.h"
 #include "main/nodes/node_table.h"
 #include "shm/layout.h"
 
@@ -558,6 +559,10 @@ StateParts differences(const ClusterState &present, const AgreedSnapshot &agreed
     cluster.epoch = std::max(cluster.epoch, present.nodes.epoch);
     before["cluster"] = record_to_json(cluster).dump(JsonStyle::canonical);
     std::erase_if(parts, [&](const auto &part) { return agreed.has(part.first) && before[part.first] == part.second; });
+    if (parts.size() == 1 && agreed.has("history") &&
+        has_only_advanced(agreed.state.nodes.history, present.nodes.history)) {
+        parts.erase("history");
+    }
     return parts;
 }
 

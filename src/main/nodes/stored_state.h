@@ -125,6 +125,7 @@ struct AgreedSnapshot {
 Result<AgreedSnapshot> read_agreed(std::string_view text);
 
 // Returns the parts of `present` that differ from the agreed state. A higher epoch alone is not a difference.
+// Neither is a later WAL position alone, which the heartbeats carry.
 StateParts differences(const ClusterState &present, const AgreedSnapshot &agreed);
 
 // Builds a command that sets `parts` and appends `events`, provided that the parts in `expected` still have those

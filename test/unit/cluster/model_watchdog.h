@@ -37,6 +37,7 @@ class ModelWatchdog {
         if (leader_ >= 0 && !(has_majority && is_connected(leader_))) {
             depose();
         }
+        exchange_positions();
         if (leader_ < 0 && has_majority && now_us > mandate_until_us_ && chance_.percent(60)) {
             elect();
         }
@@ -76,6 +77,17 @@ class ModelWatchdog {
     static constexpr std::array kNumbers{0, 1, 2};
 
     bool is_connected(int peer) const { return instances_[peer] && now_us >= peers_[peer].cut_off_until_us; }
+
+    void exchange_positions() {
+        for (const int from : kNumbers) {
+            for (const int to : kNumbers) {
+                if (from != to && is_connected(from) && is_connected(to)) {
+                    instances_[to]->shared.watchdog().histories[from].write(
+                        instances_[from]->shared.accepted_history());
+                }
+            }
+        }
+    }
 
     void elect() {
         const int candidate = preferred_ >= 0 && is_connected(preferred_) ? preferred_ : chance_.below(peers_.size());

@@ -196,7 +196,14 @@ PeerHeartbeat full_heartbeat() {
             .leaving = true,
             .founder = 2,
             .lost = {1, uint64_t{1} << 63},
-            .known = {3, 4}};
+            .known = {3, 4},
+            .history = {.system_identifier = ~uint64_t{0},
+                        .timeline = 2,
+                        .lsn = 30,
+                        .record_lsn = 20,
+                        .next_xid = 700,
+                        .writer = 1,
+                        .generation = 5}};
 }
 
 TEST(a_heartbeat_is_read_back) {
