@@ -327,14 +327,16 @@ def load(sessions, sql):
 def test_no_sample_in_ten_minutes_is_above_the_size(make_bouncer, cluster, dbname):
     bouncer = make_bouncer(pool_mode="transaction", default_pool_size=3, server_lifetime=2)
     samples, end = [], time.monotonic() + 600
+    count = "SELECT count(*), pg_sleep(0.01) FROM pg_stat_activity WHERE datname = %s AND backend_type = 'client backend'"
     with on_both_workers(bouncer, dbname, each=8) as sessions, load(sessions, "SELECT pg_sleep(random() * 0.02)") as durations:
         while time.monotonic() < end:
-            samples.append(cluster.primary.scalar("SELECT count(*), pg_sleep(0.01) FROM pg_stat_activity WHERE datname = %s", (dbname,)))
-    print(f"{len(samples)} samples, {sum(count > 3 for count in samples)} above the size; {sum(map(len, durations))} statements")
+            samples.append(cluster.primary.scalar(count, (dbname,)))
+    print(f"{len(samples)} samples, {sum(sample > 3 for sample in samples)} above the size; {sum(map(len, durations))} statements")
     assert max(samples) == 3
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_one_connection_serves_two_workers_evenly(make_bouncer, cluster, dbname):
     bouncer = make_bouncer(pool_mode="transaction", default_pool_size=1)
     with on_both_workers(bouncer, dbname, each=5) as sessions, load(sessions, "SELECT pg_sleep(0.005)") as durations:

@@ -1,6 +1,7 @@
 """A password is changed while sessions are open, and their server connections reach connection_max_age. Directly, no session ends."""
 
 import os
+import re
 import socket
 from contextlib import ExitStack
 
@@ -77,12 +78,11 @@ def test_connections_that_cannot_be_replaced_outlive_their_age(rotation):
 @pytest.mark.long
 def test_a_changed_function_ends_no_session(rotation):
     owner = {"dbname": "auth_scram", "user": "app", "password": USERS["app"]}
+    rotation.reload(log_min_messages="debug")
     rotation.primary.query("CREATE FUNCTION changed() RETURNS int LANGUAGE sql AS 'SELECT 1'", **owner)
     try:
-        changed_at = rotation.primary.scalar("SELECT now()")
-        read_catalog = """SELECT count(*) FROM pg_stat_activity
-                          WHERE usename = 'rotating' AND query_start > %s AND strpos(query, 'keeping(oid)') > 0"""
-        await_condition(lambda: rotation.primary.scalar(read_catalog, [changed_at]) >= 2, 10, "both workers have noticed")
+        noticed = re.compile(r"(worker \d) DEBUG: database auth_scram.*: functions have changed")
+        await_condition(lambda: len(set(noticed.findall(rotation.balancer.log_text()))) == 2, 15, "both workers have noticed")
         for session in rotation.sessions.values():
             assert session.execute("SELECT changed()").fetchone() == (1,)
     finally:

@@ -170,6 +170,7 @@ def test_a_silent_worker_is_reported(make_balancer, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
+@pytest.mark.timed
 def test_ten_thousand_sessions_are_listed_quickly(make_balancer, raw):
     """All clients are in one worker, which is the worst case for the client that is timed."""
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

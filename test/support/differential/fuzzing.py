@@ -4,6 +4,7 @@ import contextlib
 
 from ..postgres import PostgresCluster
 from ..raw_client import connected
+from ..rest_client import RestClient
 from ..waiting import await_condition
 from . import schema
 from .differences import Difference, difference
@@ -62,7 +63,7 @@ class Differential:
         self._renew = conversation.ddl
         expected = hold(*self._direct, conversation, timeout=timeout)
         self.standbys.catch_up()
-        got = hold(*self._through, conversation, self.standbys.happen, timeout)
+        got = hold(*self._through, conversation, self.standbys.happen, timeout, self._print_waits)
         return difference(conversation, got, expected) or self._different_rows(conversation)
 
     def smallest(self, conversation: Conversation, found: Difference, seconds: float) -> str:
@@ -76,6 +77,12 @@ class Differential:
         again = self.compare(left)
         how = again.words if again else "no difference this time: it depends on timing"
         return f"What is left of it:\n{left}\n\nand its difference:\n{how}"
+
+    def _print_waits(self) -> None:
+        """A missing reply can rarely be reproduced, so the report of a failure shows what was waiting."""
+        balancer, dbname = self._through
+        activity = "SELECT pid, state, wait_event, now() - state_change, left(query, 100) FROM pg_stat_activity WHERE datname = %s"
+        print(RestClient(balancer.rest_port).get("/api/v1/sessions").json, *self._primary.query(activity, [dbname]), sep="\n")
 
     def _ask_for_sequences(self) -> None:
         """The first question in a pool may be answered with an error (doc/DIFFERENCES.md, "Sequences"); each worker has its own."""

@@ -22,7 +22,7 @@ class Outcome(NamedTuple):
     parameters: dict[str, dict[str, str]]
 
 
-def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: float = 10) -> Outcome:
+def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: float = 10, on_silence=lambda: None) -> Outcome:
     """`happen(what)` makes an event happen; without it there are none. Sessions leave as the conversation leaves them, but
     are read to the end first.
     """
@@ -42,6 +42,7 @@ def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: 
             outcome.notifications.setdefault(step.who, []).extend(m for m in messages if m.kind == b"A")
             outcome.replies.append([m for m in messages if m.kind != b"A"])
             if messages[-1] == SILENT:
+                on_silence()
                 break
         for who, client in clients.items():
             outcome.parameters[who] = dict(client.parameters)
