@@ -693,7 +693,7 @@ DDL = [
     ddl("role granted elsewhere in a script", do("GRANT @role TO other") + "; SELECT 1", IS_MEMBER, ROLE, writer=SUPERUSER_ELSEWHERE),
     ddl("role granted elsewhere by too long a text", "GRANT @role TO other" + TOO_LONG, IS_MEMBER, ROLE, writer=SUPERUSER_ELSEWHERE),
     ddl("role granted elsewhere by commit prepared", ["BEGIN; GRANT @role TO other; PREPARE TRANSACTION '@'", "COMMIT PREPARED '@'"],
-        IS_MEMBER, ROLE, writer=SUPERUSER_ELSEWHERE),
+        IS_MEMBER, ROLE, writer=SUPERUSER_ELSEWHERE, long=False),
     ddl("role granted elsewhere by a function", [defining(plpgsql("@w", "GRANT @role TO other")), "SELECT @w()"],
         IS_MEMBER, ROLE, writer=SUPERUSER_ELSEWHERE),
     ddl("role granted elsewhere by a trigger",

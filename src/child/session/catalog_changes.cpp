@@ -239,12 +239,13 @@ void TableChanges::announce_ddl(Session &session) {
     }
 }
 
-// Passes the knowledge of DDL on from PREPARE TRANSACTION to COMMIT PREPARED, which any session may send.
+// Passes the knowledge of DDL on from PREPARE TRANSACTION to COMMIT PREPARED, which any session may send. A change of
+// a role counts as DDL, although it leaves the database's catalog as it is.
 void TableChanges::note_two_phase(Session &session, StatementKind kind, std::string_view text) {
     PreparedDdlShm &prepared = session.worker.shared().prepared_ddl();
     const bool finishes = kind == StatementKind::commit_prepared;
     const std::optional<std::string> identifier =
-        (finishes ? !prepared.empty() : of_catalog_) ? read_transaction_identifier(text) : std::nullopt;
+        !finishes || !prepared.empty() ? read_transaction_identifier(text) : std::nullopt;
     if (!identifier) {
         return;
     }
@@ -260,7 +261,7 @@ void TableChanges::note_two_phase(Session &session, StatementKind kind, std::str
 
 // Called for the command tags of two-phase commit, in a transaction with DDL.
 void TableChanges::on_two_phase_tag(Session &session, std::string_view tag) {
-    const uint64_t key = std::exchange(session.this_lease.pending->prepared_key, 0);
+    const uint64_t key = std::exchange(session.this_lease.make_pending().prepared_key, 0);
     if (tag == "PREPARE TRANSACTION") {
         session.worker.shared().prepared_ddl().add(key != 0 ? key : PreparedDdlShm::kAny);
     } else {

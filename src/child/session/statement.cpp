@@ -457,7 +457,8 @@ void Session::on_command_complete(std::string_view tag) {
     if (this_lease.traces.complete(tag)) {
         this_lease.changes.note_hidden_ddl(*this);
     }
-    if (this_lease.changes.of_catalog() && (tag == "PREPARE TRANSACTION" || tag.ends_with(" PREPARED"))) {
+    if ((this_lease.changes.of_catalog() || server_->changed_tables().all_databases) &&
+        (tag == "PREPARE TRANSACTION" || tag.ends_with(" PREPARED"))) {
         TableChanges::on_two_phase_tag(*this, tag);
     }
     if (this_lease.reads_in_block && tag == "COMMIT") {

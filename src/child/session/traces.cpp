@@ -274,7 +274,8 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     session.options.note_statement(what);
     note_parse_context(session, what, effects, text);
     if (what.kind == StatementKind::commit_prepared ||
-        (lease.changes.of_catalog() && what.ends_transaction && what.kind != StatementKind::unknown)) {
+        (what.ends_transaction && what.kind != StatementKind::unknown &&
+         (lease.changes.of_catalog() || session.server()->changed_tables().all_databases))) {
         lease.changes.note_two_phase(session, what.kind, text);
     }
     if (what.writes_relations || (effects & kRunsCode) != 0) {
