@@ -17,6 +17,8 @@ constexpr std::string_view kMemberLine = "pgbalancer member 1";
 // A joining peer starts over if it has not been admitted within this time and sees no leader.
 constexpr int64_t kJoinTimeoutUs = 5'000'000;
 constexpr int64_t kChoiceUs = 1'000'000;
+// A running peer reconnects within a second. A peer that is still missing after this time is assumed to be down.
+constexpr int64_t kMissingPeerUs = 3'000'000;
 constexpr int64_t kDiskRetryUs = 10'000'000;
 // In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
 constexpr int64_t kSurvivorUs = 2'000'000;
@@ -211,6 +213,10 @@ void PeerJoin::form(int64_t now_us) {
         obstacle_ =
             fmt::format("pgbalancer {} belongs to a watchdog cluster that has no leader at the moment", known_by);
         return;
+    }
+    if ((peers.configured() & ~peers.alive(now_us)) != 0 && now_us - started_us_ < kMissingPeerUs) {
+        obstacle_ = "this pgbalancer has just started";
+        return; // the missing peer may lead a cluster
     }
     // Keep the choice for a while: a vote that moved quickly between peers could found two clusters.
     if (founder_ < 0 || !peers.is_alive(founder_, now_us) || now_us - chosen_us_ >= kChoiceUs) {

@@ -336,6 +336,25 @@ TEST(a_lost_disk_is_replaced) {
     assert_string_equal(problems.c_str(), "");
 }
 
+TEST(new_members_found_no_second_cluster_while_the_leader_is_still_connecting) {
+    Simulation world(3, 1);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    for (const int peer : {2, 1}) {
+        world[peer].leave();
+        world.until([&] { return !world[peer].is_up() && world.is_whole(); });
+        world[peer].lose_disk();
+    }
+    world.separate(voter(0), true);
+    world[1].start();
+    world[2].start();
+    world.run_for(1200 * kMs);
+    world.heal();
+    const bool joined = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 10 * kSecondUs);
+    assert_string_equal(world.problem.c_str(), "");
+    assert_true(joined);
+}
+
 // A follower's disk is set back by two promotions. Returns its number.
 int restore_a_follower(Simulation &world) {
     world.start_all();
