@@ -168,7 +168,7 @@ def test_the_member_that_stopped_last_is_awaited_until_it_is_removed(peers):
     removed = ask(peers, first, f"/nodes/{last}/remove", {"force": True})
     assert removed.status == 200, removed.json
     peers.wait_for(lambda: sorted(statuses(peers, first)) == ["LEADER", "STANDBY", "UNKNOWN"], 30, "both go on")
-    assert seen(peers, second)["writes"]
+    await_condition(lambda: seen(peers, second)["writes"], what="the second may write")
 
 
 @pytest.mark.long

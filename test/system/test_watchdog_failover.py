@@ -45,7 +45,7 @@ FAILOVER_STEPS = [
     "failover begins",
     "asking the standbys",
     "promoting node",
-    "follow node",
+    "pointing the other standbys",
     "the primary is now: 10.",
     "failover succeeded",
 ]
