@@ -38,9 +38,12 @@ def test_cancel_ends_the_query_and_the_session_goes_on(target, cluster, dbname):
 
 
 def test_a_statement_that_handles_a_cancel_gets_it_once(target, cluster, dbname):
+    """PostgreSQL signals the process and then its group, so it may cancel twice itself. pgbalancer would repeat after 0.5 s."""
+    once = "BEGIN PERFORM pg_sleep(30); EXCEPTION WHEN query_canceled THEN PERFORM pg_sleep(0.2); END"
+    block = f"DO $$ BEGIN BEGIN {once}; EXCEPTION WHEN query_canceled THEN NULL; END; PERFORM pg_sleep(0.8); END $$"
     with connected(target, dbname) as client:
         client.rows("SELECT pg_sleep(0.01)")
-        client.send(fe.query("DO $$ BEGIN PERFORM pg_sleep(30); EXCEPTION WHEN query_canceled THEN PERFORM pg_sleep(0.8); END $$"))
+        client.send(fe.query(block))
         sleeps = "SELECT 1 FROM pg_stat_activity WHERE datname = %s AND wait_event = 'PgSleep'"
         await_condition(lambda: cluster.primary.query(sleeps, [dbname]))
         cancel(target, client.key)
