@@ -29,12 +29,6 @@ constexpr auto kProposalRetry = 50ms;
 // After this time a reload counts as applied, so that one slow process cannot keep this instance from following.
 constexpr int64_t kReloadTimeoutUs = 1'000'000;
 constexpr uint64_t kNotAgreedYet = std::numeric_limits<uint64_t>::max();
-constexpr auto kEarlyPollInterval = 10ms;
-constexpr auto kEarlyTimeout = 2s;
-
-template <class Body> std::span<const std::byte> bytes_of(const Body &body) {
-    return std::as_bytes(std::span(&body, 1));
-}
 
 bool concerns_all(const Event &event) {
     switch (event.type) {
@@ -50,14 +44,6 @@ bool concerns_all(const Event &event) {
     case EventType::schedule: return event.peer < 0;
     default: return false; // other events are local, or each pgbalancer records them itself
     }
-}
-
-AnswerBody refusal(uint64_t tag, std::string_view why) {
-    AnswerBody answer{};
-    answer.tag = tag;
-    answer.code = AnswerCode::unavailable;
-    shortened(why, sizeof answer.message - 1).copy(answer.message, sizeof answer.message - 1);
-    return answer;
 }
 
 } // namespace
@@ -383,9 +369,10 @@ void WatchdogClient::propose() {
         expected[name] = agreed_.has(name) ? agreed_.revisions.at(name) : 0;
     }
     const Proposal proposal{.tag = ++last_tag_, .covers = last_change_};
+    const TagBody tag{proposal.tag};
     const auto command = seal_text(write_command(parts, expected, events, self()));
     if (command &&
-        parts_.host.send_to_watchdog(ControlType::propose, bytes_of(TagBody{proposal.tag}), command->get())) {
+        parts_.host.send_to_watchdog(ControlType::propose, std::as_bytes(std::span(&tag, 1)), command->get())) {
         uncommitted_ = proposal;
         proposals_.push_back(proposal);
     }
@@ -531,7 +518,7 @@ void WatchdogClient::report_progress() {
         now.complied = complies() ? agreed_.revision : now.complied;
     }
     if ((now.revision != reported_.revision || now.complied != reported_.complied) &&
-        parts_.host.send_to_watchdog(ControlType::in_force, bytes_of(now), -1)) {
+        parts_.host.send_to_watchdog(ControlType::in_force, std::as_bytes(std::span(&now, 1)), -1)) {
         reported_ = now;
     }
     if (now.complied < agreed_.revision && !poll_timer_.pending()) {
@@ -670,133 +657,6 @@ void AgreedParameters::check() {
 
 std::string AgreedParameters::agreed() const {
     return refused_.empty() ? present_ : merge_overrides(present_, refused_);
-}
-
-// ---- Requests for the leader ----
-
-// The Requester for one request that another pgbalancer has forwarded. Sends the answer back through the watchdog.
-class LeaderRequests::Peer final : public Requester {
-  public:
-    Peer(const Send &send, uint64_t ticket, int peer) : send_(send), ticket_(ticket), peer_(peer) {}
-
-    bool take_answer(const AnswerBody &answer, int text) override {
-        answered_ = true;
-        const PeerAnswerBody body{.ticket = ticket_, .peer = peer_, .answer = answer};
-        return send_(ControlType::leader_answer, bytes_of(body), text);
-    }
-    bool answered() const { return answered_; }
-
-  private:
-    const Send &send_;
-    uint64_t ticket_;
-    int peer_;
-    bool answered_ = false;
-};
-
-LeaderRequests::LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestHandler &requests,
-                               std::function<bool()> leads, Send send)
-    : loop_(loop), nodes_(nodes), requests_(requests), leads_(std::move(leads)), send_(std::move(send)) {}
-LeaderRequests::~LeaderRequests() = default;
-
-void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Requester &from) {
-    PeerRequestBody body{.ticket = ++last_ticket_, .peer = -1, .request = request};
-    if (!is_about_peers(request.kind)) {
-        for (int32_t *node : {&body.request.node, &body.request.leader}) {
-            if (*node < -1 || *node >= nodes_.size()) {
-                AnswerBody answer = refusal(request.tag, "no such node");
-                answer.code = AnswerCode::invalid;
-                (void)from.take_answer(answer, -1);
-                return;
-            }
-            if (*node != -1 && !misnumbered_.empty()) {
-                (void)from.take_answer(
-                    refusal(request.tag, fmt::format("the node number is ambiguous: {}", misnumbered_)), -1);
-                return;
-            }
-            *node = *node == -1 ? -1 : nodes_.id(*node);
-        }
-    }
-    if (!send_(ControlType::leader_request, bytes_of(body), text.get())) {
-        (void)from.take_answer(refusal(request.tag, "the watchdog process is restarting; try again"), -1);
-        return;
-    }
-    forwarded_.push_back({.ticket = body.ticket, .requester = &from, .tag = request.tag});
-}
-
-bool LeaderRequests::take_answer(const ControlMessage &message) {
-    const auto body = message.body_as<PeerAnswerBody>();
-    if (!body) {
-        return false;
-    }
-    const auto found = std::ranges::find(forwarded_, body->ticket, &Forwarded::ticket);
-    if (found != forwarded_.end()) {
-        const Forwarded question = *found;
-        forwarded_.erase(found);
-        AnswerBody answer = body->answer;
-        answer.tag = question.tag;
-        answer.message[sizeof answer.message - 1] = '\0';
-        (void)question.requester->take_answer(answer, message.fd.get());
-    }
-    return true;
-}
-
-void LeaderRequests::forget(const Requester &gone) {
-    std::erase_if(forwarded_, [&gone](const Forwarded &question) { return question.requester == &gone; });
-}
-
-void LeaderRequests::on_watchdog_gone() {
-    for (const Forwarded &question : std::exchange(forwarded_, {})) {
-        (void)question.requester->take_answer(
-            refusal(question.tag,
-                    "the watchdog process exited before the answer arrived; check whether the request took effect"),
-            -1);
-    }
-}
-
-// ---- Requests forwarded to this instance ----
-
-bool LeaderRequests::take_request(ControlMessage message) {
-    const auto question = RequestHandler::read_forwarded(message);
-    if (!question) {
-        return false;
-    }
-    if (leads_()) {
-        execute(*question, message.fd);
-    } else {
-        early_.push_back(
-            {.question = *question, .text = std::move(message.fd), .deadline = monotonic_now() + kEarlyTimeout});
-        poll_early();
-    }
-    return true;
-}
-
-void LeaderRequests::poll_early() {
-    const bool leads = leads_();
-    for (Early &early : std::exchange(early_, {})) {
-        if (leads) {
-            execute(early.question, early.text);
-        } else if (monotonic_now() < early.deadline) {
-            early_.push_back(std::move(early));
-        } else {
-            Peer refused(send_, early.question.ticket, early.question.peer);
-            (void)refused.take_answer(
-                refusal(early.question.request.tag, "the watchdog has no leader at the moment; try again"), -1);
-        }
-    }
-    if (!early_.empty()) {
-        early_timer_.arm<&LeaderRequests::poll_early>(loop_, kEarlyPollInterval, this);
-    }
-}
-
-void LeaderRequests::execute(const PeerRequestBody &question, const UniqueFd &text) {
-    Peer &peer = *peers_.emplace_back(std::make_unique<Peer>(send_, question.ticket, question.peer));
-    RequestBody request = question.request;
-    RequestHandler::find_nodes(request, nodes_);
-    requests_.handle(request, text, peer);
-}
-
-void LeaderRequests::free_answered() {
-    std::erase_if(peers_, [](const auto &peer) { return peer->answered(); });
 }
 
 } // namespace pgbalancer
