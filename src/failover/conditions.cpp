@@ -467,7 +467,8 @@ constexpr Condition kConditions[] = {
      .hint = kSynchronousHint},
 
     // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it.
-    // The query skips a database whose DROP was interrupted, because PostgreSQL does.
+    // PostgreSQL ignores a database whose DROP was interrupted when it computes the wraparound limit, so this query
+    // does too.
     {.name = "wraparound",
      .query = "SELECT min(datname::text) FROM pg_database WHERE datconnlimit <> -2 "
               "AND greatest(age(datfrozenxid), mxid_age(datminmxid)) > 2107483647",

@@ -242,7 +242,7 @@ AcceptedHistory merge(const AcceptedHistory &own, const AcceptedHistory &agreed)
         return own;
     }
     AcceptedHistory merged = agreed;
-    if (own.writer == agreed.writer) {
+    if (is_same_history(own, agreed)) {
         add_progress(merged, own);
     }
     return merged;

@@ -173,6 +173,8 @@ class TableChanges {
   public:
     bool any() const { return any_; }
     bool of_catalog() const { return of_catalog_; }
+    // Whether a two-phase commit of these changes must be noted: they concern the catalog or all databases.
+    bool needs_two_phase_note(const ChangedTables &changed) const { return of_catalog_ || changed.all_databases; }
 
     void note_statement(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
     void note_unread(Session &session);

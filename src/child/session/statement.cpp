@@ -457,7 +457,7 @@ void Session::on_command_complete(std::string_view tag) {
     if (this_lease.traces.complete(tag)) {
         this_lease.changes.note_hidden_ddl(*this);
     }
-    if ((this_lease.changes.of_catalog() || server_->changed_tables().all_databases) &&
+    if (this_lease.changes.needs_two_phase_note(server_->changed_tables()) &&
         (tag == "PREPARE TRANSACTION" || tag.ends_with(" PREPARED"))) {
         TableChanges::on_two_phase_tag(*this, tag);
     }

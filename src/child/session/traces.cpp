@@ -275,7 +275,7 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     note_parse_context(session, what, effects, text);
     if (what.kind == StatementKind::commit_prepared ||
         (what.ends_transaction && what.kind != StatementKind::unknown &&
-         (lease.changes.of_catalog() || session.server()->changed_tables().all_databases))) {
+         lease.changes.needs_two_phase_note(session.server()->changed_tables()))) {
         lease.changes.note_two_phase(session, what.kind, text);
     }
     if (what.writes_relations || (effects & kRunsCode) != 0) {
