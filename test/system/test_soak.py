@@ -108,6 +108,16 @@ DISTURBANCES = {
 }
 
 
+def may_await_probe(request, reply) -> bool:
+    """A session ends with its server only if a probe had yet to find its state (DIFFERENCES.md).
+
+    After each request, asyncpg resets the session with a query that calls a function. That query is probed after DDL.
+    """
+    if not isinstance(request, Use) or request.workload.may_be_probed:
+        return True
+    return request.driver.name == "asyncpg" and len(reply["results"]) == len(request.workload.statements)
+
+
 def play(site, programs, seed) -> Counter:
     """Runs the application once, with one disturbance at a random request."""
     random, requests = Random(seed), plan(seed)
@@ -124,9 +134,10 @@ def play(site, programs, seed) -> Counter:
         events = application.run(programs, site.balancers, "busy", with_disturbance(), DISTURBANCES[disturb])
         begun[0].result()
     site.await_all_up()
-    # A session ends with its server only if a probe had yet to find its state (DIFFERENCES.md).
-    ended = [event.request for event in events if SESSION_ENDED & set(event.repeats) and disturb is not Site.kill_worker]
-    assert not [request for request in ended if isinstance(request, Use) and not request.workload.may_be_probed], f"seed {seed}"
+    attempts = [(event.request, reply) for event in events for reply in event.repeats if disturb is not Site.kill_worker]
+    ended = [(request, reply) for request, reply in attempts if reply["error"].get("sqlstate") in SESSION_ENDED]
+    for request, reply in ended:
+        assert may_await_probe(request, reply), f"seed {seed}: {request}: {reply}"
     oracle = Oracle(events)
     assert not (findings := oracle.findings()), "\n".join([f"seed {seed}, {disturb.__name__}", *findings[:5], *oracle.migrations()])
     with site.cluster.nodes[site.primary].connect(dbname="busy", row_factory=dict_row) as primary:

@@ -23,7 +23,7 @@ class Event:
     sent: int
     answered: int = 0
     reply: Message = field(default_factory=dict)
-    repeats: list[str | None] = field(default_factory=list)  # the SQLSTATEs of earlier attempts, which may have committed
+    repeats: list[Message] = field(default_factory=list)  # the replies to earlier attempts, which may have committed
 
     @property
     def failed(self) -> bool:
@@ -74,7 +74,7 @@ def run(
         for reply in replies:
             event, sqlstate = events[reply["id"]], reply["error"].get("sqlstate") if "error" in reply else "00000"
             if sqlstate in repeat_after and len(event.repeats) < _MAX_REPEATS:
-                event.repeats.append(sqlstate)
+                event.repeats.append(reply)
                 programs.send(event.request.driver, {"id": reply["id"]} | _message(event.request))
                 continue
             if event.repeats and isinstance(event.request, Change) and sqlstate in _ALREADY_MIGRATED:
