@@ -1,12 +1,15 @@
 """A standby that is not on the cluster's history gets no read and is not promoted; one that only lags is told apart."""
 
+import re
 import signal
 from pathlib import Path
 
 import pytest
 
 from support import processes
+from support.balancer import PgBalancer
 from support.moving_cluster import (
+    ADMIN,
     await_obstacle,
     await_outcome,
     await_writes,
@@ -122,8 +125,11 @@ def test_divergence_is_found_without_any_privileged_login(moving, guard):
     assert dead_rows_read(balancer) == 0
 
 
-def test_two_timelines_with_the_same_number(moving, guard):
-    """pgbalancer has not seen the second promotion, and the standby is not ahead of the primary."""
+def test_two_timelines_with_the_same_number(moving, session_directory, stack):
+    """pgbalancer has not seen either promotion, and the standby is not ahead of the primary.
+
+    If pgbalancer reads both history files before it has chosen a primary, the operator must say which history counts.
+    """
     old, new, astray = moving.nodes
     astray.query("SELECT pg_promote()")
     end(old, signal.SIGINT)
@@ -135,7 +141,14 @@ def test_two_timelines_with_the_same_number(moving, guard):
     astray.start()
     await_condition(lambda: "started streaming WAL" in astray.log_text().rsplit("entering standby mode", 1)[1], 20)
     command = f"PGBALANCER_SERVER_BINDIR={Path(postgres_program('postgres')).parent} {ROOT}/src/failover/pgbalancer-server recover"
-    balancer = guard(**READ_ANYWHERE, **data_directories(moving), recovery_command=command)
+    settings = ADMIN | READ_ANYWHERE | data_directories(moving) | {"failover_confirm_time": 0, "recovery_command": command}
+    balancer = PgBalancer(session_directory, moving, start=False, **settings)
+    stack.callback(balancer.stop)
+    balancer.launch()
+    outcome = f"the primary is now: {new.host}|node 2 shows a later history"
+    if "later history" in await_condition(lambda: re.search(outcome, balancer.log_text()), 15, "a primary is chosen or refused")[0]:
+        assert balancer.command("ctl", "attach", "1", "--force").returncode == 0
+    await_condition(balancer.serves, 15, "pgbalancer serves")
     assert dead_rows_read(balancer) == 0
     await_remark(balancer, 2, "diverged")
     await_obstacle(balancer, "diverged")
