@@ -467,8 +467,7 @@ constexpr Condition kConditions[] = {
      .hint = kSynchronousHint},
 
     // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it.
-    // PostgreSQL ignores a database whose DROP was interrupted when it computes the wraparound limit, so this query
-    // does too.
+    // Like PostgreSQL's wraparound limit, this query ignores a database whose DROP was interrupted.
     {.name = "wraparound",
      .query = "SELECT min(datname::text) FROM pg_database WHERE datconnlimit <> -2 "
               "AND greatest(age(datfrozenxid), mxid_age(datminmxid)) > 2107483647",
