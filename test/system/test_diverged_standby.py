@@ -1,7 +1,7 @@
 """A standby that is not on the cluster's history gets no read and is not promoted; one that only lags is told apart."""
 
-import re
 import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -125,11 +125,24 @@ def test_divergence_is_found_without_any_privileged_login(moving, guard):
     assert dead_rows_read(balancer) == 0
 
 
-def test_two_timelines_with_the_same_number(moving, session_directory, stack):
-    """pgbalancer has not seen either promotion, and the standby is not ahead of the primary.
+def choose_the_primary_first(balancer, old, astray):
+    balancer.start()
+    astray.start()
+    await_condition(lambda: states(balancer)[2].endswith("standby"), 20, "the standby is checked")
 
-    If pgbalancer reads both history files before it has chosen a primary, the operator must say which history counts.
-    """
+
+def read_both_histories_first(balancer, old, astray):
+    """The operator must then say which history counts."""
+    astray.start()
+    with socket.create_server((old.host, old.port)):  # the choice of a primary waits for this silent node
+        balancer.launch()
+        await_condition(lambda: "node 2 shows a later history" in balancer.log_text(), 30, "the primary is refused")
+    assert balancer.command("ctl", "attach", "1", "--force").returncode == 0
+
+
+@pytest.mark.parametrize("start", [choose_the_primary_first, read_both_histories_first])
+def test_two_timelines_with_the_same_number(moving, session_directory, stack, start):
+    """pgbalancer has not seen either promotion, and the standby is not ahead of the primary."""
     old, new, astray = moving.nodes
     astray.query("SELECT pg_promote()")
     end(old, signal.SIGINT)
@@ -138,16 +151,12 @@ def test_two_timelines_with_the_same_number(moving, session_directory, stack):
     new.query("INSERT INTO written SELECT generate_series(1, 5000)")
     end(astray, signal.SIGINT)
     point_at(astray, new)
-    astray.start()
-    await_condition(lambda: "started streaming WAL" in astray.log_text().rsplit("entering standby mode", 1)[1], 20)
     command = f"PGBALANCER_SERVER_BINDIR={Path(postgres_program('postgres')).parent} {ROOT}/src/failover/pgbalancer-server recover"
     settings = ADMIN | READ_ANYWHERE | data_directories(moving) | {"failover_confirm_time": 0, "recovery_command": command}
     balancer = PgBalancer(session_directory, moving, start=False, **settings)
     stack.callback(balancer.stop)
-    balancer.launch()
-    outcome = f"the primary is now: {new.host}|node 2 shows a later history"
-    if "later history" in await_condition(lambda: re.search(outcome, balancer.log_text()), 15, "a primary is chosen or refused")[0]:
-        assert balancer.command("ctl", "attach", "1", "--force").returncode == 0
+    start(balancer, old, astray)
+    await_condition(lambda: "started streaming WAL" in astray.log_text().rsplit("entering standby mode", 1)[1], 20)
     await_condition(balancer.serves, 15, "pgbalancer serves")
     assert dead_rows_read(balancer) == 0
     await_remark(balancer, 2, "diverged")
