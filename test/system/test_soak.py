@@ -113,9 +113,7 @@ def may_await_probe(request, reply) -> bool:
 
     After each request, asyncpg resets the session with a query that calls a function. That query is probed after DDL.
     """
-    if not isinstance(request, Use) or request.workload.may_be_probed:
-        return True
-    return request.driver.name == "asyncpg" and len(reply["results"]) == len(request.workload.statements)
+    return not isinstance(request, Use) or request.workload.may_be_probed or "reset" in reply
 
 
 def play(site, programs, seed) -> Counter:
@@ -137,14 +135,15 @@ def play(site, programs, seed) -> Counter:
     attempts = [(event.request, reply) for event in events for reply in event.repeats if disturb is not Site.kill_worker]
     ended = [(request, reply) for request, reply in attempts if reply["error"].get("sqlstate") in SESSION_ENDED]
     for request, reply in ended:
-        assert may_await_probe(request, reply), f"seed {seed}: {request}: {reply}"
+        print(f"seed {seed}: a failover ended the session of {request}: {reply}")
+    wrongly_ended = sum(not may_await_probe(request, reply) for request, reply in ended)
     oracle = Oracle(events)
     assert not (findings := oracle.findings()), "\n".join([f"seed {seed}, {disturb.__name__}", *findings[:5], *oracle.migrations()])
     with site.cluster.nodes[site.primary].connect(dbname="busy", row_factory=dict_row) as primary:
         for table in schema.TABLES:
             assert primary.execute(f"TABLE {table} ORDER BY id").fetchall() == oracle.last_rows(table), f"seed {seed}"
     repeated = sum(bool(event.repeats) for event in events)
-    return Counter({disturb.__name__: 1, "requests": len(events), "repeated": repeated, "sessions ended by a failover": len(ended)})
+    return Counter({disturb.__name__: 1, "requests": len(events), "repeated": repeated, "ended": len(ended), "wrongly ended": wrongly_ended})
 
 
 def test_the_application_stays_right_and_no_process_grows(session_directory, stack):
@@ -169,4 +168,4 @@ def test_the_application_stays_right_and_no_process_grows(session_directory, sta
         (kib, files), (last_kib, last_files) = (map(median, zip(*part)) for part in (samples[sixth : 2 * sixth], samples[-sixth:]))
         print(line := f"{site.lasting[pid][:30]}: {kib} to {last_kib} KiB, {files} to {last_files} descriptors")
         grown += [line] if last_kib > kib + 2048 or last_files > files + 5 else []
-    assert not grown
+    assert (counts["wrongly ended"], grown) == (0, [])

@@ -22,9 +22,11 @@ class Asyncpg:
         self.pool = asyncpg.create_pool(min_size=size, max_size=size, **address)
 
     @asynccontextmanager
-    async def borrow(self, transaction: bool) -> AsyncIterator[Borrowed]:
-        async with self.pool.acquire() as connection, connection.transaction() if transaction else nullcontext():
-            yield connection.get_server_pid(), lambda sql, parameters: connection.fetch(sql, *parameters)
+    async def borrow(self, transaction: bool, reply: Message) -> AsyncIterator[Borrowed]:
+        async with self.pool.acquire() as connection:
+            async with connection.transaction() if transaction else nullcontext():
+                yield connection.get_server_pid(), lambda sql, parameters: connection.fetch(sql, *parameters)
+            reply["reset"] = True
 
 
 class Psycopg:
@@ -35,7 +37,7 @@ class Psycopg:
         self.pool = AsyncConnectionPool(min_size=size, open=False, kwargs=address | {"dbname": database, "row_factory": dict_row})
 
     @asynccontextmanager
-    async def borrow(self, transaction: bool) -> AsyncIterator[Borrowed]:
+    async def borrow(self, transaction: bool, reply: Message) -> AsyncIterator[Borrowed]:
         """By default psycopg runs everything in a transaction, which the pool ends."""
         async with self.pool.connection() as connection:
 
@@ -52,7 +54,7 @@ _DRIVERS: dict[str, type[Asyncpg] | type[Psycopg]] = {"asyncpg": Asyncpg, "psyco
 async def answer(driver: Asyncpg | Psycopg, request: Message) -> None:
     reply: Message = {"id": request["id"], "results": []}
     try:
-        async with driver.borrow(request["transaction"]) as (number, fetch):
+        async with driver.borrow(request["transaction"], reply) as (number, fetch):
             reply |= {"connection": number, "turn": next(_turns)}
             for statement in request["statements"]:
                 rows = await fetch(statement["sql"], statement["parameters"])
