@@ -192,6 +192,24 @@ def test_a_table_the_standby_does_not_have_yet(client, pair, routes):
         pair.primary.query("DROP TABLE young", dbname="routing")
 
 
+def test_a_lock_that_only_the_standby_still_holds(client, pair, routes):
+    word, standby = tag(), pair.standbys[0]
+    client.query("SET lock_timeout = '50ms'")
+    try:
+        with connected(pair.primary, "routing") as locker:
+            locker.query("BEGIN; LOCK TABLE items")
+            pair.primary.query("CHECKPOINT")  # flushes the lock's WAL record
+            pair.await_replay()
+            standby.query("SELECT pg_wal_replay_pause()")
+            locker.query("ROLLBACK")
+        assert client.value(f"SELECT count(*) FROM items /* {word} */") == "100"
+        assert routes.nodes(word) == [0, 1]
+    finally:
+        standby.query("SELECT pg_wal_replay_resume()")
+        pair.primary.query("CHECKPOINT")
+        pair.await_replay()
+
+
 def test_a_recovery_conflict(client, pair, routes):
     """Vacuum on the primary takes away rows that a snapshot on the standby still sees."""
     standby = pair.standbys[0]

@@ -80,8 +80,8 @@ Refusal refusal_of(std::string_view sqlstate) {
     if (sqlstate == "25006" || sqlstate == "0A000" || sqlstate == "55000") {
         return Refusal::permanent;
     }
-    // The read conflicts with WAL replay.
-    if (sqlstate == "40001" || sqlstate == "40P01") {
+    // The read conflicts with WAL replay. 55P03: it has waited for a lock, which the primary may have released already.
+    if (sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03") {
         return Refusal::temporary;
     }
     // The server is shutting down or starting. Cancel requests and timeouts have 57014, and do not match.

@@ -99,11 +99,11 @@ TEST(errors_of_the_standby_are_distinguished_from_those_of_the_statement) {
     for (const char *sqlstate : {"25006", "0A000", "55000"}) {
         assert_true(refusal_of(sqlstate) == Refusal::permanent);
     }
-    for (const char *sqlstate :
-         {"40001", "40P01", "57P01", "57P03", "42P01", "42703", "42883", "42501", "3F000", "08006", "53200", "XX000"}) {
+    for (const char *sqlstate : {"40001", "40P01", "55P03", "57P01", "57P03", "42P01", "42703", "42883", "42501",
+                                 "3F000", "08006", "53200", "XX000"}) {
         assert_true(refusal_of(sqlstate) == Refusal::temporary);
     }
-    for (const char *sqlstate : {"", "0", "22012", "22P02", "57014", "P0001", "23505", "25P02", "55P03", "0A00"}) {
+    for (const char *sqlstate : {"", "0", "22012", "22P02", "57014", "P0001", "23505", "25P02", "0A00"}) {
         assert_true(refusal_of(sqlstate) == Refusal::none);
     }
 }
