@@ -162,8 +162,9 @@ NextCheck ClusterOperations::await_interrupted_restart(bool is_failover_due) {
     const std::chrono::milliseconds timeout(record_.restart_timeout_ms);
     const auto ends = restart_ends_at_.value_or(monotonic_now() + timeout);
     NodeObservation seen;
-    const bool has_started = shared_.primary_node() >= 0 && shared_.read_observation(shared_.primary_node(), seen) &&
-                             seen.server != 0 && seen.server != record_.restart_server;
+    const bool has_started = record_.restart_server != 0 && shared_.primary_node() >= 0 &&
+                             shared_.read_observation(shared_.primary_node(), seen) && seen.server != 0 &&
+                             seen.server != record_.restart_server;
     if (has_started || monotonic_now() >= ends) {
         forget_restart();
         failover_withheld_ = false;
@@ -427,7 +428,8 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     record_.given_up_us = options.given_up_us;
     if (NodeObservation seen; restarts_primary()) {
         record_.restart_timeout_ms = options.restart.timeout.count();
-        record_.restart_server = shared_.read_observation(node, seen) ? seen.server : 0;
+        // A lost primary may start by itself before the command stops it, so a new start would prove nothing.
+        record_.restart_server = !began_without_primary_ && shared_.read_observation(node, seen) ? seen.server : 0;
         restart_ends_at_.reset();
     }
     shared_.publish_operation(operation_);

@@ -91,7 +91,7 @@ struct AgreedOperation {
     // The timeout of a restart of the primary, for as long as its command may be running; otherwise 0. The command
     // outlives an interrupted restart, so later operations keep this field and the next.
     int64_t restart_timeout_ms = 0;
-    uint64_t restart_server = 0; // the primary's NodeObservation::server before that restart
+    uint64_t restart_server = 0; // the primary's NodeObservation::server before that restart; 0 = not known
 };
 
 struct ClusterState {

@@ -599,6 +599,7 @@ TEST(no_commit_is_lost_in_random_failures) {
 
 TEST(no_commit_is_lost_in_rare_failures) {
     for (const unsigned seed : {
+             2684,  // a lost primary starts by itself just before a restart, during which the leader is lost
              4899,  // a standby is promoted by hand while a switchover promotes another
              7047,  // a recovered standby confirms a commit while it still counts as diverged
              7157,  // a standby reconnects and confirms a commit after the primary's last sample
