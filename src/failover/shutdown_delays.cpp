@@ -85,7 +85,8 @@ Status await_backlog(RunningOperation &op, int primary, const Archiving &archivi
             now = query_archiver(op, primary, archiving);
             return !now || now->waiting < before.waiting || fails() || op.reporter.must_stop();
         };
-        if (!await(changed, op.config.failover_command_timeout, kArchiverPoll)) {
+        // If some attempts had failed before the wait, the archiver pauses before kArchiverAttempts more have failed.
+        if (!await(changed, op.config.failover_command_timeout, kArchiverPoll) && now->failed == before.failed) {
             return archiver_error(op, primary, "did not archive a segment within failover_command_timeout");
         }
         if (op.reporter.must_stop()) {
