@@ -33,6 +33,7 @@ WRITE = "UPDATE orders SET n = n + 1"
 READ = "SELECT n FROM orders"
 AT_REST = "SELECT n FROM resting"
 NEW_TRIGGER = "CREATE TRIGGER counts AFTER INSERT ON events FOR EACH ROW EXECUTE FUNCTION count_order()"
+NEW_VIEW = "CREATE VIEW young AS SELECT 1"  # unlike a trigger, it shows in a read's route whether the catalog has been reread
 FIRE_TRIGGER = "INSERT INTO events VALUES (1)"
 NO_USER = {"health_check_user": None, "cluster_admin_user": "postgres"}  # sr_check_user defaults to health_check_user
 
@@ -43,8 +44,8 @@ def wait_at(number):
     return f"pg_advisory_xact_lock_shared({number})"
 
 
-def await_facts(session):
-    await_condition(lambda: read(session, fe.query(AT_REST)).reason != NO_FACTS, 20, "the worker has read the catalog")
+def await_facts(session, sql=AT_REST):
+    await_condition(lambda: read(session, fe.query(sql)).reason != NO_FACTS, 20, "the worker has read the catalog")
 
 
 class Service:
@@ -410,8 +411,8 @@ def test_a_slow_write_fires_a_trigger_that_was_created_while_it_waited(serve):
     with gate(service.primary, service.dbname, 1):
         service.writer.send(fe.query(f"SELECT {wait_at(1)}; {FIRE_TRIGGER}"))
         await_lock_wait(service.primary)
-        service.reader.rows(NEW_TRIGGER)
-        await_facts(service.reader)
+        service.reader.rows(f"{NEW_TRIGGER}; {NEW_VIEW}")
+        await_facts(service.reader, "TABLE young")
         catch_up(service.primary, service.standby, service.reader)
         pause_replay(service.standby)
     service.writer.receive_ready()
@@ -427,8 +428,10 @@ def test_a_foreign_key_that_is_made_past_pgbalancer_is_noticed(serve):
 
     def cascades():
         service.catch_up_and_pause()
-        service.writer.query("DELETE FROM parent WHERE n = 1")
-        return read(service.reader, fe.query(READ)).reason == f"{HELD}: orders"
+        service.writer.rows("INSERT INTO parent VALUES (1); DELETE FROM parent WHERE n = 1")  # without WAL, the standby would stay fresh
+        result = read(service.reader, fe.query(READ))
+        assert result.reason == f"{HELD}: orders", result
+        return True
 
     await_condition(cascades, 20, "a write to the parent marks the child", interval=0.5)
 
@@ -437,9 +440,9 @@ def test_a_foreign_key_that_is_made_past_pgbalancer_is_noticed(serve):
 def test_the_catalog_is_not_taken_from_a_late_standby(serve):
     service = serve()
     service.catch_up_and_pause()
-    service.writer.rows(NEW_TRIGGER)
+    service.writer.rows(f"{NEW_TRIGGER}; {NEW_VIEW}")
     for session in service.reader, service.writer:
-        await_facts(session)
+        await_facts(session, "TABLE young")
     service.catch_up_and_pause()
     service.writer.rows(FIRE_TRIGGER)
     service.assert_held_by_table()
