@@ -74,6 +74,7 @@ def test_a_machine_that_lost_its_disk_learns_everything_from_the_others(laborato
     balancer.start()
     await_states(lab, "up, primary", "up, standby", "detached, standby")
     # It has a vote again: without one of the others the two are a majority.
+    lab.await_all_votes()
     lab.await_unity()
     gone = next(station for station in lab.balancers if station != leader)
     lab.switch.isolate(gone)

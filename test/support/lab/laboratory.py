@@ -11,7 +11,6 @@
 import os
 import shutil
 import signal
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -107,7 +106,7 @@ class Laboratory:
             for station, balancer in self.balancers.items():
                 await_condition(balancer.serves, 30, f"pgbalancer {station} serves")
             if watchdog:  # a leader exists earlier, but the loss of a member could then leave no majority
-                await_condition(self._all_vote, 30, "all pgbalancers have joined")
+                self.await_all_votes()
         except BaseException:
             self.close()
             raise
@@ -118,9 +117,12 @@ class Laboratory:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _all_vote(self) -> bool:
-        told = (host.rest.get("/api/v1/watchdog").json["nodes"] for host in self.hosts)
-        return all(sum(peer["votes"] for peer in peers) == len(self.hosts) for peers in told)
+    def await_all_votes(self) -> None:
+        def all_vote() -> bool:
+            told = (host.rest.get("/api/v1/watchdog").json["nodes"] for host in self.hosts)
+            return all(sum(peer["votes"] for peer in peers) == len(self.hosts) for peers in told)
+
+        await_condition(all_vote, 30, "all pgbalancers have joined")
 
     def _start_servers(self, count: int, settings: dict[str, object]) -> None:
         for host in self.hosts[:count]:
@@ -190,23 +192,21 @@ class Laboratory:
         """Whoever does not follow the primary is made to, as an administrator would: asked of any pgbalancer."""
         self._commits |= verdict.commits(self.servers)
         asked = self.balancers[max(self.balancers)]
-        for number, state in enumerate(states(asked)):
-            if "quarantined" in state:
-                done = await_condition(lambda: self._ask_to_recover(asked, number), 60, f"server {number} can be recovered")
-                assert done.returncode == 0, done
-        self.await_unity()
+        recovering = set()
 
         def all_serve() -> bool:
+            # A former primary that was cut off counts as down for a while, and only then as quarantined.
+            for number, state in enumerate(states(asked)):
+                if "quarantined" in state and number not in recovering:
+                    done = asked.command("ctl", "recover", str(number))
+                    assert done.returncode == 0, done
+                    recovering.add(number)
             told = {station: states(balancer) for station, balancer in self.balancers.items()}
-            assert all(state in ("up, primary", "up, standby") for said in told.values() for state in said), told
+            assert all(state in ("up, primary", "up, standby") for said in told.values() for state in said), (told, recovering)
             return True
 
         await_condition(all_serve, 120, "every server is used")
-
-    @staticmethod
-    def _ask_to_recover(balancer: HostBalancer, number: int) -> subprocess.CompletedProcess | None:
-        done = balancer.command("ctl", "recover", str(number))
-        return None if "in progress" in done.stderr else done
+        self.await_unity()
 
     def promotions(self) -> list[verdict.Promotion]:
         return verdict.promotions(self.servers)
