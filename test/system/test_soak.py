@@ -1,7 +1,7 @@
 """The busy application runs through two pgbalancers, on three servers with synchronous replication, while one disturbance follows
 another. No value may be wrong or stale, no commit may be lost, and no process may crash or grow.
 
-SOAK_MINUTES in the environment sets the duration.
+SOAK_MINUTES in the environment sets the duration. In an hour, the watchdog's log can exceed the limit for growth (see WATCHDOG.md).
 """
 
 import itertools
@@ -143,7 +143,8 @@ def play(site, programs, seed) -> Counter:
         for table in schema.TABLES:
             assert primary.execute(f"TABLE {table} ORDER BY id").fetchall() == oracle.last_rows(table), f"seed {seed}"
     repeated = sum(bool(event.repeats) for event in events)
-    return Counter({disturb.__name__: 1, "requests": len(events), "repeated": repeated, "ended": len(ended), "wrongly ended": wrongly_ended})
+    sessions = {"sessions ended by a failover": len(ended), "wrongly ended": wrongly_ended}
+    return Counter({disturb.__name__: 1, "requests": len(events), "repeated": repeated} | sessions)
 
 
 def test_the_application_stays_right_and_no_process_grows(session_directory, stack):
