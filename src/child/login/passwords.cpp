@@ -89,6 +89,9 @@ Result<PasswordEntry> read_userlist_line(std::string_view line) {
     if (!entry) {
         return Error{"expected \"user\" \"secret\", as in the other lines"};
     }
+    if (entry->user.empty()) {
+        return PasswordEntry{.user = {}, .secret = {}, .warning = "the user name is empty, so this line is ignored"};
+    }
     if (entry->secret.empty()) {
         return PasswordEntry{.user = std::move(entry->user),
                              .secret = {},

@@ -87,6 +87,7 @@ TEST(probable_mistakes_cause_a_warning) {
         {"\"a\"\t\"" + std::string(kHash) + "\" more", "md5", ""},
         {"\"a\" \"\"", "nobody",
          "f:1: user \"a\": the password is empty, so this user cannot log in with a password\n"},
+        {"\"\" \"x\"\n\"a\" \"y\"", "plain y", "f:1: user \"\": the user name is empty, so this line is ignored\n"},
     };
     for (const auto &c : cases) {
         FileProblems problems;
