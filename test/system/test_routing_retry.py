@@ -210,6 +210,22 @@ def test_a_lock_that_only_the_standby_still_holds(client, pair, routes):
         pair.await_replay()
 
 
+def test_a_lock_that_both_servers_hold_fails_the_read_after_one_attempt_on_each(client, pair, routes):
+    word = tag()
+    client.query("SET lock_timeout = '50ms'")
+    try:
+        with connected(pair.primary, "routing") as locker:
+            locker.query("BEGIN; LOCK TABLE items")
+            pair.primary.query("CHECKPOINT")  # flushes the lock's WAL record
+            pair.await_replay()
+            assert errors(client.query(f"SELECT count(*) FROM items /* {word} */")) == ["55P03"]
+            assert routes.counts(word) == [1, 1]
+    finally:
+        pair.primary.query("CHECKPOINT")
+        pair.await_replay()
+    assert client.value("SELECT count(*) FROM items") == "100"
+
+
 def test_a_recovery_conflict(client, pair, routes):
     """Vacuum on the primary takes away rows that a snapshot on the standby still sees."""
     standby = pair.standbys[0]

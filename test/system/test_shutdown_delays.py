@@ -150,7 +150,14 @@ def test_a_switchover_waits_for_the_archiver_while_clients_work(moving, guard, s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command, words", [("false", "keeps failing"), ("sleep 100", "did not archive a segment")])
+@pytest.mark.parametrize(
+    "command, words",
+    [
+        ("false", "keeps failing"),
+        ("sleep 2; false", "keeps failing"),  # fails fewer than three times within failover_command_timeout
+        ("sleep 100", "did not archive a segment"),
+    ],
+)
 def test_a_switchover_that_would_leave_a_gap_in_the_archive_takes_force(moving, guard, command, words):
     configure(moving.primary, "archive_command", command)
     balancer = guard(**settings_for("by command", moving), failover_command_timeout="5s")
