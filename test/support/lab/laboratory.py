@@ -199,7 +199,9 @@ class Laboratory:
             for number, state in enumerate(states(asked)):
                 if "quarantined" in state and number not in recovering:
                     done = asked.command("ctl", "recover", str(number))
-                    assert done.returncode == 0, done
+                    assert "in progress" not in done.stderr, done  # only this refusal is retried
+                    if done.returncode != 0:
+                        raise RuntimeError(f"server {number} cannot be recovered: {done}")
                     recovering.add(number)
             told = {station: states(balancer) for station, balancer in self.balancers.items()}
             assert all(state in ("up, primary", "up, standby") for said in told.values() for state in said), (told, recovering)
