@@ -445,8 +445,11 @@ def test_a_commit_survives_that_only_a_standby_with_an_unknown_name_has_confirme
     assert (confirming if is_node else old).scalar(ROWS) == 1000
 
 
-def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the_watchdogs_log_does_not_grow(moving, guards):
-    leader, blind, _ = guards(3)
+@pytest.mark.parametrize("numbers", ["equal", "swapped"])
+def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the_watchdogs_log_does_not_grow(moving, guards, numbers):
+    swapped = {"backend_port0": moving.nodes[1].port, "backend_port1": moving.nodes[0].port} if numbers == "swapped" else {}
+    leader, _, blind = guards(3, own={2: swapped}, wd_priority2=0)
+    assert blind.settings["pgbalancer_node_id"] == 2
     blind.write_conf(health_check_user="nobody", sr_check_user="nobody", cluster_admin_user=None)
     blind.reload()
     await_log([blind], '"nobody"')

@@ -155,7 +155,12 @@ AcceptedHistory NodeTable::latest_history() const {
 void NodeTable::take_position() {
     position_monotonic_us_ = add_latest_progress(lineage_.history);
     for (const auto &peer : shared_.watchdog().histories) {
-        if (AcceptedHistory theirs; !decides() && peer.read(theirs) && is_same_history(lineage_.history, theirs)) {
+        AcceptedHistory theirs;
+        if (decides() || !peer.read(theirs)) {
+            continue;
+        }
+        renumber(theirs);
+        if (is_same_history(lineage_.history, theirs)) {
             AcceptedHistory both = lineage_.history;
             add_progress(both, theirs);
             take_history_of_peers(both);
@@ -257,17 +262,23 @@ void NodeTable::expect_promotion(int index) {
     update_status();
 }
 
-void NodeTable::adopt_history(const SavedNodes &agreed) {
-    AcceptedHistory theirs = agreed.history;
-    const auto renumber = [&](int32_t &number) {
-        const auto node = std::ranges::find(agreed.nodes, number, &SavedNode::id);
-        number = node == agreed.nodes.end() || find(*node) < 0 ? number : id(find(*node));
+// Replaces the leader's node numbers with those of this configuration.
+void NodeTable::renumber(AcceptedHistory &history) const {
+    const auto replace = [this](int32_t &number) {
+        const auto node = std::ranges::find(agreed_nodes_, number, &SavedNode::id);
+        number = node == agreed_nodes_.end() || find(*node) < 0 ? number : id(find(*node));
     };
-    renumber(theirs.writer);
-    renumber(theirs.successor);
-    for (GivenUpTail &tail : theirs.given_up) {
-        renumber(tail.writer);
+    replace(history.writer);
+    replace(history.successor);
+    for (GivenUpTail &tail : history.given_up) {
+        replace(tail.writer);
     }
+}
+
+void NodeTable::adopt_history(const SavedNodes &agreed) {
+    agreed_nodes_ = agreed.nodes;
+    AcceptedHistory theirs = agreed.history;
+    renumber(theirs);
     take_history_of_peers(merge(lineage_.history, theirs));
 }
 

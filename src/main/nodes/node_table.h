@@ -243,6 +243,7 @@ class NodeTable {
     bool knows_synchronous_standbys() const;
     bool is_promoting() const;
     void forget_successor();
+    void renumber(AcceptedHistory &history) const;
     void adopt_history(const SavedNodes &agreed);
     int64_t add_latest_progress(AcceptedHistory &history) const;
     void take_position();
@@ -275,6 +276,7 @@ class NodeTable {
     int always_primary_ = -1;
     int leader_ = -1; // see follow()
     PeerRole peer_role_ = PeerRole::alone;
+    std::vector<SavedNode> agreed_nodes_; // see renumber()
     int agreed_primary_ = -1;
     int nominee_ = -1;  // the primary that the leader would propose
     int promoted_ = -1; // the node that an operation has promoted, until that is agreed
