@@ -226,6 +226,24 @@ def test_a_lock_that_both_servers_hold_fails_the_read_after_one_attempt_on_each(
     assert client.value("SELECT count(*) FROM items") == "100"
 
 
+def test_a_lock_timeout_is_reported_at_once_while_there_is_no_primary(session_directory):
+    with contextlib.ExitStack() as stack:
+        cluster = PostgresCluster(session_directory, standbys=1, log_statement="all")
+        stack.callback(cluster.stop)
+        cluster.primary.query("CREATE TABLE locked (); GRANT SELECT ON locked TO app")
+        balancer = PgBalancer(session_directory, cluster, backend_weight0=0, sr_check_period="50ms", health_check_period="100ms")
+        stack.callback(balancer.stop)
+        client, locker = stack.enter_context(connected(balancer)), stack.enter_context(connected(cluster.primary, user="postgres"))
+        client.query("SET lock_timeout = '50ms'")
+        Routes(cluster).await_standby_reads(balancer, "TABLE locked", dbname="postgres")
+        locker.query("BEGIN; LOCK TABLE locked")
+        cluster.primary.query("CHECKPOINT")  # flushes the lock's WAL record
+        cluster.await_replay()
+        cluster.primary.kill()
+        await_condition(lambda: "the primary is now: none" in balancer.log_text())
+        assert errors(client.query("TABLE locked")) == ["55P03"]
+
+
 def test_a_recovery_conflict(client, pair, routes):
     """Vacuum on the primary takes away rows that a snapshot on the standby still sees."""
     standby = pair.standbys[0]

@@ -769,7 +769,8 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
         return muted();
     }
     const Refusal refusal = report.fatal() ? Refusal::temporary : refusal_of(report.sqlstate);
-    if (refusal == Refusal::none) {
+    // A client that has set lock_timeout must not wait for a primary to return.
+    if (refusal == Refusal::none || (report.sqlstate == "55P03" && !worker_.topology().has_primary())) {
         release_held();
         return false;
     }
