@@ -10,6 +10,7 @@ A failure prints the seed's settings and steps. To run one seed again: -k "long 
 """
 
 import itertools
+import json
 import random
 import shutil
 import threading
@@ -270,6 +271,10 @@ class Play:
         for other in others:
             end(other)
         self.check()
+        # pgbalancer can recognize the restore only if it has seen the standby with more WAL than the backup has.
+        position = self.servers[self.primary].scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+        state = self.balancer.directory / "pgbalancer.state"
+        await_condition(lambda: json.loads(state.read_text())["history"]["record_lsn"] >= position, 30, "the replay is known")
         self.fresh_forecast()
 
         def restore():
