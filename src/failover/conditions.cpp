@@ -467,7 +467,7 @@ constexpr Condition kConditions[] = {
      .hint = kSynchronousHint},
 
     // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it.
-    // The query skips a database whose DROP was interrupted, as PostgreSQL does when it checks for wraparound.
+    // The wraparound query skips a database whose DROP was interrupted, as PostgreSQL's own check does.
     {.name = "wraparound",
      .query = "SELECT min(datname::text) FROM pg_database WHERE datconnlimit <> -2 "
               "AND greatest(age(datfrozenxid), mxid_age(datminmxid)) > 2107483647",
