@@ -192,38 +192,36 @@ def test_a_table_the_standby_does_not_have_yet(client, pair, routes):
         pair.primary.query("DROP TABLE young", dbname="routing")
 
 
-def test_a_lock_that_only_the_standby_still_holds(client, pair, routes):
-    word, standby = tag(), pair.standbys[0]
-    client.query("SET lock_timeout = '50ms'")
-    try:
-        with connected(pair.primary, "routing") as locker:
-            locker.query("BEGIN; LOCK TABLE items")
-            pair.primary.query("CHECKPOINT")  # flushes the lock's WAL record
-            pair.await_replay()
-            standby.query("SELECT pg_wal_replay_pause()")
-            locker.query("ROLLBACK")
-        assert client.value(f"SELECT count(*) FROM items /* {word} */") == "100"
-        assert routes.nodes(word) == [0, 1]
-    finally:
-        standby.query("SELECT pg_wal_replay_resume()")
-        pair.primary.query("CHECKPOINT")
+@pytest.fixture
+def locker(client, pair):
+    """A session on the primary that has locked `items`. The standby has replayed the lock."""
+    def replay():
+        pair.primary.query("CHECKPOINT")  # flushes the WAL record of the lock or of its release
         pair.await_replay()
 
-
-def test_a_lock_that_both_servers_hold_fails_the_read_after_one_attempt_on_each(client, pair, routes):
-    word = tag()
     client.query("SET lock_timeout = '50ms'")
-    try:
-        with connected(pair.primary, "routing") as locker:
-            locker.query("BEGIN; LOCK TABLE items")
-            pair.primary.query("CHECKPOINT")  # flushes the lock's WAL record
-            pair.await_replay()
-            assert errors(client.query(f"SELECT count(*) FROM items /* {word} */")) == ["55P03"]
-            assert routes.counts(word) == [1, 1]
-    finally:
-        pair.primary.query("CHECKPOINT")
-        pair.await_replay()
+    with connected(pair.primary, "routing") as session:
+        session.query("BEGIN; LOCK TABLE items")
+        replay()
+        yield session
+        session.query("ROLLBACK")
+    pair.standbys[0].query("SELECT pg_wal_replay_resume()")
+    replay()
     assert client.value("SELECT count(*) FROM items") == "100"
+
+
+def test_a_lock_that_only_the_standby_still_holds(client, pair, routes, locker):
+    word = tag()
+    pair.standbys[0].query("SELECT pg_wal_replay_pause()")
+    locker.query("ROLLBACK")
+    assert client.value(f"SELECT count(*) FROM items /* {word} */") == "100"
+    assert routes.nodes(word) == [0, 1]
+
+
+def test_a_lock_that_both_servers_hold_fails_the_read_after_one_attempt_on_each(client, routes, locker):
+    word = tag()
+    assert errors(client.query(f"SELECT count(*) FROM items /* {word} */")) == ["55P03"]
+    assert routes.counts(word) == [1, 1]
 
 
 def test_a_lock_timeout_is_reported_at_once_while_there_is_no_primary(session_directory):
