@@ -390,7 +390,6 @@ def _single_figures(run: dict) -> list[list[str]]:
 def summary(run: dict) -> str:
     """What the document keeps of a run. The rest is printed, and is in --json."""
     rows = _against_pgbouncer(run, "pgbalancer") + _against_pgbouncer(run.get("connections"), "2 workers")
-    rows += _against_pgbouncer(run.get("applications"), "pgbalancer")
     rows += [[f"{cell} through pgpool-II", *figures] for cell, *figures in _against_pgbouncer(run, "pgpool") if cell == "simple-16"]
     ratios = _table(["÷ pgbouncer", "throughput", "pooler CPU", "server CPU", "both"], rows)
     return "\n".join([_origin(run), ratios, _table(["figure", "median"], _single_figures(run))])
