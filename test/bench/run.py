@@ -4,9 +4,8 @@
     test/bench/run.py [--quick] [--rounds N] [--cells PATTERN,…] [--proxies NAME,…] [--json FILE] [--update-doc]
     test/bench/run.py --from-json FILE      prints (or puts into the document) a run recorded before
 
-A run with --seconds 1 takes 35 minutes. It means something only on a machine that does nothing else. What is
-measured and how to read it is in doc/BENCHMARKS.md. The server and everything started end with this process, also when
-it is killed.
+A run means something only on a machine that does nothing else. What is measured and how to read it is in
+doc/BENCHMARKS.md. The server and everything started end with this process, also when it is killed.
 """
 
 import argparse
