@@ -1,5 +1,8 @@
 """Asks a running pgbalancer for its state: by its command line, its REST API, a login or its server."""
 
+import time
+from datetime import datetime, timedelta, timezone
+
 import psycopg
 
 from .balancer import PgBalancer
@@ -13,6 +16,14 @@ def ctl(balancer: PgBalancer, *words: str) -> str:
     done = balancer.command("ctl", *words)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def time_after_commands(balancer: PgBalancer, commands: int) -> datetime:
+    """A whole second that is still ahead after so many `ctl` commands. With sanitizers, one command can take more than a second."""
+    began = time.monotonic()
+    ctl(balancer, "schedules")
+    seconds = 2 + 3 * commands * (time.monotonic() - began)
+    return (datetime.now(timezone.utc) + timedelta(seconds=seconds)).replace(microsecond=0)
 
 
 def remarks(balancer: PgBalancer) -> str:

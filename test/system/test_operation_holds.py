@@ -6,7 +6,6 @@ import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
 
 import psycopg
 import pytest
@@ -14,7 +13,7 @@ import pytest
 from support import processes
 from support.balancer import PgBalancer
 from support.bctl import Bctl
-from support.inspection import ctl
+from support.inspection import ctl, time_after_commands
 from support.moving_cluster import (
     ADMIN,
     await_outcome,
@@ -233,8 +232,8 @@ def test_a_forced_switchover_cancels_a_recovery(guard, gate, when):
     balancer = guard(recovery_command=gate.command, switchover_via_sql="on")
     begin_recovery(balancer, gate)
     assert "a recovery is in progress" in refusal(balancer, "promote", "1")
-    soon = (datetime.now(timezone.utc) + timedelta(seconds=2)).isoformat(timespec="seconds")
-    ctl(balancer, "promote", "1", "--force", *(["--at", soon] if when == "scheduled" else []))
+    at = ["--at", time_after_commands(balancer, 1).isoformat()] if when == "scheduled" else []
+    ctl(balancer, "promote", "1", "--force", *at)
     assert await_outcome(balancer, "switchover", deadline=20).startswith("succeeded")
     assert "canceled for a forced switchover" in await_outcome(balancer, "recovery") and primary_of(balancer) == 1
 

@@ -4,7 +4,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from support.inspection import ctl
+from support.inspection import ctl, time_after_commands
 from support.moving_cluster import (
     await_outcome,
     await_writes,
@@ -29,13 +29,8 @@ def refusal(balancer, *arguments: str) -> str:
     return done.stderr
 
 
-def later(seconds: int) -> datetime:
-    """A whole second, so many or one more from now."""
-    return datetime.now(timezone.utc).replace(microsecond=0) + timedelta(seconds=seconds + 1)
-
-
 def soon(seconds: int) -> str:
-    return later(seconds).isoformat()
+    return (datetime.now(timezone.utc) + timedelta(seconds=seconds)).isoformat(timespec="seconds")
 
 
 def await_event(balancer, words: str) -> None:
@@ -145,7 +140,8 @@ def test_a_switchover_at_its_time_and_one_that_was_missed(moving, guard):
     balancer = guard(**restarting(moving), switchover_via_sql="on")
     assert "is in the past" in refusal(balancer, "promote", "1", "--at", soon(-9))
     ctl(balancer, "promote", "2", "--at", soon(3600))
-    assert "replacing a switchover from node 0 to node 2" in ctl(balancer, "promote", "1", "--at", soon(1))
+    due = time_after_commands(balancer, 2)
+    assert "replacing a switchover from node 0 to node 2" in ctl(balancer, "promote", "1", "--at", due.isoformat())
     assert [operation for _, operation, _ in scheduled(balancer)] == ["switchover"]
     assert await_outcome(balancer, "switchover").startswith("succeeded")
     moving.await_roles("standby", "primary", "standby")
@@ -153,10 +149,10 @@ def test_a_switchover_at_its_time_and_one_that_was_missed(moving, guard):
 
     ctl(balancer, "restart", "2", "--at", soon(3600), "--if-pending")
     assert "already a restart of node 2" in refusal(balancer, "restart", "2", "--at", soon(7200))
-    missed = later(1)
+    missed = time_after_commands(balancer, 1)
     ctl(balancer, "promote", "0", "--at", missed.isoformat())
     balancer.stop()
-    await_condition(lambda: datetime.now(timezone.utc) > missed)
+    await_condition(lambda: datetime.now(timezone.utc) > missed, 60)
     balancer.start()
     await_event(balancer, "skipped: a switchover from node 1 to node 0")
     await_condition(lambda: primary_of(balancer) == 1)
