@@ -80,7 +80,9 @@ def test_the_member_says_why_it_waits_while_the_others_are_no_majority(make_peer
     restored, third = (peers.balancers[(leader + step) % 3] for step in (1, 2))
     set_back(peers, restored, signal.SIGQUIT)
     restored.launch()
-    peers.wait_for(lambda: restored.serves() and ask(restored, "watchdog")["term"] > 0, 20, "it hears the leader")
+    peers.wait_for(restored.serves, 20, "it has started")
+    # It opens its log some time after it has heard the leader. A leader that is alone until then resigns, and sends no entries.
+    peers.wait_for(lambda: any(peer["votes"] for peer in ask(restored, "watchdog")["nodes"]), 20, "it has opened its log")
     third.stop(signal.SIGQUIT)
 
     why = "has an old copy of work_dir/watchdog"
