@@ -101,7 +101,9 @@ def test_a_standby_that_is_made_anew_keeps_its_slot(moving, guard):
     assert await_outcome(balancer, "recovery").startswith("succeeded")
     lost = moving.nodes[2]
     for number, slot in (2, "slot2"), (3, "pgbalancer_2"):
+        await_condition(lambda: status_of(balancer, 2) == "up", 60, "it is in use")
         end(lost, signal.SIGKILL)
+        await_condition(lambda: status_of(balancer, 2) == "down")  # until then, a recovery is refused
         recover(balancer, 2)
         assert await_outcome(balancer, "recovery", number).startswith("succeeded")
         assert lost.scalar("SELECT slot_name FROM pg_stat_wal_receiver") == slot
