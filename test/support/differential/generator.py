@@ -33,6 +33,8 @@ _NAMES_PREPARED = re.compile(r"pg_prepared_statements|(PREPARE|EXECUTE|DEALLOCAT
 _HIDES_PERMANENT = re.compile(r"CREATE TEMP TABLE [abc]_")
 # A documented difference: restoring a search_path from the login takes a snapshot, after which SET TRANSACTION can fail.
 _RESETS_PATH = re.compile(r"RESET (ALL|search_path)|search_path TO DEFAULT")
+# A documented difference: in a named statement, these change their meaning with standard_conforming_strings or client_encoding.
+_DEPENDS_ON_SETTINGS = re.compile(r"\\|[^\x00-\x7f]")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
 
 
@@ -168,7 +170,7 @@ class Generator:
     def _prepare(self, session):
         name, (text, values) = self._name(), self._single(session)
         session.prepared.setdefault(name, len(values))
-        parts = [Part("parse", (name, text))]
+        parts = [Part("parse", (name, _DEPENDS_ON_SETTINGS.sub("", text)))]
         if self._chance.random() < 0.3:
             parts.insert(0, Part("close_statement", (name,)))
             session.prepared[name] = len(values)
