@@ -12,7 +12,7 @@ CREATE UNLOGGED TABLE {who}_unlogged (id int, n int);
 CREATE SEQUENCE {who}_sequence;
 CREATE VIEW {who}_view AS SELECT id, n * 2 AS n, t FROM {who}_items WHERE n % 2 = 0;
 CREATE VIEW {who}_view_of_unlogged AS SELECT id, n FROM {who}_unlogged;
-CREATE VIEW {who}_view_of_writer AS SELECT id, scribble('{who}_serials', id) > 0 AS written FROM {who}_items WHERE id < 3;
+CREATE VIEW {who}_view_of_writer AS SELECT id, scribble('{who}_serials', id) > 0 AS written FROM {who}_items WHERE id < 3 ORDER BY id;
 CREATE FUNCTION {who}_note() RETURNS trigger LANGUAGE plpgsql AS $$
   BEGIN INSERT INTO {who}_log (what) VALUES (TG_OP || ' ' || COALESCE(NEW.n, 0)); RETURN NEW; END $$;
 CREATE TRIGGER note BEFORE INSERT OR UPDATE ON {who}_logged FOR EACH ROW EXECUTE FUNCTION {who}_note();
