@@ -582,9 +582,10 @@ def test_a_standby_returns_after_writes_without_it(serve):
     service.assert_fresh()
 
     service.reload(backend_hostname1=None, backend_port1=None)
-    service.writer.rows(NEW_TRIGGER)
+    service.writer.rows(f"{NEW_TRIGGER}; {NEW_VIEW}")
     service.add_standby()
     service.catch_up_and_pause()
+    await_facts(service.writer, "TABLE young")
     service.writer.rows(FIRE_TRIGGER)
     service.assert_held_by_table()
 
