@@ -590,7 +590,11 @@ def test_a_full_disk_on_the_primary(moving, guard):
     """It cannot write its log any more and gives up, again and again; who has received most of it takes its place."""
     balancer = guard(failover_confirm_time="1s", startup_grace="20s")
     for pid in [pid_in(moving.nodes[0]), *processes.children(pid_in(moving.nodes[0]))]:
-        processes.run_as_server_user(["prlimit", "--pid", str(pid), f"--fsize={1 << 20}"])
+        try:
+            processes.run_as_server_user(["prlimit", "--pid", str(pid), f"--fsize={1 << 20}"])
+        except RuntimeError:
+            if processes.is_alive(pid):  # a backend may have ended since it was listed
+                raise
     with pytest.raises(Exception):
         moving.primary.query("INSERT INTO written SELECT generate_series(1, 1000000)")
     await_condition(lambda: primary_of(balancer) in (1, 2), 60, "a standby is the primary")
