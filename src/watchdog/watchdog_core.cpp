@@ -609,7 +609,7 @@ void WatchdogCore::send_heartbeats() {
         }
         heartbeat.sent_us = now_us_;
         heartbeat.wall_us = environment_.wall_us();
-        heartbeat.history = shared_.accepted_history();
+        (void)shm_.own_history.read(heartbeat.history);
         heartbeat.to_process = peer.reported.process;
         heartbeat.echo_us = peer.reported.sent_us;
         heartbeat.promise_us = promised_[i] ? promise_us() : 0;

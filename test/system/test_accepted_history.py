@@ -445,14 +445,18 @@ def test_a_commit_survives_that_only_a_standby_with_an_unknown_name_has_confirme
     assert (confirming if is_node else old).scalar(ROWS) == 1000
 
 
+def forbid_checks(balancer) -> None:
+    balancer.write_conf(health_check_user="nobody", sr_check_user="nobody", cluster_admin_user=None)
+    balancer.reload()
+    await_log([balancer], '"nobody"')
+
+
 @pytest.mark.parametrize("numbers", ["equal", "swapped"])
 def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the_watchdogs_log_does_not_grow(moving, guards, numbers):
     swapped = {"backend_port0": moving.nodes[1].port, "backend_port1": moving.nodes[0].port} if numbers == "swapped" else {}
     leader, _, blind = guards(3, own={2: swapped}, wd_priority2=0)
     assert blind.settings["pgbalancer_node_id"] == 2
-    blind.write_conf(health_check_user="nobody", sr_check_user="nobody", cluster_admin_user=None)
-    blind.reload()
-    await_log([blind], '"nobody"')
+    forbid_checks(blind)
 
     def revision_after_a_commit():
         commit(leader, moving.primary)
@@ -461,6 +465,18 @@ def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the
         return RestClient(leader.rest_port).get("/api/v1/watchdog").json["revision"]
 
     assert revision_after_a_commit() == revision_after_a_commit()
+
+
+@pytest.mark.parametrize("swapped", [(1,), (1, 2)], ids=["sender", "sender and receiver"])
+def test_the_position_passes_between_followers_with_other_node_numbers_than_the_leader(moving, guards, swapped):
+    ports = {"backend_port0": moving.nodes[1].port, "backend_port1": moving.nodes[0].port}
+    leader, _, receiver = guards(3, own=dict.fromkeys(swapped, ports), wd_priority0=9)
+    assert [one.settings["pgbalancer_node_id"] for one in (leader, receiver)] == [0, 2]
+    forbid_checks(receiver)
+    forbid_checks(leader)
+    moving.primary.query("INSERT INTO written SELECT generate_series(1, 1000)")
+    position = moving.primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+    await_condition(lambda: saved(receiver)["history"]["lsn"] >= position, 20, "the position is saved")
 
 
 def test_the_limit_for_the_lag_holds_after_a_restart(moving, guard):

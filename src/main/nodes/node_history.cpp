@@ -201,6 +201,14 @@ void NodeTable::advance_history() {
         forget_successor();
     }
     shared_.note_lineage(history, lineage_.last_primary);
+    // The peers know the leader's node numbers, but not those of this configuration.
+    AcceptedHistory for_peers = history;
+    for (const SavedNode &node : agreed_nodes_) {
+        if (const int index = find(node); !decides() && index >= 0 && id(index) == history.writer) {
+            for_peers.writer = node.id;
+        }
+    }
+    shared_.watchdog().own_history.write(for_peers);
 }
 
 bool NodeTable::is_promoting() const {

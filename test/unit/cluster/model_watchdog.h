@@ -81,9 +81,9 @@ class ModelWatchdog {
     void exchange_positions() {
         for (const int from : kNumbers) {
             for (const int to : kNumbers) {
-                if (from != to && is_connected(from) && is_connected(to)) {
-                    instances_[to]->shared.watchdog().histories[from].write(
-                        instances_[from]->shared.accepted_history());
+                if (AcceptedHistory sent; from != to && is_connected(from) && is_connected(to) &&
+                                          instances_[from]->shared.watchdog().own_history.read(sent)) {
+                    instances_[to]->shared.watchdog().histories[from].write(sent);
                 }
             }
         }
