@@ -175,6 +175,13 @@ def test_a_pgbouncer_ini_is_converted(tmp_path):
     assert "nobody" in report and "it's" not in report and "it''s" not in report
 
 
+def test_a_user_with_an_empty_name_is_not_copied(tmp_path):
+    write(tmp_path, pgbouncer__ini="[databases]\n* = host=db1\n" + USERS_FILE, userlist__txt='"app" "a"\n"" "x"\n"shop" "b"\n')
+    made = run("import", f"--output-directory={tmp_path / 'out'}", tmp_path / "pgbouncer.ini", cwd=tmp_path)
+    assert made.returncode == 0, made.stderr
+    assert (tmp_path / "out" / "pool_passwd").read_text().split() == ["app:TEXTa", "shop:TEXTb"]
+
+
 USERS_FILE = "[pgbouncer]\nauth_file = userlist.txt\n"
 
 

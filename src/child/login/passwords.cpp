@@ -129,7 +129,7 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
             continue;
         }
         auto entry = of_pgbouncer ? read_userlist_line(line) : read_line(line);
-        if (entry && !first_line.emplace(entry->user, number).second) {
+        if (entry && !entry->user.empty() && !first_line.emplace(entry->user, number).second) {
             entry = make_error("user \"{}\" is already listed on line {}", entry->user, first_line[entry->user]);
         }
         if (!entry) {

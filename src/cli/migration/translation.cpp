@@ -137,7 +137,9 @@ PasswordList PasswordList::parse(std::string_view text) {
         const std::string_view line = trimmed(take_until(text, '\n'));
         if (is_pgbouncer) {
             if (auto entry = parse_userlist_line(line)) {
-                list.add(std::move(entry->user), std::move(entry->secret));
+                if (!entry->user.empty()) {
+                    list.add(std::move(entry->user), std::move(entry->secret));
+                }
             } else if (!line.empty() && !line.starts_with(';')) {
                 break;
             }

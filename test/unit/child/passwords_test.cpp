@@ -88,6 +88,9 @@ TEST(probable_mistakes_cause_a_warning) {
         {"\"a\" \"\"", "nobody",
          "f:1: user \"a\": the password is empty, so this user cannot log in with a password\n"},
         {"\"\" \"x\"\n\"a\" \"y\"", "plain y", "f:1: user \"\": the user name is empty, so this line is ignored\n"},
+        {"\"\" \"\"\n\"\" \"\"\n\"a\" \"y\"", "plain y",
+         "f:1: user \"\": the user name is empty, so this line is ignored\n"
+         "f:2: user \"\": the user name is empty, so this line is ignored\n"},
     };
     for (const auto &c : cases) {
         FileProblems problems;
