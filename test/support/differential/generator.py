@@ -33,7 +33,9 @@ _NAMES_PREPARED = re.compile(r"pg_prepared_statements|(PREPARE|EXECUTE|DEALLOCAT
 _HIDES_PERMANENT = re.compile(r"CREATE TEMP TABLE [abc]_")
 # A documented difference: restoring a search_path from the login takes a snapshot, after which SET TRANSACTION can fail.
 _RESETS_PATH = re.compile(r"RESET (ALL|search_path)|search_path TO DEFAULT")
-# A documented difference: in a named statement, these change their meaning with standard_conforming_strings or client_encoding.
+# A documented difference: these settings change what such characters mean in a named statement. Conversations of readers have the
+# characters there, and the others change the settings.
+_LEXICAL_SETTINGS = re.compile(r"standard_conforming_strings|client_encoding")
 _DEPENDS_ON_SETTINGS = re.compile(r"\\|[^\x00-\x7f]")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
 
@@ -99,6 +101,7 @@ class Generator:
             refused = refused or session.hides and _NAMES_PREPARED.search(text)
             refused = refused or session.hides and session.prepared and _HIDES_PERMANENT.search(text)
             refused = refused or session.has_reset_path and "SET TRANSACTION" in text
+            refused = refused or self._readers and _LEXICAL_SETTINGS.search(text)
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
                 session.hides |= bool(_HIDES.search(text))
                 session.has_reset_path |= "options" in session.parameters and bool(_RESETS_PATH.search(text))
@@ -170,7 +173,7 @@ class Generator:
     def _prepare(self, session):
         name, (text, values) = self._name(), self._single(session)
         session.prepared.setdefault(name, len(values))
-        parts = [Part("parse", (name, _DEPENDS_ON_SETTINGS.sub("", text)))]
+        parts = [Part("parse", (name, text if self._readers else _DEPENDS_ON_SETTINGS.sub("", text)))]
         if self._chance.random() < 0.3:
             parts.insert(0, Part("close_statement", (name,)))
             session.prepared[name] = len(values)
