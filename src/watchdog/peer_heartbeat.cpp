@@ -190,8 +190,8 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         NodeObservation seen;
         NodeSnapshot node;
         const bool known = shared_.read_observation(i, seen) && seen.outcome != CheckOutcome::none &&
-                           shared_.read_node(i, node) && node.status != NodeStatus::removed && node.id >= 0 &&
-                           node.id < 128;
+                           shared_.read_node(i, node) && node.status != NodeStatus::removed &&
+                           node.leaders_number() >= 0 && node.leaders_number() < 128;
         if (!known || seen.outcome != CheckOutcome::starting) {
             starting_since = 0;
         } else if (starting_since == 0) {
@@ -200,8 +200,8 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         if (!known) {
             continue;
         }
-        const size_t word = static_cast<size_t>(node.id) / 64;
-        const uint64_t bit = uint64_t{1} << (node.id % 64);
+        const size_t word = static_cast<size_t>(node.leaders_number()) / 64;
+        const uint64_t bit = uint64_t{1} << (node.leaders_number() % 64);
         found.known[word] |= bit;
         const bool stuck = starting_since != 0 && now_us - starting_since >= startup_grace_.count();
         found.lost[word] |= seen.outcome == CheckOutcome::failed || stuck ? bit : 0;
@@ -212,7 +212,19 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
 int NodeVotes::primary() const {
     const int slot = shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
     NodeSnapshot node;
-    return slot >= 0 && slot < shared_.node_count() && shared_.read_node(slot, node) ? node.id : -1;
+    return slot >= 0 && slot < shared_.node_count() && shared_.read_node(slot, node) ? node.leaders_number() : -1;
+}
+
+AcceptedHistory NodeVotes::history() const {
+    AcceptedHistory history = shared_.accepted_history();
+    for (int i = 0; i < shared_.node_count(); i++) {
+        NodeSnapshot node;
+        if (shared_.read_node(i, node) && node.status != NodeStatus::removed && node.id == history.writer) {
+            history.writer = node.leaders_number();
+            break;
+        }
+    }
+    return history;
 }
 
 } // namespace pgbalancer

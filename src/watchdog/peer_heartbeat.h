@@ -167,6 +167,7 @@ constexpr bool contains(const NodeSet &set, int node) {
     return node >= 0 && node < 128 && (set[static_cast<size_t>(node) / 64] >> (node % 64) & 1) != 0;
 }
 
+// What a heartbeat says about the nodes. It names them by the leader's numbers, which all peers know.
 class NodeVotes {
   public:
     struct Found {
@@ -181,6 +182,7 @@ class NodeVotes {
     Found update(int64_t now_us);
     // Returns the number of the current primary, or else of the last primary; -1 if neither is known.
     int primary() const;
+    AcceptedHistory history() const; // for PeerHeartbeat::history
 
   private:
     const SharedState &shared_;

@@ -595,6 +595,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
 void WatchdogCore::send_heartbeats() {
     const int64_t period = std::chrono::microseconds(config_.wd_election_timeout).count() / 5;
     found_ = node_votes_.update(now_us_);
+    const AcceptedHistory history = node_votes_.history();
     PeerHeartbeat heartbeat = common_heartbeat();
     const bool all = now_us_ - heartbeat_sent_us_ >= period || !(heartbeat == last_heartbeat_);
     if (all) {
@@ -609,7 +610,7 @@ void WatchdogCore::send_heartbeats() {
         }
         heartbeat.sent_us = now_us_;
         heartbeat.wall_us = environment_.wall_us();
-        (void)shm_.own_history.read(heartbeat.history);
+        heartbeat.history = history;
         heartbeat.to_process = peer.reported.process;
         heartbeat.echo_us = peer.reported.sent_us;
         heartbeat.promise_us = promised_[i] ? promise_us() : 0;

@@ -453,7 +453,7 @@ def forbid_checks(balancer) -> None:
 
 @pytest.mark.parametrize("numbers", ["equal", "swapped"])
 def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the_watchdogs_log_does_not_grow(moving, guards, numbers):
-    swapped = {"backend_port0": moving.nodes[1].port, "backend_port1": moving.nodes[0].port} if numbers == "swapped" else {}
+    swapped = numbered(moving.nodes[1], moving.nodes[0]) if numbers == "swapped" else {}
     leader, _, blind = guards(3, own={2: swapped}, wd_priority2=0)
     assert blind.settings["pgbalancer_node_id"] == 2
     forbid_checks(blind)
@@ -469,7 +469,7 @@ def test_the_position_reaches_a_pgbalancer_that_cannot_check_the_primary_and_the
 
 @pytest.mark.parametrize("swapped", [(1,), (1, 2)], ids=["sender", "sender and receiver"])
 def test_the_position_passes_between_followers_with_other_node_numbers_than_the_leader(moving, guards, swapped):
-    ports = {"backend_port0": moving.nodes[1].port, "backend_port1": moving.nodes[0].port}
+    ports = numbered(moving.nodes[1], moving.nodes[0])
     leader, _, receiver = guards(3, own=dict.fromkeys(swapped, ports), wd_priority0=9)
     assert [one.settings["pgbalancer_node_id"] for one in (leader, receiver)] == [0, 2]
     forbid_checks(receiver)
@@ -477,6 +477,78 @@ def test_the_position_passes_between_followers_with_other_node_numbers_than_the_
     moving.primary.query("INSERT INTO written SELECT generate_series(1, 1000)")
     position = moving.primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
     await_condition(lambda: saved(receiver)["history"]["lsn"] >= position, 20, "the position is saved")
+
+
+def test_the_limit_for_the_lag_holds_if_only_the_followers_can_check_the_primary(moving, guards):
+    old, other, late = moving.nodes
+    old.query("CREATE ROLE lead SUPERUSER LOGIN PASSWORD 'lead'")
+    moving.await_replay()
+    logins = {f"{use}_{part}": "lead" for use in ("health_check", "sr_check", "cluster_admin") for part in ("user", "password")}
+    leader, follower, _ = guards(3, own={0: logins}, wd_priority0=9, failover_require_lag_below="100kB")
+    assert leader.settings["pgbalancer_node_id"] == 0
+    disconnect(late)
+    end(other)
+    old.query("ALTER ROLE lead NOLOGIN")
+    old.query("SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = 'lead'")
+    commit(follower, old, 20000)
+    position = old.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+    await_condition(lambda: saved(follower)["history"]["lsn"] >= position, 20, "the position is saved")
+    end(old)
+    outcome = await_outcome(leader, "failover")
+    assert outcome.startswith("failed") and "failover_require_lag_below is 102400" in outcome
+
+
+def numbered(*servers) -> dict:
+    """Returns the settings that make these servers the nodes 0, 1 and so on."""
+    return {f"backend_port{number}": server.port for number, server in enumerate(servers)}
+
+
+@pytest.mark.parametrize("count, how", [(1, "restart"), (1, "reload"), (3, "reload")])
+def test_servers_keep_their_state_when_their_node_numbers_change(moving, guards, count, how):
+    primary, standby, detached = moving.nodes
+    balancers = guards(count, startup_grace="1s")
+    leader = balancers[0]
+    commit(leader, primary)
+    assert leader.command("ctl", "nodes", "detach", "2").returncode == 0
+    await_condition(lambda: saved(leader)["nodes"][2]["detached"], what="the detached node is saved")
+    leader.write_conf(**numbered(detached, primary, standby))
+    if how == "restart":
+        restart([leader])
+    else:
+        leader.reload()
+        await_log([leader], "configuration reloaded")
+
+    def states():
+        return {node["node_id"]: (node["status"], node["role"]) for node in RestClient(leader.rest_port).get("/api/v1/nodes").json["nodes"]}
+
+    await_condition(lambda: states() == {0: ("detached", "standby"), 1: ("up", "primary"), 2: ("up", "standby")}, what="the new numbers")
+    for balancer in balancers:
+        commit(balancer, primary)
+    assert not any(outcomes(balancer, "failover") for balancer in balancers)
+    end(primary)
+    assert await_outcome(leader, "failover").startswith("succeeded") and role_of(standby) == "primary"
+
+
+def test_the_vote_of_a_follower_with_other_node_numbers_counts_for_the_lost_primary(moving, guards):
+    old, first, second = moving.nodes
+    leader, *followers = guards(3, own={1: numbered(second, old, first), 2: numbered(first, second, old)}, wd_priority0=9)
+    commit(leader, old)
+    end(old)
+    assert await_outcome(leader, "failover").startswith("succeeded")
+    for balancer in followers:
+        balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
+
+
+def test_a_witness_that_does_not_list_the_primary_completes_the_majority_for_a_failover(moving, guards):
+    balancers = guards(3, wd_witness2="on", wd_priority0=9)
+    leader, other, witness = sorted(balancers, key=lambda balancer: balancer.settings["pgbalancer_node_id"])
+    witness.write_conf(**{f"backend_{name}0": None for name in ("hostname", "port", "weight", "application_name", "data_directory")})
+    witness.reload()
+    await_log([witness], "configuration reloaded")
+    await_writes(leader)
+    other.kill()
+    end(moving.primary)
+    assert await_outcome(leader, "failover").startswith("succeeded")
 
 
 def test_the_limit_for_the_lag_holds_after_a_restart(moving, guard):

@@ -97,11 +97,13 @@ struct NodeSnapshot {
     // Identifies the running server: its id (NodeObservation::server), or else a hash of its address. 0 = not known.
     uint64_t server = 0;
     uint32_t moves = 0; // grows when the node leads to another server; a restart at the same address does not count
+    int32_t id_at_leader = -1; // on a follower, the node's number in the leader's configuration; -1 = not known
 
     // Returns the address to connect to.
     std::string_view where() const { return address.view().empty() ? hostname.view() : address.view(); }
     // Whether statements may be routed to the node, which requires a known role. If not, last_error says why, unless an
     // operator has taken the node out.
+    int32_t leaders_number() const { return id_at_leader >= 0 ? id_at_leader : id; }
     bool is_used() const { return status == NodeStatus::up && role != NodeRole::unknown; }
 };
 

@@ -126,8 +126,6 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     SeqlockShm<FixedText<200>> gap;
     CommitNoticeShm commit_notice;
     std::array<PeerVotesShm, kPeerSlots> votes;
-    // Written by the supervisor: this instance's PeerHeartbeat::history, whose `writer` is the leader's node number.
-    DoubleSeqlockShm<AcceptedHistory> own_history;
     // Each peer's last PeerHeartbeat::history, also after the peer has failed.
     std::array<DoubleSeqlockShm<AcceptedHistory>, kPeerSlots> histories;
     DoubleSeqlockShm<WatchdogView> view;

@@ -232,7 +232,18 @@ void NodeTable::set_peer_role(PeerRole role) {
     }
     peer_role_ = role;
     promoted_ = -1;
+    if (decides()) {
+        forget_leaders_numbers();
+    }
     update_status();
+}
+
+void NodeTable::forget_leaders_numbers() {
+    agreed_nodes_.clear();
+    for (Node &node : nodes_) {
+        node.published.id_at_leader = -1;
+    }
+    is_outdated_ = true;
 }
 
 // Matches by address, because a node's number, configured or assigned by discovery, may differ between pgbalancers.
@@ -252,9 +263,24 @@ int NodeTable::find(const SavedNode &node) const {
     return -1;
 }
 
+// Returns the number here of the server that has `number` in another configuration: the leader's, or an earlier one. If
+// no node has its address, it counts as moved and keeps its number, unless another known server has that (-1).
+int NodeTable::own_number(int number, std::span<const SavedNode> other) const {
+    const auto node = std::ranges::find(other, number, &SavedNode::id);
+    if (node == other.end()) {
+        return number;
+    }
+    if (const int index = find(*node); index >= 0) {
+        return id(index);
+    }
+    const auto has_the_number = [this, number](const SavedNode &known) { return id(find(known)) == number; };
+    return std::ranges::any_of(other, has_the_number) ? -1 : number;
+}
+
 NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
     Adoption adoption;
     epoch_ = std::max(epoch_, agreed.epoch);
+    forget_leaders_numbers();
     adopt_history(agreed);
     int primary = -1;
     for (const SavedNode &node : agreed.nodes) {
@@ -267,6 +293,10 @@ NodeTable::Adoption NodeTable::adopt(const SavedNodes &agreed) {
             adoption.misnumbered =
                 fmt::format("{} is node {} in this configuration, but node {} in the leader's configuration",
                             address_of(at(index).published), here, node.id);
+        }
+        // Two of the leader's nodes may have one address.
+        if (int32_t &there = at(index).published.id_at_leader; there != id(index)) {
+            there = node.id;
         }
         primary = node.id == agreed.primary ? index : primary;
         adopt(index, node, adoption.changes);

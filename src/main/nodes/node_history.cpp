@@ -150,16 +150,16 @@ AcceptedHistory NodeTable::latest_history() const {
     return history;
 }
 
-// A follower also takes in the positions of its peers. So a new leader knows the last position that a majority knew,
-// even if it has not reached the primary itself.
+// Also takes in the positions of the peers. So the leader knows the last position that a majority knew, even if it has
+// not reached the primary itself.
 void NodeTable::take_position() {
     position_monotonic_us_ = add_latest_progress(lineage_.history);
     for (const auto &peer : shared_.watchdog().histories) {
         AcceptedHistory theirs;
-        if (decides() || !peer.read(theirs)) {
+        if (!peer.read(theirs) || theirs.lsn == 0) {
             continue;
         }
-        renumber(theirs);
+        renumber(theirs, agreed_nodes_);
         if (is_same_history(lineage_.history, theirs)) {
             AcceptedHistory both = lineage_.history;
             add_progress(both, theirs);
@@ -201,14 +201,6 @@ void NodeTable::advance_history() {
         forget_successor();
     }
     shared_.note_lineage(history, lineage_.last_primary);
-    // The peers know the leader's node numbers, but not those of this configuration.
-    AcceptedHistory for_peers = history;
-    for (const SavedNode &node : agreed_nodes_) {
-        if (const int index = find(node); !decides() && index >= 0 && id(index) == history.writer) {
-            for_peers.writer = node.id;
-        }
-    }
-    shared_.watchdog().own_history.write(for_peers);
 }
 
 bool NodeTable::is_promoting() const {
@@ -270,23 +262,19 @@ void NodeTable::expect_promotion(int index) {
     update_status();
 }
 
-// Replaces the leader's node numbers with those of this configuration.
-void NodeTable::renumber(AcceptedHistory &history) const {
-    const auto replace = [this](int32_t &number) {
-        const auto node = std::ranges::find(agreed_nodes_, number, &SavedNode::id);
-        number = node == agreed_nodes_.end() || find(*node) < 0 ? number : id(find(*node));
-    };
-    replace(history.writer);
-    replace(history.successor);
+// Replaces the node numbers of another configuration with those of this one.
+void NodeTable::renumber(AcceptedHistory &history, std::span<const SavedNode> other) const {
+    history.writer = own_number(history.writer, other);
+    history.successor = own_number(history.successor, other);
     for (GivenUpTail &tail : history.given_up) {
-        replace(tail.writer);
+        tail.writer = own_number(tail.writer, other);
     }
 }
 
 void NodeTable::adopt_history(const SavedNodes &agreed) {
     agreed_nodes_ = agreed.nodes;
     AcceptedHistory theirs = agreed.history;
-    renumber(theirs);
+    renumber(theirs, agreed.nodes);
     take_history_of_peers(merge(lineage_.history, theirs));
 }
 

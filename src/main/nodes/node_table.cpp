@@ -34,7 +34,7 @@ uint64_t server_of(const NodeSnapshot &node, const NodeObservation &seen) {
 NodeTable::NodeTable(SharedState &shared, const Config &config, const SavedNodes &saved, Clock clock)
     : shared_(shared), clock_(clock) {
     assign_node_slots(config);
-    restore(saved);
+    restore(saved, config);
     configure(config);
 }
 
@@ -59,7 +59,6 @@ int NodeTable::configured_node_count() const {
 }
 
 void NodeTable::assign_node_slots(const Config &config) {
-    const int former_primary = lineage_.last_primary < 0 ? -1 : at(lineage_.last_primary).published.id;
     for (size_t i = 0; i < config.backends.size(); i++) {
         const BackendConfig &backend = config.backends[i];
         if (i == nodes_.size()) {
@@ -82,43 +81,63 @@ void NodeTable::assign_node_slots(const Config &config) {
         }
         nodes_[i].removed = backend.removed;
     }
-    // If the last primary's number now has another address, it still counts as the same server.
-    if (former_primary >= 0 && at(lineage_.last_primary).removed) {
-        lineage_.last_primary = find_id(former_primary);
+}
+
+// Carries what is known about the servers over to this configuration, in which they may have other numbers.
+void NodeTable::follow_servers(const SavedNodes &before, const Config &config) {
+    // With discovery, a number stays with its server, but an address may pass to another.
+    const std::span<const SavedNode> known =
+        config.backend_discovery.empty() ? before.nodes : std::span<const SavedNode>();
+    renumber(lineage_.history, known);
+    if (lineage_.last_primary < 0 || at(lineage_.last_primary).removed) {
+        lineage_.last_primary = find_id(own_number(before.primary, known));
+    }
+    if (const int number = own_number(id(agreed_primary_), known); number != id(agreed_primary_)) {
+        agreed_primary_ = find_id(number);
+    }
+    const auto is_unchanged = [&](int index) {
+        const auto then = std::ranges::find(known, id(index), &SavedNode::id);
+        return then != known.end() && find(*then) == index;
+    };
+    for (const SavedNode &then : known) {
+        if (const int index = find(then); index >= 0 && !is_unchanged(index)) {
+            restore(index, then);
+        }
     }
 }
 
 // ---- Saved state ----
 
-void NodeTable::restore(const SavedNodes &saved) {
+void NodeTable::restore(const SavedNodes &saved, const Config &config) {
     epoch_ = saved.epoch;
-    lineage_ = {.history = saved.history, .last_primary = find_id(saved.primary)};
-    saved_history_ = saved.history;
-    former_primary_ = lineage_.last_primary;
+    lineage_.history = saved.history;
     shared_.note_num_sync(saved.num_sync);
     shared_.note_synchronous_unknown(saved.synchronous_unknown);
     for (const SavedNode &then : saved.nodes) {
-        const int index = find_id(then.id);
-        // Ignore the saved state if the node number now belongs to another address.
-        if (index < 0 || at(index).published.port != then.port ||
-            at(index).published.hostname.view() != then.hostname) {
-            if (then.synchronous) {
-                shared_.note_synchronous_unknown(true); // any node may be that standby
-            }
-            continue;
+        if (const int index = find(then); id(index) == then.id && index >= 0) {
+            restore(index, then);
+        } else if (then.synchronous) {
+            shared_.note_synchronous_unknown(true); // any node may be that standby
         }
-        Node &node = at(index);
-        if (then.detached) {
-            node.admin_state = AdminState::detached;
-            node.admin_reason = "detached before the last start of pgbalancer";
-        }
-        node.diverged = then.diverged;
-        node.own_wal = then.own_wal;
-        node.missed_lsn = then.missed_wal ? saved.history.lsn : 0;
-        shared_.note_synchronous(index, then.synchronous);
-        node.weight = then.weight;
-        node.configured_weight = then.configured_weight;
     }
+    follow_servers(saved, config);
+    saved_history_ = lineage_.history;
+    former_primary_ = lineage_.last_primary;
+}
+
+void NodeTable::restore(int index, const SavedNode &then) {
+    Node &node = at(index);
+    if (then.detached) {
+        node.admin_state = AdminState::detached;
+        node.admin_reason = then.id == id(index) ? "detached before the last start of pgbalancer"
+                                                 : fmt::format("detached when it was node {}", then.id);
+    }
+    node.diverged = then.diverged;
+    node.own_wal = then.own_wal;
+    node.missed_lsn = then.missed_wal ? lineage_.history.lsn : 0;
+    shared_.note_synchronous(index, then.synchronous);
+    node.weight = then.weight;
+    node.configured_weight = then.configured_weight;
 }
 
 SavedNodes NodeTable::saved_nodes() const {
@@ -157,7 +176,9 @@ void NodeTable::configure(const Config &config) {
     always_primary_ = -1;
     promotes_ = promotes_standbys(config);
     const int last_primary = lineage_.last_primary;
+    const SavedNodes before = saved_nodes();
     assign_node_slots(config);
+    follow_servers(before, config);
     // If the name has dropped the primary, the provider has chosen the server that ran as a second primary beside it.
     for (Node &node : nodes_) {
         if (last_primary >= 0 && at(last_primary).removed && discovers_by_dns(config) &&

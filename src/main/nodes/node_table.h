@@ -208,7 +208,11 @@ class NodeTable {
     static Node new_node(const BackendConfig &backend);
     int configured_node_count() const;
     void assign_node_slots(const Config &config);
-    void restore(const SavedNodes &saved);
+    int own_number(int number, std::span<const SavedNode> other) const;
+    void restore(const SavedNodes &saved, const Config &config);
+    void restore(int index, const SavedNode &then);
+    void follow_servers(const SavedNodes &before, const Config &config);
+    void forget_leaders_numbers();
     void adopt(int index, const SavedNode &agreed, std::vector<std::string> &changes);
     bool decides() const { return peer_role_ != PeerRole::follows; }
     bool read_check(int index, NodeObservation &seen) const;
@@ -243,7 +247,7 @@ class NodeTable {
     bool knows_synchronous_standbys() const;
     bool is_promoting() const;
     void forget_successor();
-    void renumber(AcceptedHistory &history) const;
+    void renumber(AcceptedHistory &history, std::span<const SavedNode> other) const;
     void adopt_history(const SavedNodes &agreed);
     int64_t add_latest_progress(AcceptedHistory &history) const;
     void take_position();
@@ -276,7 +280,7 @@ class NodeTable {
     int always_primary_ = -1;
     int leader_ = -1; // see follow()
     PeerRole peer_role_ = PeerRole::alone;
-    std::vector<SavedNode> agreed_nodes_; // see renumber()
+    std::vector<SavedNode> agreed_nodes_; // the leader's nodes; empty on the leader
     int agreed_primary_ = -1;
     int nominee_ = -1;  // the primary that the leader would propose
     int promoted_ = -1; // the node that an operation has promoted, until that is agreed

@@ -7,6 +7,8 @@
 // 3. Two servers never take pgbalancer's writes at the same time, and none does while an agreed promotion is open.
 // 4. Health is not `ok` while writes wait for a primary or a mandate, or for a hold that has lasted 2 s.
 // 5. When all is repaired, the cluster takes writes again, if necessary after the requests that the manual names.
+// 6. Each pgbalancer learns the primary's WAL position from its peers, whatever their node numbers are.
+// 7. A restart with other node numbers does not change which server counts as the last primary.
 //
 // No policy can prevent the following, so the ledger (model_servers.h) allows it:
 // - A standby that is set back to a snapshot loses commits that it has confirmed. A failover may then give them up.
@@ -76,6 +78,7 @@ class Scenario {
         }
         // Each seed has only some kinds of trouble, so that these meet often.
         servers_.has_slow_restarts = seed % 2 == 0;
+        renumbers_ = seed % 4 == 2;
         troubles_ = {Trouble::crash_server};
         for (int kind = 0; kind < static_cast<int>(Trouble::count); kind++) {
             if (chance_.percent(45)) {
@@ -107,6 +110,12 @@ class Scenario {
         int64_t held_since_us = 0;
         int64_t asked_health_us = 0;
         int64_t restarts_at_us = 0; // when its pgbalancer starts again
+    };
+
+    // The WAL position that a pgbalancer has accepted.
+    struct Position {
+        AcceptedHistory history; // `writer` is the number of the server, not of the node
+        int64_t known_us = 0;
     };
 
     // ---- The cluster ----
@@ -145,6 +154,17 @@ class Scenario {
         return machine;
     }
 
+    // Gives each server the number of the one before it.
+    static void renumber(Machine &machine) {
+        Network &network = machine.network;
+        std::ranges::rotate(network.server_of, network.server_of.begin() + 1);
+        std::ranges::rotate(network.cut_off_until_us, network.cut_off_until_us.begin() + 1);
+        for (BackendConfig &backend : machine.config.backends) {
+            backend.hostname = backend.application_name = name_of_server(network.server_of[backend.id]);
+        }
+        TRACE("pgbalancer {} will have server {} as node 0", machine.config.pgbalancer_node_id, network.server_of[0]);
+    }
+
     bool has_peers() const { return instances_.size() > 1; }
     // Returns the pgbalancer that takes requests, or null.
     Instance *leader() {
@@ -181,6 +201,14 @@ class Scenario {
             run_pgbalancer(number);
         }
         check_writers();
+        if (has_peers()) {
+            check_positions();
+        }
+    }
+
+    static std::string last_primary_in(const SavedNodes &saved) {
+        const auto node = std::ranges::find(saved.nodes, saved.primary, &SavedNode::id);
+        return node == saved.nodes.end() ? "" : node->hostname;
     }
 
     void run_pgbalancer(int number) {
@@ -188,7 +216,11 @@ class Scenario {
         if (!instance && now_us >= clients_[number].restarts_at_us) {
             log_set_role("pgbalancer", number);
             TRACE("pgbalancer {} starts", number);
+            const SavedNodes before = machines_[number].saved;
             instance = std::make_unique<Instance>(chance_, machines_[number]);
+            if (last_primary_in(before) != last_primary_in(machines_[number].saved)) {
+                servers_.violate(fmt::format("the last primary has changed in a restart: pgbalancer {}", number));
+            }
             clients_[number] = {};
         }
         if (!instance) {
@@ -309,6 +341,34 @@ class Scenario {
         }
     }
 
+    Position position_of(int number) const {
+        Position position{.history = instances_[number]->shared.accepted_history(), .known_us = now_us};
+        int32_t &writer = position.history.writer;
+        const std::vector<int> &server_of = machines_[number].network.server_of;
+        writer = writer >= 0 && writer < std::ssize(server_of) ? server_of[writer] : -1;
+        return position;
+    }
+
+    // Notes the position of each pgbalancer, and expects it on the others a little later.
+    void check_positions() {
+        if (now_us - watchdog_.all_connected_since_us() < 3 * kSecond) {
+            positions_.clear();
+            return;
+        }
+        for (; !positions_.empty() && now_us - positions_.front().known_us > 2 * kSecond; positions_.pop_front()) {
+            const AcceptedHistory &known = positions_.front().history;
+            for (int number = 0; number < std::ssize(instances_); number++) {
+                const AcceptedHistory own = position_of(number).history;
+                if (own.writer >= 0 && is_same_history(own, known) && own.lsn < known.lsn) {
+                    servers_.violate(fmt::format("a peer's position has not arrived: pgbalancer {}", number));
+                }
+            }
+        }
+        for (int number = 0; number < std::ssize(instances_); number++) {
+            positions_.push_back(position_of(number));
+        }
+    }
+
     // ---- Trouble ----
 
     int64_t some_time_later() { return now_us + chance_.one_of({100 * kMs, 2 * kSecond, 5 * kSecond, 12 * kSecond}); }
@@ -421,6 +481,9 @@ class Scenario {
         }
         watchdog_.on_stop(number);
         instance.reset();
+        if (renumbers_) {
+            renumber(machines_[number]);
+        }
         clients_[number].restarts_at_us = now_us + chance_.one_of({100 * kMs, kSecond, 4 * kSecond});
     }
 
@@ -533,8 +596,9 @@ class Scenario {
             force(*instance, chance_.below(servers_.count()));
         }
         for (int node = 0; node < servers_.count() && primary >= 0; node++) {
-            if (node != primary && !servers_.streams(node, primary)) {
-                instance->machine.requested_recoveries |= 1U << node;
+            const std::vector<int> &server_of = instance->machine.network.server_of;
+            if (node != primary && !servers_.streams(server_of[node], server_of[primary])) {
+                instance->machine.requested_recoveries |= 1U << server_of[node];
                 note_request(fmt::format("recover {} --force", node), instance->operations.recover(node, true).message);
                 break;
             }
@@ -550,12 +614,14 @@ class Scenario {
     std::vector<Client> clients_;
     ModelWatchdog watchdog_;
     std::vector<Trouble> troubles_;
+    bool renumbers_ = false; // a pgbalancer's node numbers change whenever it is stopped
     bool is_troubled_ = false;
     int commits_ = 0;
     int forced_ = -1;             // the server that was attached with --force
     int64_t forced_until_us_ = 0; // until then, another pgbalancer may not know that
     int used_ = -1;               // the server to which the leader sends writes
     int64_t used_since_us_ = 0;
+    std::deque<Position> positions_; // the oldest first
 };
 
 unsigned from_environment(const char *name, unsigned otherwise) {

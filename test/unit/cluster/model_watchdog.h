@@ -15,6 +15,8 @@ class ModelWatchdog {
 
     int leader() const { return leader_; }
     int elections() const { return static_cast<int>(term_); }
+    // Returns since when all pgbalancers have been running and connected, under the same leader.
+    int64_t all_connected_since_us() const { return all_connected_since_us_; }
     void cut_off(int peer, int64_t until_us) { peers_[peer].cut_off_until_us = until_us; }
     // Called before a pgbalancer ends.
     void on_stop(int peer) {
@@ -22,6 +24,7 @@ class ModelWatchdog {
             depose();
         }
         peers_[peer].told = {};
+        all_connected_since_us_ = now_us;
     }
     // Makes the leader hand over to `successor`, or to any pgbalancer (-1).
     void hand_over(int successor) {
@@ -33,9 +36,13 @@ class ModelWatchdog {
     }
 
     void turn() {
-        const bool has_majority = std::ranges::count_if(kNumbers, [this](int peer) { return is_connected(peer); }) >= 2;
+        const auto connected = std::ranges::count_if(kNumbers, [this](int peer) { return is_connected(peer); });
+        const bool has_majority = connected >= 2;
         if (leader_ >= 0 && !(has_majority && is_connected(leader_))) {
             depose();
+        }
+        if (leader_ < 0 || connected < std::ssize(kNumbers)) {
+            all_connected_since_us_ = now_us;
         }
         exchange_positions();
         if (leader_ < 0 && has_majority && now_us > mandate_until_us_ && chance_.percent(60)) {
@@ -81,9 +88,9 @@ class ModelWatchdog {
     void exchange_positions() {
         for (const int from : kNumbers) {
             for (const int to : kNumbers) {
-                if (AcceptedHistory sent; from != to && is_connected(from) && is_connected(to) &&
-                                          instances_[from]->shared.watchdog().own_history.read(sent)) {
-                    instances_[to]->shared.watchdog().histories[from].write(sent);
+                if (from != to && is_connected(from) && is_connected(to)) {
+                    instances_[to]->shared.watchdog().histories[from].write(
+                        NodeVotes(instances_[from]->shared).history());
                 }
             }
         }
@@ -186,6 +193,7 @@ class ModelWatchdog {
     int leader_ = -1;
     int preferred_ = -1;
     int64_t mandate_until_us_ = 0;
+    int64_t all_connected_since_us_ = 0;
 };
 
 } // namespace pgbalancer::test
