@@ -130,6 +130,12 @@ NextCheck ClusterOperations::check() {
         log_withheld_recovery();
         return now ? std::nullopt : due;
     }
+    if (now && !(running() && moves_primary()) && lacks_consensus()) {
+        if (!std::exchange(failover_withheld_, true)) {
+            log_at(LogLevel::warning, "the failover waits until a majority of the pgbalancers has lost the primary");
+        }
+        return std::nullopt; // the leader calls check() regularly
+    }
     failover_withheld_ = false;
     recovery_withheld_ = false;
     if (running()) {
@@ -150,6 +156,12 @@ NextCheck ClusterOperations::check() {
         return earliest(returned, straggler);
     }
     return now ? std::nullopt : due;
+}
+
+// Returns true if the primary is down for this pgbalancer, but perhaps only because of a broken link.
+bool ClusterOperations::lacks_consensus() const {
+    return watchdog_ != nullptr && former_primary_ >= 0 && snapshots()[former_primary_].status == NodeStatus::down &&
+           !watchdog_->majority_finds_lost(former_primary_);
 }
 
 // The command of an interrupted restart may still start the primary, which after a failover would be a second one.

@@ -162,6 +162,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void begin_automatic(OperationKind kind, int node, int old_primary);
     // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
     NextCheck failover_due();
+    bool lacks_consensus() const;
     // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
     bool restarts_primary() const {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;
@@ -240,7 +241,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     bool no_candidate_ = false;                // the primary is lost, and no standby can be promoted
     bool in_maintenance_ = false;              // maintenance mode at the last check()
     bool began_without_primary_ = false;       // there was no primary when the last operation began
-    bool failover_withheld_ = false;           // a failover is due, but maintenance mode or a restart prevents it
+    bool failover_withheld_ = false;           // a failover is due, but maintenance mode, a restart or votes prevent it
     NextCheck restart_ends_at_;                // when an interrupted restart of the primary has timed out
     std::chrono::nanoseconds leads_since_{0};  // when this instance became the leader; 0 = it is not the leader
     std::chrono::nanoseconds held_since_{0};   // when the operation began to hold sessions; 0 = no hold

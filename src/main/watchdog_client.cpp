@@ -130,8 +130,10 @@ bool WatchdogClient::majority_finds_lost(int node) const {
     for (size_t peer = 0; peer < kPeerSlots; peer++) {
         if (view.peers[peer].voter && static_cast<int>(peer) != self()) {
             const PeerVotesShm &vote = shared_.watchdog().votes[peer];
-            votes.push_back({.voted = vote.heard_us.load(std::memory_order_relaxed) != 0 && has(vote.known),
-                             .lost = has(vote.lost)});
+            const bool agrees_always = view.peers[peer].witness && !has(vote.known); // it need not list the node
+            votes.push_back(
+                {.voted = vote.heard_us.load(std::memory_order_relaxed) != 0 && (has(vote.known) || agrees_always),
+                 .lost = has(vote.lost) || agrees_always});
         }
     }
     return is_lost_by_majority(votes, parts_.config.failover_require_consensus);

@@ -10,7 +10,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kUnfitUs = 200'000;
-constexpr int64_t kSeesPrimaryUs = 1'000'000; // the leader's health check may just be slower than those of its peers
+constexpr int64_t kSeesPrimaryUs = 1'000'000; // the health checks of some members may just be slower
 
 // Returns the able peer with the highest priority that `qualifies` accepts, or -1 if there is none.
 template <class Qualifies> int best_of(int self, const PerPeer<LeaderCandidate> &peers, Qualifies qualifies) {
@@ -38,6 +38,8 @@ const char *text_of(StepDownReason reason) {
                "trusted_servers, or has a stalled supervisor";
     case StepDownReason::sees_primary:
         return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
+    case StepDownReason::lost_primary:
+        return "this pgbalancer has lost the primary, but that pgbalancer still reaches it";
     case StepDownReason::priority: return "that pgbalancer has a higher priority";
     }
     return "";
@@ -191,6 +193,11 @@ Successor choose_successor(int self, Voters voters, const PerPeer<LeaderCandidat
                          return !peer.unfit && peer.primary_lost;
                      }));
     }
+    if (needs_consensus && own.primary_lost && lost < majority_of(voters)) {
+        return found(StepDownReason::lost_primary, best_of(self, peers, [](const LeaderCandidate &peer) {
+                         return !peer.unfit && !peer.primary_lost;
+                     }));
+    }
     return found(StepDownReason::priority, best_of(self, peers, [&own](const LeaderCandidate &peer) {
                      return !peer.unfit && peer.priority > own.priority && peer.primary_lost == own.primary_lost;
                  }));
@@ -201,7 +208,8 @@ int64_t delay_us(StepDownReason reason, int64_t confirm_us, int64_t priority_del
     case StepDownReason::none:
     case StepDownReason::leaving: return 0;
     case StepDownReason::unfit: return kUnfitUs;
-    case StepDownReason::sees_primary: return std::max(confirm_us, kSeesPrimaryUs);
+    case StepDownReason::sees_primary:
+    case StepDownReason::lost_primary: return std::max(confirm_us, kSeesPrimaryUs);
     case StepDownReason::priority: return priority_delay_us;
     }
     return 0;

@@ -204,6 +204,7 @@ enum class StepDownReason : uint8_t {
     leaving,      // the leader is shutting down cleanly
     unfit,        // the leader should not lead if another peer can
     sees_primary, // most peers find the primary lost, but the leader does not, so only they would fail over
+    lost_primary, // the leader finds the primary lost, but no majority does, so no failover would end its clients' wait
     priority,
 };
 

@@ -177,6 +177,21 @@ def test_a_primary_that_is_back_in_time_is_not_replaced(laboratory):
     lab.judge(writers, promoted=0)
 
 
+@pytest.mark.parametrize("consensus", ["on", "off"])
+def test_a_primary_that_only_the_leader_has_lost_is_replaced_only_if_no_consensus_is_required(laboratory, consensus):
+    lab = laboratory(3, failover_require_consensus=consensus)
+    lab.lead(2)
+    log = lab.balancers[2].log_text
+    with lab.writing() as writers:
+        writers.await_success()
+        lab.switch.lose(100, [(0, 2), (2, 0)])
+        await_condition(lambda: "that pgbalancer still reaches it" in log() or lab.promotions(), 40, "the leader has acted")
+        writers.await_success(1)
+        lab.switch.mend()
+        writers.await_success(deadline=40)
+    lab.judge(writers, promoted=0 if consensus == "on" else 1)
+
+
 def storm(lab, writers, seconds: float) -> None:
     """Whatever happens meanwhile, afterwards all is well."""
     time.sleep(seconds)  # what is looked for is that nothing happens

@@ -9,6 +9,7 @@
 // 5. When all is repaired, the cluster takes writes again, if necessary after the requests that the manual names.
 // 6. Each pgbalancer learns the primary's WAL position from its peers, whatever their node numbers are.
 // 7. A restart with other node numbers does not change which server counts as the last primary.
+// 8. No failover begins by itself while the other two pgbalancers use the primary.
 //
 // No policy can prevent the following, so the ledger (model_servers.h) allows it:
 // - A standby that is set back to a snapshot loses commits that it has confirmed. A failover may then give them up.
@@ -106,6 +107,7 @@ class Scenario {
     struct Client {
         std::optional<Commit> waiting; // for the synchronous standbys
         int64_t server_started_us = 0;
+        int64_t writes_since_us = 0; // 0 = a write would not succeed now
         uint64_t hold = 0;
         int64_t held_since_us = 0;
         int64_t asked_health_us = 0;
@@ -227,8 +229,13 @@ class Scenario {
             return;
         }
         instance->enter();
+        const bool was_idle = !instance->operations.running();
         instance->health.turn();
         instance->turn();
+        if (has_peers() && was_idle && instance->operations.running() &&
+            instance->operations.record().published.kind == OperationKind::failover) {
+            check_consensus(number);
+        }
         run_client(number);
         while (instance && instance->operation && chance_.percent(75) && take_step(*instance)) {
         }
@@ -278,6 +285,7 @@ class Scenario {
     void run_client(int number) {
         Client &client = clients_[number];
         const int server = writes_to(instances_[number].get());
+        client.writes_since_us = server < 0 ? 0 : client.writes_since_us == 0 ? now_us : client.writes_since_us;
         if (client.waiting &&
             (server != client.waiting->server || servers_[server].started_us != client.server_started_us)) {
             client.waiting.reset();
@@ -317,6 +325,16 @@ class Scenario {
             if (instance.is_health_ok()) {
                 servers_.violate(fmt::format("health is ok while writes wait: pgbalancer {}", number));
             }
+        }
+    }
+
+    void check_consensus(int leader) {
+        const auto writes = [this](int number) {
+            const int64_t since_us = clients_[number].writes_since_us;
+            return writes_to(instances_[number].get()) >= 0 && since_us != 0 && now_us - since_us > kSecond;
+        };
+        if (writes((leader + 1) % 3) && writes((leader + 2) % 3)) {
+            servers_.violate(fmt::format("a failover begins against the majority: pgbalancer {}", leader));
         }
     }
 
