@@ -131,6 +131,10 @@ class Explainer : LockExplainer {
         } else if (primary.status == NodeStatus::quarantined) {
             advise("The server runs; \"bctl nodes\" shows why it is not used. Before you promote a standby, stop that "
                    "server. See \"Quarantined nodes\" in FAILOVER.md.");
+        } else if (primary.reached_by >= 0) {
+            advise(fmt::format("The server runs, because pgbalancer {} reaches it. Repair this machine's connection to "
+                               "the server; do not promote a standby.",
+                               primary.reached_by));
         } else if (primary.successor >= 0) {
             result_.value = primary.successor;
             advise(fmt::format("{}, or promote node {} now. \"bctl forecast\" shows what would be lost.",

@@ -95,6 +95,7 @@ struct MissingPrimary {
     bool is_isolated = false;
     int node = -1; // number of the last primary; -1 = none
     NodeStatus status = NodeStatus::down;
+    int reached_by = -1;      // number of another pgbalancer that reaches the last primary; -1 = none
     int successor = -1;       // number of the standby that can be promoted; -1 = none
     bool fails_over = false;  // pgbalancer will promote it without a request
     bool can_restart = false; // restart_command is set

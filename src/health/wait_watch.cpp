@@ -570,6 +570,11 @@ MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
     if (shared_.read_node(forecast.primary, node)) {
         missing.node = node.id;
         missing.status = node.status;
+        for (int peer = 0; node.status == NodeStatus::down && peer < static_cast<int>(kPeerSlots); peer++) {
+            if (peer != config_.pgbalancer_node_id && shared_.watchdog().votes[peer].reaches(node.leaders_number())) {
+                missing.reached_by = peer;
+            }
+        }
     }
     // The forecast names no successor if only an operator may promote, as in maintenance mode.
     const auto best = std::ranges::min_element(forecast.succession.nodes, {}, [](const Assessment &standby) {

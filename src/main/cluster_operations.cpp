@@ -158,10 +158,17 @@ NextCheck ClusterOperations::check() {
     return now ? std::nullopt : due;
 }
 
-// Returns true if the primary is down for this pgbalancer, but perhaps only because of a broken link.
+// Returns true if the primary is down for this pgbalancer, but perhaps only because of a broken link. If no primary
+// was ever seen, any node that is down may be the primary.
 bool ClusterOperations::lacks_consensus() const {
-    return watchdog_ != nullptr && former_primary_ >= 0 && snapshots()[former_primary_].status == NodeStatus::down &&
-           !watchdog_->majority_finds_lost(former_primary_);
+    const std::vector<NodeSnapshot> nodes = snapshots();
+    for (int node = 0; watchdog_ != nullptr && node < std::ssize(nodes); node++) {
+        if ((former_primary_ < 0 || node == former_primary_) && nodes[node].status == NodeStatus::down &&
+            !watchdog_->majority_finds_lost(node)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 // The command of an interrupted restart may still start the primary, which after a failover would be a second one.
@@ -283,6 +290,8 @@ void ClusterOperations::begin_automatic(OperationKind kind, int node, int old_pr
 NextCheck ClusterOperations::failover_due() {
     if (shared_.primary_node() >= 0) {
         former_primary_ = shared_.primary_node();
+    } else if (former_primary_ >= 0) {
+        former_primary_ = parts_.nodes.present_index(former_primary_);
     }
     if (std::exchange(watched_, former_primary_) != former_primary_) {
         watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh

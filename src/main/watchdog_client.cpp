@@ -121,19 +121,11 @@ bool WatchdogClient::majority_finds_lost(int node) const {
     if (!shared_.watchdog().view.read(view)) {
         return false; // the watchdog is writing the view right now
     }
-    const int number = parts_.nodes.id(node);
-    const auto has = [number](const std::array<std::atomic<uint64_t>, 2> &set) {
-        const auto bits = set[static_cast<size_t>(number) / 64].load(std::memory_order_relaxed);
-        return (bits >> (number % 64) & 1) != 0;
-    };
     std::vector<PeerVote> votes;
     for (size_t peer = 0; peer < kPeerSlots; peer++) {
         if (view.peers[peer].voter && static_cast<int>(peer) != self()) {
             const PeerVotesShm &vote = shared_.watchdog().votes[peer];
-            const bool agrees_always = view.peers[peer].witness && !has(vote.known); // it need not list the node
-            votes.push_back(
-                {.voted = vote.heard_us.load(std::memory_order_relaxed) != 0 && (has(vote.known) || agrees_always),
-                 .lost = has(vote.lost) || agrees_always});
+            votes.push_back({.voted = vote.counts(), .lost = !vote.reaches(parts_.nodes.id(node))});
         }
     }
     return is_lost_by_majority(votes, parts_.config.failover_require_consensus);

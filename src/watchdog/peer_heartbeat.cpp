@@ -189,9 +189,11 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         int64_t &starting_since = starting_since_us_[i];
         NodeObservation seen;
         NodeSnapshot node;
-        const bool known = shared_.read_observation(i, seen) && seen.outcome != CheckOutcome::none &&
-                           shared_.read_node(i, node) && node.status != NodeStatus::removed &&
+        const bool known = shared_.read_node(i, node) && node.status != NodeStatus::removed &&
                            node.leaders_number() >= 0 && node.leaders_number() < 128;
+        if (!shared_.read_observation(i, seen)) {
+            seen = {};
+        }
         if (!known || seen.outcome != CheckOutcome::starting) {
             starting_since = 0;
         } else if (starting_since == 0) {

@@ -70,7 +70,7 @@ struct PeerHeartbeat {
     bool no_disk = false;           // the sender cannot write to its work_dir
     bool leaving = false;           // the sender wants to shut down cleanly
     int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
-    std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it checks
+    std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it lists
     std::array<uint64_t, 2> known{};
     // The sender's position, with the fields that is_same_history() compares. The position advances as long as the
     // primary writes, so the log, which never shrinks, cannot carry it.
@@ -172,7 +172,7 @@ class NodeVotes {
   public:
     struct Found {
         NodeSet lost{};
-        NodeSet known{}; // the nodes that have been checked
+        NodeSet known{}; // the nodes in the configuration
         bool operator==(const Found &) const = default;
     };
 

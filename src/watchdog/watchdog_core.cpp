@@ -466,7 +466,11 @@ void WatchdogCore::act_as_leader() {
 }
 
 StepDown::View WatchdogCore::step_down_view() const {
-    const int primary = node_votes_.primary();
+    // Until a primary has been seen, a lost node may be the primary.
+    int primary = node_votes_.primary();
+    for (int node = 0; primary < 0 && node < 128; node++) {
+        primary = contains(found_.lost, node) ? node : -1;
+    }
     Operation latest;
     const bool recovery = shared_.read_operation(shared_.last_operation(), latest) &&
                           latest.kind == OperationKind::recovery && latest.state == OperationState::running;
@@ -491,7 +495,8 @@ StepDown::View WatchdogCore::step_down_view() const {
                                                                      !reported.leaving && mandate_.follows(i, now_us_),
                                                              .unfit = reported.unfit,
                                                              .primary_lost = contains(reported.lost, primary),
-                                                             .priority = peers_[i].config.priority};
+                                                             .priority = peers_[i].config.priority,
+                                                             .lists_primary = contains(reported.known, primary)};
     }
     return view;
 }

@@ -187,6 +187,8 @@ def test_a_primary_that_only_the_leader_has_lost_is_replaced_only_if_no_consensu
         lab.switch.lose(100, [(0, 2), (2, 0)])
         await_condition(lambda: "that pgbalancer still reaches it" in log() or lab.promotions(), 40, "the leader has acted")
         writers.await_success(1)
+        if consensus == "on":
+            await_condition(lambda: "pgbalancer 1 reaches it" in " ".join(lab.hosts[2].bctl("why").out.split()), 20, "the cause is named")
         lab.switch.mend()
         writers.await_success(deadline=40)
     lab.judge(writers, promoted=0 if consensus == "on" else 1)

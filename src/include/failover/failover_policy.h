@@ -74,7 +74,7 @@ class PrimaryWatch {
 
 // One voting pgbalancer's opinion of the server.
 struct PeerVote {
-    bool voted = false; // false if that pgbalancer is silent or does not know the server
+    bool voted = false; // false if that pgbalancer is silent
     bool lost = false;
 };
 

@@ -68,11 +68,23 @@ struct WatchdogView {
     std::array<PeerView, kPeerSlots> peers{};
 };
 
-// A peer's votes, one bit per node number: the nodes that its health process finds lost, and all that it has checked.
+// A peer's votes, one bit per node number: the nodes that its health process finds lost, and all that it lists.
 struct PeerVotesShm {
     std::array<std::atomic<uint64_t>, 2> lost{};
     std::array<std::atomic<uint64_t>, 2> known{};
     std::atomic<int64_t> heard_us{0}; // when the peer last reported; 0 = its votes do not count now
+
+    bool counts() const { return heard_us.load(std::memory_order_relaxed) != 0; }
+    // A peer that does not list the node cannot reach it either.
+    bool reaches(int node) const {
+        const auto word = static_cast<size_t>(node) / 64;
+        if (word >= known.size()) {
+            return false;
+        }
+        const uint64_t reached =
+            known[word].load(std::memory_order_relaxed) & ~lost[word].load(std::memory_order_relaxed);
+        return counts() && (reached >> (node % 64) & 1) != 0;
+    }
 };
 
 inline constexpr int64_t kForEver = std::numeric_limits<int64_t>::max();

@@ -263,6 +263,12 @@ int NodeTable::find(const SavedNode &node) const {
     return -1;
 }
 
+int NodeTable::present_index(int index) const {
+    const NodeSnapshot &node = at(index).published;
+    const int found = find({.id = node.id, .hostname = std::string(node.hostname.view()), .port = node.port});
+    return found < 0 ? index : found;
+}
+
 // Returns the number here of the server that has `number` in another configuration: the leader's, or an earlier one. If
 // no node has its address, it counts as moved and keeps its number, unless another known server has that (-1).
 int NodeTable::own_number(int number, std::span<const SavedNode> other) const {

@@ -148,6 +148,8 @@ class NodeTable {
     // Returns true if any node is still draining.
     bool is_draining() const;
     int find(const SavedNode &node) const; // returns the index of the node with that address, or -1
+    // Returns the index of the node that a reload has made of this one by changing its number, or else `index`.
+    int present_index(int index) const;
 
     // -- Decisions that depend on time.
     std::optional<std::chrono::nanoseconds> next_check() const;
