@@ -10,8 +10,8 @@ AREAS: dict[str, str] = {
     "pgbouncer": "pgbouncer_* console_* kubernetes_operators database_entries",
     "watchdog": "watchdog* peers* virtual_address address_after_handover lab_checks upgrade other_instances helm_chart",
     "failover": """failover* switchover recovery auto_recovery first_recovery restart cluster_seeded conditions diverged_standby
-        accepted_history hanging_restore_command living_primary maintenance node_tags operation_holds outside_command over_ssh
-        server_command server_settings_in_operations shutdown_delays work_dir_unwritable""",
+        accepted_history differing_nodes hanging_restore_command living_primary maintenance node_tags operation_holds outside_command
+        over_ssh server_command server_settings_in_operations shutdown_delays work_dir_unwritable""",
     "nodes": """nodes discovery dns_discovery lag positions many_servers moving_names providers refused_functions several_addresses
         silent_machine sleeping_servers name_lookups""",
     "routing": "routing* routed_drivers read_your_writes table_freshness* local_settings ticket strict_* standby_settings extensions",
@@ -53,8 +53,8 @@ QUICK = """
 # These tests look for lost data, stale reads, state that reaches another client, or access without the right to it.
 # Such a fault is often a race, and a second try would hide it.
 NO_SECOND_TRY = """
-    failover* switchover recovery auto_recovery cluster_seeded diverged_standby accepted_history living_primary *::*commit*lost*
-    operation_holds peers_failover watchdog_failover watchdog_interrupted watchdog_partitions worker_kill
+    failover* switchover recovery auto_recovery cluster_seeded diverged_standby accepted_history differing_nodes living_primary
+    *::*commit*lost* operation_holds peers_failover watchdog_failover watchdog_interrupted watchdog_partitions worker_kill
     read_your_writes table_freshness* ticket strict_* routed_drivers many_servers busy_application soak *::*stale*
     function_state* state_sharing state_lending local_settings opaque pinning differential
     auth* login_matrix pool_hba ldap pam directory_logins known_vulnerabilities masking revoked_rights server_users server_certificates

@@ -26,6 +26,7 @@ from support.moving_cluster import ADMIN, MovingCluster, primary_of, states
 from support.network import Cables
 from support.paths import postgres_major
 from support.patroni import PatroniCluster
+from support.peers import Peers
 from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.tempdirs import SessionDirectory
@@ -405,6 +406,25 @@ def cables():
     cables = Cables(2)
     yield cables
     cables.remove()
+
+
+@pytest.fixture
+def guards(session_directory, moving, guard):
+    """guards(count, **settings): that many pgbalancers, which agree if they are several. The leader comes first."""
+    made = []
+
+    def make(count: int, **settings):
+        if count == 1:
+            return [guard(**settings)]
+        peers = Peers(session_directory, moving, count, **ADMIN | {"failover_confirm_time": 0} | settings)
+        made.append(peers)
+        peers.start()
+        leader = peers.balancers[peers.await_leader()]
+        return sorted(peers.balancers, key=lambda balancer: balancer is not leader)
+
+    yield make
+    for peers in made:
+        peers.stop()
 
 
 @pytest.fixture

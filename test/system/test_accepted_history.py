@@ -1,7 +1,6 @@
 """After a second failure, the server that has the commits wins, and no copy of them is overwritten."""
 
 import contextlib
-import json
 import re
 import shutil
 import signal
@@ -10,8 +9,8 @@ import threading
 import pytest
 
 from support import frontend, processes
+from support.failover_steps import await_check, await_log, await_states, commit, numbered, restart, saved
 from support.moving_cluster import (
-    ADMIN,
     await_outcome,
     await_successor,
     await_writes,
@@ -22,12 +21,10 @@ from support.moving_cluster import (
     primary_of,
     recovery,
     role_of,
-    states,
     worker_process,
 )
 from support.network import forwarded
 from support.paths import postgres_program
-from support.peers import Peers
 from support.ports import free_port
 from support.postgres import USERS, PostgresCluster
 from support.raw_client import connected
@@ -43,47 +40,12 @@ WITHOUT_RIGHTS = {"health_check_user": "other", "health_check_password": USERS["
 ALONE_OR_THREE = pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.long)])
 
 
-@pytest.fixture
-def guards(session_directory, moving, guard):
-    """guards(count, **settings): that many pgbalancers, which agree if they are several. The leader comes first."""
-    made = []
-
-    def make(count: int, **settings):
-        if count == 1:
-            return [guard(**settings)]
-        peers = Peers(session_directory, moving, count, **ADMIN | {"failover_confirm_time": 0} | settings)
-        made.append(peers)
-        peers.start()
-        leader = peers.balancers[peers.await_leader()]
-        return sorted(peers.balancers, key=lambda balancer: balancer is not leader)
-
-    yield make
-    for peers in made:
-        peers.stop()
-
-
-def saved(balancer) -> dict:
-    return json.loads((balancer.directory / "pgbalancer.state").read_text())
-
-
 def replicate_synchronously(moving) -> None:
     for server in moving.nodes:
         server.set(synchronous_standby_names="ANY 1 (server0, server1, server2)")
         server.reload()
     quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
     await_condition(lambda: moving.primary.scalar(quorum) == 2, what="replication is synchronous")
-
-
-def commit(balancer, primary, rows: int = 1000) -> None:
-    """Returns when pgbalancer has checked the primary since."""
-    balancer.query("INSERT INTO written SELECT generate_series(1, %s)", [rows], dbname="postgres")
-    await_check(primary)
-
-
-def await_check(server) -> None:
-    now = server.scalar("SELECT clock_timestamp()")
-    asked = "SELECT 1 FROM pg_stat_activity WHERE application_name = 'pgbalancer health' AND state = 'idle' AND query_start > %s"
-    await_condition(lambda: server.query(asked, [now]), what="the next health check")
 
 
 @contextlib.contextmanager
@@ -108,33 +70,6 @@ def partly_flushed_record(moving):
     await_check(primary)
     yield
     connection.close()
-
-
-def restart(balancers, meanwhile=lambda: None) -> None:
-    """Returns when every server has been checked, whether or not there is a primary."""
-    for balancer in balancers:
-        balancer.stop()
-    meanwhile()
-    starts = [balancer.log_text().count(" is serving on ") for balancer in balancers]
-    for balancer in balancers:
-        balancer.launch()
-    for balancer, before in zip(balancers, starts):
-        await_condition(lambda: balancer.log_text().count(" is serving on ") > before, 20, "pgbalancer has started")
-        await_condition(lambda: states(balancer) and not any("connecting" in state for state in states(balancer)), 20)
-
-
-def await_states(balancers, *expected: str) -> None:
-    def reached():
-        for balancer in balancers:
-            now = states(balancer)
-            assert len(now) == len(expected) and all(map(str.startswith, now, expected)), now
-        return True
-
-    await_condition(reached, 20, f"the nodes are {expected}")
-
-
-def await_log(balancers, words: str) -> None:
-    await_condition(lambda: any(words in balancer.log_text() for balancer in balancers), 20, f'the log says "{words}"')
 
 
 def take_snapshot(server):
@@ -496,87 +431,6 @@ def test_the_limit_for_the_lag_holds_if_only_the_followers_can_check_the_primary
     end(old)
     outcome = await_outcome(leader, "failover")
     assert outcome.startswith("failed") and "failover_require_lag_below is 102400" in outcome
-
-
-def numbered(*servers) -> dict:
-    """Returns the settings that make these servers the nodes 0, 1 and so on."""
-    return {f"backend_port{number}": server.port for number, server in enumerate(servers)}
-
-
-@pytest.mark.parametrize("count, how", [(1, "restart"), (1, "reload"), (3, "reload")])
-def test_servers_keep_their_state_when_their_node_numbers_change(moving, guards, count, how):
-    primary, standby, detached = moving.nodes
-    balancers = guards(count, startup_grace="1s")
-    leader = balancers[0]
-    commit(leader, primary)
-    assert leader.command("ctl", "nodes", "detach", "2").returncode == 0
-    await_condition(lambda: saved(leader)["nodes"][2]["detached"], what="the detached node is saved")
-    leader.write_conf(**numbered(detached, primary, standby))
-    if how == "restart":
-        restart([leader])
-    else:
-        leader.reload()
-        await_log([leader], "configuration reloaded")
-
-    def states():
-        return {node["node_id"]: (node["status"], node["role"]) for node in RestClient(leader.rest_port).get("/api/v1/nodes").json["nodes"]}
-
-    await_condition(lambda: states() == {0: ("detached", "standby"), 1: ("up", "primary"), 2: ("up", "standby")}, what="the new numbers")
-    for balancer in balancers:
-        commit(balancer, primary)
-    assert not any(outcomes(balancer, "failover") for balancer in balancers)
-    end(primary)
-    assert await_outcome(leader, "failover").startswith("succeeded") and role_of(standby) == "primary"
-
-
-@ALONE_OR_THREE
-def test_a_lost_primary_is_replaced_after_a_reload_has_changed_its_number(moving, guards, count):
-    old, first, second = moving.nodes
-    leader, *_ = guards(count)
-    commit(leader, old)
-    assert leader.command("ctl", "maintenance", "on").returncode == 0
-    end(old)
-    await_states([leader], "down", "", "")
-    leader.write_conf(**numbered(second, old, first))
-    leader.reload()
-    await_log([leader], "configuration reloaded")
-    assert leader.command("ctl", "maintenance", "off").returncode == 0
-    assert await_outcome(leader, "failover").startswith("succeeded")
-
-
-def test_the_vote_of_a_follower_with_other_node_numbers_counts_for_the_lost_primary(moving, guards):
-    old, first, second = moving.nodes
-    leader, *followers = guards(3, own={1: numbered(second, old, first), 2: numbered(first, second, old)}, wd_priority0=9)
-    commit(leader, old)
-    end(old)
-    assert await_outcome(leader, "failover").startswith("succeeded")
-    for balancer in followers:
-        balancer.query("INSERT INTO written VALUES (1)", dbname="postgres")
-
-
-def test_a_member_that_does_not_list_the_primary_completes_the_majority_for_a_failover(moving, guards):
-    balancers = guards(3, wd_priority0=9)
-    leader, other, lacking = sorted(balancers, key=lambda balancer: balancer.settings["pgbalancer_node_id"])
-    lacking.write_conf(**{f"backend_{name}0": None for name in ("hostname", "port", "weight", "application_name", "data_directory")})
-    lacking.reload()
-    await_log([lacking], "configuration reloaded")
-    await_writes(leader)
-    other.kill()
-    end(moving.primary)
-    assert await_outcome(leader, "failover").startswith("succeeded")
-
-
-def test_a_first_leader_that_alone_cannot_reach_the_primary_does_not_replace_it(session_directory, moving):
-    patience = {"failover_confirm_time": 0, "startup_grace": "1s", "wd_priority0": 9}
-    peers = Peers(session_directory, moving, 3, own={0: {"backend_port0": free_port()}}, **ADMIN | patience)
-    try:
-        for balancer in peers.balancers:
-            balancer.launch()
-        await_writes(peers.balancers[1])
-        assert [role_of(server) for server in moving.nodes] == ["primary", "standby", "standby"]
-        assert not any(outcomes(balancer, "failover") for balancer in peers.balancers)
-    finally:
-        peers.stop()
 
 
 def test_the_limit_for_the_lag_holds_after_a_restart(moving, guard):
