@@ -159,8 +159,9 @@ class Scenario {
     // Gives each server the number of the one before it.
     static void renumber(Machine &machine) {
         Network &network = machine.network;
-        std::ranges::rotate(network.server_of, network.server_of.begin() + 1);
-        std::ranges::rotate(network.cut_off_until_us, network.cut_off_until_us.begin() + 1);
+        std::rotate(network.server_of.begin(), network.server_of.begin() + 1, network.server_of.end());
+        std::rotate(network.cut_off_until_us.begin(), network.cut_off_until_us.begin() + 1,
+                    network.cut_off_until_us.end());
         for (BackendConfig &backend : machine.config.backends) {
             backend.hostname = backend.application_name = name_of_server(network.server_of[backend.id]);
         }
