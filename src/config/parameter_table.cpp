@@ -284,8 +284,8 @@ constexpr Parameter kTable[] = {
      "Host name or address of the PostgreSQL server that is node N.",
      "Setting this parameter creates the node. A value that starts with '/' is a Unix-domain socket directory. Unix-domain sockets use "
      "less CPU time than TCP. A reload can add, change and remove nodes. After adding 16 nodes by reload, you must restart pgbalancer "
-     "to add more. A server that gets another node number keeps its state, such as being the primary or detached. Scheduled "
-     "operations do not follow it."},
+     "to add more. A server that gets another node number keeps its state, such as being the primary or detached, unless "
+     "backend_discovery is set. Scheduled operations do not follow it."},
     {kBackendPort, backends, PortType{&BackendConfig::port}, kGuardedReload,
      "Port of node N."},
     {"backend_replication_hostname", backends, TextType{&BackendConfig::replication_hostname, TextKind::host}, kGuardedReload,

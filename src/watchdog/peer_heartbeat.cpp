@@ -184,9 +184,9 @@ UnboundPeriod PeerTable::unbound_period(int number) const {
 
 NodeVotes::Found NodeVotes::update(int64_t now_us) {
     Found found;
-    starting_since_us_.resize(static_cast<size_t>(shared_.node_count()));
+    unusable_since_us_.resize(static_cast<size_t>(shared_.node_count()));
     for (int i = 0; i < shared_.node_count(); i++) {
-        int64_t &starting_since = starting_since_us_[i];
+        int64_t &unusable_since = unusable_since_us_[i];
         NodeObservation seen;
         NodeSnapshot node;
         const bool known = shared_.read_node(i, node) && node.status != NodeStatus::removed &&
@@ -194,10 +194,10 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         if (!shared_.read_observation(i, seen)) {
             seen = {};
         }
-        if (!known || seen.outcome != CheckOutcome::starting) {
-            starting_since = 0;
-        } else if (starting_since == 0) {
-            starting_since = now_us;
+        if (!known || (seen.outcome != CheckOutcome::starting && seen.outcome != CheckOutcome::failed)) {
+            unusable_since = 0;
+        } else if (unusable_since == 0) {
+            unusable_since = now_us;
         }
         if (!known) {
             continue;
@@ -205,7 +205,7 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         const size_t word = static_cast<size_t>(node.leaders_number()) / 64;
         const uint64_t bit = uint64_t{1} << (node.leaders_number() % 64);
         found.known[word] |= bit;
-        const bool stuck = starting_since != 0 && now_us - starting_since >= startup_grace_.count();
+        const bool stuck = unusable_since != 0 && now_us - unusable_since >= startup_grace_.count();
         found.lost[word] |= seen.outcome == CheckOutcome::failed || stuck ? bit : 0;
     }
     return found;

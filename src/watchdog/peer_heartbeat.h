@@ -158,8 +158,8 @@ class PeerTable {
 // NodeVotes collects the nodes that this machine's health process finds lost. The watchdog process sends them to the
 // other pgbalancers as its vote.
 //
-// A node is lost if it does not answer, or if it has been starting up for longer than startup_grace. The supervisor
-// uses the same rule (main/nodes/node_policy.h).
+// A node is lost if it does not answer, or if it is starting up and has not been up for startup_grace. The leader
+// waits as long before a failover (PrimaryWatch in failover/failover_policy.h).
 
 // A bit for each node number.
 using NodeSet = std::array<uint64_t, 2>;
@@ -187,7 +187,7 @@ class NodeVotes {
   private:
     const SharedState &shared_;
     std::chrono::microseconds startup_grace_{0};
-    std::vector<int64_t> starting_since_us_; // by index in shared memory; 0 if the node is not starting up
+    std::vector<int64_t> unusable_since_us_; // by index in shared memory; 0 if the node is up
 };
 
 } // namespace pgbalancer

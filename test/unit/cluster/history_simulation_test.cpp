@@ -690,6 +690,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
              7157,  // a standby reconnects and confirms a commit after the primary's last sample
              10137, // the same, with a standby that was down at that sample
              10815, // a standby streams from a primary that was set back, and overtakes the one with the commits
+             14639, // only the leader still sees the primary starting when startup_grace ends
          }) {
         Totals totals;
         if (const std::string violation = run_seed(seed, totals, false); !violation.empty()) {

@@ -24,6 +24,7 @@ class ModelWatchdog {
             depose();
         }
         peers_[peer].told = {};
+        peers_[peer].votes.reset();
         all_connected_since_us_ = now_us;
     }
     // Makes the leader hand over to `successor`, or to any pgbalancer (-1).
@@ -45,6 +46,11 @@ class ModelWatchdog {
             all_connected_since_us_ = now_us;
         }
         exchange_positions();
+        for (const int peer : kNumbers) {
+            if (instances_[peer]) {
+                update_votes(peer);
+            }
+        }
         if (leader_ < 0 && has_majority && now_us > mandate_until_us_ && chance_.percent(60)) {
             elect();
         }
@@ -79,6 +85,8 @@ class ModelWatchdog {
         int64_t cut_off_until_us = 0;
         int64_t writes_until_us = 0;
         AgreedBody told{};
+        std::optional<NodeVotes> votes;
+        NodeVotes::Found found;
     };
 
     static constexpr std::array kNumbers{0, 1, 2};
@@ -160,12 +168,18 @@ class ModelWatchdog {
     void publish_vote(int peer, PeerVotesShm &vote) {
         vote.heard_us = is_connected(peer) ? now_us : 0;
         if (is_connected(peer) && peer != leader_) {
-            NodeVotes votes(instances_[peer]->shared);
-            votes.configure(instances_[peer]->machine.config.startup_grace);
-            const NodeVotes::Found found = votes.update(now_us);
-            vote.lost[0] = found.lost[0];
-            vote.known[0] = found.known[0];
+            vote.lost[0] = peers_[peer].found.lost[0];
+            vote.known[0] = peers_[peer].found.known[0];
         }
+    }
+
+    void update_votes(int number) {
+        Peer &peer = peers_[number];
+        if (!peer.votes) {
+            peer.votes.emplace(instances_[number]->shared);
+        }
+        peer.votes->configure(instances_[number]->machine.config.startup_grace);
+        peer.found = peer.votes->update(now_us);
     }
 
     // Sends the agreed state if it has changed. A pgbalancer that is cut off learns only that it no longer leads.

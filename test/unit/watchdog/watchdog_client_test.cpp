@@ -7,6 +7,7 @@
 #include "config/config_loader.h"
 #include "main/process/daemon.h"
 #include "watchdog/agreed_state.h"
+#include "watchdog/peer_heartbeat.h"
 
 #include <cstring>
 #include <deque>
@@ -384,6 +385,24 @@ TEST(a_majority_must_find_a_node_lost) {
     assert_false(alone);
     assert_true(most);
     assert_false(other);
+}
+
+TEST(a_server_that_keeps_crashing_during_its_start_is_voted_lost_after_startup_grace) {
+    Instance here;
+    NodeVotes votes(here.shared);
+    votes.configure(10s);
+    const auto is_lost = [&](std::chrono::microseconds now, CheckOutcome outcome) {
+        NodeObservation seen;
+        seen.outcome = outcome;
+        here.shared.publish_observation(0, seen);
+        return contains(votes.update(now.count()).lost, 0);
+    };
+    assert_false(is_lost(1s, CheckOutcome::starting));
+    assert_true(is_lost(5s, CheckOutcome::failed));
+    assert_false(is_lost(10s, CheckOutcome::starting));
+    assert_true(is_lost(11s, CheckOutcome::starting));
+    assert_false(is_lost(12s, CheckOutcome::answered));
+    assert_false(is_lost(13s, CheckOutcome::starting));
 }
 
 // Files that differ must not make a request for one server change another.
