@@ -128,13 +128,13 @@ class Explainer : LockExplainer {
             advise("Attach the node.", fmt::format("bctl nodes attach {}", primary.node), WaitRemedy::attach);
         } else if (primary.status == NodeStatus::starting) {
             advise("Wait until the server has started; its log shows the progress.");
-        } else if (primary.status == NodeStatus::quarantined) {
-            advise("The server runs; \"bctl nodes\" shows why it is not used. Before you promote a standby, stop that "
-                   "server. See \"Quarantined nodes\" in FAILOVER.md.");
         } else if (primary.reached_by >= 0) {
             advise(fmt::format("The server runs, because pgbalancer {} reaches it. Repair this machine's connection to "
                                "the server; do not promote a standby.",
                                primary.reached_by));
+        } else if (primary.status == NodeStatus::quarantined) {
+            advise("The server runs; \"bctl nodes\" shows why it is not used. Before you promote a standby, stop that "
+                   "server. See \"Quarantined nodes\" in FAILOVER.md.");
         } else if (primary.successor >= 0) {
             result_.value = primary.successor;
             advise(fmt::format("{}, or promote node {} now. \"bctl forecast\" shows what would be lost.",

@@ -570,7 +570,7 @@ MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
     if (shared_.read_node(forecast.primary, node)) {
         missing.node = node.id;
         missing.status = node.status;
-        for (int peer = 0; node.status == NodeStatus::down && peer < static_cast<int>(kPeerSlots); peer++) {
+        for (int peer = 0; node.status != NodeStatus::starting && peer < static_cast<int>(kPeerSlots); peer++) {
             if (peer != config_.pgbalancer_node_id && shared_.watchdog().votes[peer].reaches(node.leaders_number())) {
                 missing.reached_by = peer;
             }

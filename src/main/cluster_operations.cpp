@@ -158,15 +158,15 @@ NextCheck ClusterOperations::check() {
     return now ? std::nullopt : due;
 }
 
-// Returns true if the primary is not up for this pgbalancer, but perhaps only because of a broken link or an outdated
-// check. If no primary was ever seen, any such node may be the primary.
+// Returns true if the primary may be lost to this pgbalancer alone: by a broken link, a wrong address or an outdated
+// check. If no primary was ever seen, any node that is not up may be the primary.
 bool ClusterOperations::lacks_consensus() const {
     const std::vector<NodeSnapshot> nodes = snapshots();
     for (int node = 0; watchdog_ != nullptr && node < std::ssize(nodes); node++) {
         const NodeStatus status = nodes[node].status;
-        const bool is_lost =
+        const bool is_absent =
             status == NodeStatus::down || status == NodeStatus::starting || status == NodeStatus::connecting;
-        if ((former_primary_ < 0 || node == former_primary_) && is_lost && !watchdog_->majority_finds_lost(node)) {
+        if ((former_primary_ < 0 ? is_absent : node == former_primary_) && !watchdog_->majority_finds_lost(node)) {
             return true;
         }
     }

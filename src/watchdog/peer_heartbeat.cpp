@@ -206,7 +206,10 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         const uint64_t bit = uint64_t{1} << (node.leaders_number() % 64);
         found.known[word] |= bit;
         const bool stuck = unusable_since != 0 && now_us - unusable_since >= startup_grace_.count();
-        found.lost[word] |= seen.outcome == CheckOutcome::failed || stuck ? bit : 0;
+        const bool is_no_longer_primary = i == shared_.former_primary() && i != shared_.primary_node() &&
+                                          (node.status == NodeStatus::quarantined ||
+                                           (node.status == NodeStatus::up && node.role == NodeRole::standby));
+        found.lost[word] |= seen.outcome == CheckOutcome::failed || stuck || is_no_longer_primary ? bit : 0;
     }
     return found;
 }

@@ -158,8 +158,9 @@ class PeerTable {
 // NodeVotes collects the nodes that this machine's health process finds lost. The watchdog process sends them to the
 // other pgbalancers as its vote.
 //
-// A node is lost if it does not answer, or if it is starting up and has not been up for startup_grace. The leader
-// waits as long before a failover (PrimaryWatch in failover/failover_policy.h).
+// A node is lost if it does not answer, or if it is starting up and has not been up for startup_grace. The last
+// primary is also lost if it answers as a standby or is quarantined. The leader begins a failover for the same reasons
+// (failover/failover_policy.h).
 
 // A bit for each node number.
 using NodeSet = std::array<uint64_t, 2>;

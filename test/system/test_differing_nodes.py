@@ -86,3 +86,26 @@ def test_a_first_leader_that_alone_cannot_reach_the_primary_does_not_replace_it(
         assert not any(outcomes(balancer, "failover") for balancer in peers.balancers)
     finally:
         peers.stop()
+
+
+def test_a_leader_whose_address_for_the_primary_leads_to_a_standby_does_not_replace_the_primary(moving, guards):
+    primary, _, unlisted = moving.nodes
+    two_nodes = {f"backend_{name}2": None for name in ("hostname", "port", "weight", "application_name", "data_directory")}
+    leader, other, _ = guards(3, startup_grace="1s", **two_nodes)
+    commit(leader, primary)
+    leader.write_conf(backend_port0=unlisted.port)
+    leader.reload()
+    await_condition(lambda: "that pgbalancer still reaches it" in leader.log_text() or outcomes(leader, "failover"), 30)
+    commit(other, primary)
+    assert [role_of(server) for server in moving.nodes] == ["primary", "standby", "standby"]
+
+
+@pytest.mark.long
+def test_a_majority_replaces_a_primary_that_has_come_back_as_a_standby(moving, guards):
+    balancers = guards(3, startup_grace="5s", failover_confirm_time="5s")
+    old = moving.primary
+    end(old)
+    (old.data / "standby.signal").touch()
+    old.start()
+    await_log(balancers, ": failover succeeded")
+    await_writes(balancers[1])

@@ -80,6 +80,9 @@ class Scenario {
         // Each seed has only some kinds of trouble, so that these meet often.
         servers_.has_slow_restarts = seed % 2 == 0;
         renumbers_ = seed % 4 == 2;
+        for (Machine &machine : machines_) {
+            machine.network.misleads = has_peers() && seed % 8 == 0;
+        }
         troubles_ = {Trouble::crash_server};
         for (int kind = 0; kind < static_cast<int>(Trouble::count); kind++) {
             if (chance_.percent(45)) {
@@ -685,6 +688,7 @@ TEST(no_commit_is_lost_in_random_failures) {
 TEST(no_commit_is_lost_in_rare_failures) {
     for (const unsigned seed : {
              2684,  // a lost primary starts by itself just before a restart, during which the leader is lost
+             2704,  // for the leader alone, the primary's address leads to a standby
              4899,  // a standby is promoted by hand while a switchover promotes another
              7047,  // a recovered standby confirms a commit while it still counts as diverged
              7157,  // a standby reconnects and confirms a commit after the primary's last sample

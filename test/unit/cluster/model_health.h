@@ -98,6 +98,12 @@ class ModelHealth {
         if (network_.answers(index)) {
             take_answer(index);
             seen.outcome = CheckOutcome::answered;
+        } else if (network_.misleads && !network_.reaches(index)) {
+            seen = {};
+            seen.outcome = CheckOutcome::answered;
+            seen.in_recovery = true;
+            seen.system_identifier = kSystemIdentifier;
+            seen.last_check_us = wall_now_us();
         } else {
             const bool starts = network_.reaches(index) && server.state == Server::starting;
             seen.outcome = starts ? CheckOutcome::starting : CheckOutcome::failed;

@@ -388,6 +388,7 @@ struct Network {
     Servers &servers;
     std::vector<int> server_of;            // by index in the node table
     std::vector<int64_t> cut_off_until_us; // likewise
+    bool misleads = false; // while a server is cut off, its address leads health checks to a standby that is no node
 
     int nodes() const { return static_cast<int>(server_of.size()); }
     Server &server(int node) const { return servers[server_of[node]]; }
