@@ -571,7 +571,8 @@ MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
         missing.node = node.id;
         missing.status = node.status;
         for (int peer = 0; node.status != NodeStatus::starting && peer < static_cast<int>(kPeerSlots); peer++) {
-            if (peer != config_.pgbalancer_node_id && shared_.watchdog().votes[peer].reaches(node.leaders_number())) {
+            const PeerVotesShm &vote = shared_.watchdog().votes[peer];
+            if (peer != config_.pgbalancer_node_id && vote.counts() && vote.sees_primary) {
                 missing.reached_by = peer;
             }
         }

@@ -130,7 +130,7 @@ NextCheck ClusterOperations::check() {
         log_withheld_recovery();
         return now ? std::nullopt : due;
     }
-    if (now && !(running() && moves_primary()) && lacks_consensus()) {
+    if (now && !(running() && moves_primary()) && watchdog_ != nullptr && !watchdog_->majority_has_lost_primary()) {
         if (!std::exchange(failover_withheld_, true)) {
             log_at(LogLevel::warning, "the failover waits until a majority of the pgbalancers has lost the primary");
         }
@@ -156,21 +156,6 @@ NextCheck ClusterOperations::check() {
         return earliest(returned, straggler);
     }
     return now ? std::nullopt : due;
-}
-
-// Returns true if the primary may be lost to this pgbalancer alone: by a broken link, a wrong address or an outdated
-// check. If no primary was ever seen, any node that is not up may be the primary.
-bool ClusterOperations::lacks_consensus() const {
-    const std::vector<NodeSnapshot> nodes = snapshots();
-    for (int node = 0; watchdog_ != nullptr && node < std::ssize(nodes); node++) {
-        const NodeStatus status = nodes[node].status;
-        const bool is_absent =
-            status == NodeStatus::down || status == NodeStatus::starting || status == NodeStatus::connecting;
-        if ((former_primary_ < 0 ? is_absent : node == former_primary_) && !watchdog_->majority_finds_lost(node)) {
-            return true;
-        }
-    }
-    return false;
 }
 
 // The command of an interrupted restart may still start the primary, which after a failover would be a second one.

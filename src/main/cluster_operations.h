@@ -162,7 +162,6 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void begin_automatic(OperationKind kind, int node, int old_primary);
     // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
     NextCheck failover_due();
-    bool lacks_consensus() const;
     // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
     bool restarts_primary() const {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;

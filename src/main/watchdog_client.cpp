@@ -117,6 +117,14 @@ bool WatchdogClient::leads() const {
 }
 
 bool WatchdogClient::majority_finds_lost(int node) const {
+    return is_majority([number = parts_.nodes.id(node)](const PeerVotesShm &vote) { return !vote.reaches(number); });
+}
+
+bool WatchdogClient::majority_has_lost_primary() const {
+    return is_majority([](const PeerVotesShm &vote) { return !vote.sees_primary; });
+}
+
+bool WatchdogClient::is_majority(const std::function<bool(const PeerVotesShm &)> &agrees) const {
     WatchdogView view;
     if (!shared_.watchdog().view.read(view)) {
         return false; // the watchdog is writing the view right now
@@ -125,7 +133,7 @@ bool WatchdogClient::majority_finds_lost(int node) const {
     for (size_t peer = 0; peer < kPeerSlots; peer++) {
         if (view.peers[peer].voter && static_cast<int>(peer) != self()) {
             const PeerVotesShm &vote = shared_.watchdog().votes[peer];
-            votes.push_back({.voted = vote.counts(), .lost = !vote.reaches(parts_.nodes.id(node))});
+            votes.push_back({.voted = vote.counts(), .lost = agrees(vote)});
         }
     }
     return is_lost_by_majority(votes, parts_.config.failover_require_consensus);

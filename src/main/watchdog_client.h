@@ -136,6 +136,8 @@ class WatchdogClient {
     // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
     // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
     bool majority_finds_lost(int node) const;
+    // The same for the primary, whichever node that is for each pgbalancer.
+    bool majority_has_lost_primary() const;
     // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
     std::string gaps() const;
     // Call this before holding transactions here. From then on, SharedState::all_held() covers every pgbalancer.
@@ -151,6 +153,7 @@ class WatchdogClient {
     LeaderRequests &leader_requests() { return leader_requests_; }
 
   private:
+    bool is_majority(const std::function<bool(const PeerVotesShm &)> &agrees) const;
     // A proposal that is not yet in effect on every pgbalancer.
     struct Proposal {
         uint64_t tag;

@@ -195,7 +195,7 @@ Successor choose_successor(int self, Voters voters, const PerPeer<LeaderCandidat
     }
     if (needs_consensus && own.primary_lost && lost < majority_of(voters)) {
         return found(StepDownReason::lost_primary, best_of(self, peers, [](const LeaderCandidate &peer) {
-                         return !peer.unfit && peer.lists_primary && !peer.primary_lost;
+                         return !peer.unfit && !peer.primary_lost;
                      }));
     }
     return found(StepDownReason::priority, best_of(self, peers, [&own](const LeaderCandidate &peer) {

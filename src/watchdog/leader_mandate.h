@@ -213,7 +213,6 @@ struct LeaderCandidate {
     bool unfit = false;
     bool primary_lost = false; // according to the peer's health process
     int priority = 1;
-    bool lists_primary = true;
 };
 
 struct Successor {

@@ -47,6 +47,7 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("lost_1", heartbeat.lost[1]);
     each("known_0", heartbeat.known[0]);
     each("known_1", heartbeat.known[1]);
+    each("sees_primary", heartbeat.sees_primary);
     each("system_identifier", heartbeat.history.system_identifier);
     each("generation", heartbeat.history.generation);
     each("timeline", heartbeat.history.timeline);
@@ -184,6 +185,7 @@ UnboundPeriod PeerTable::unbound_period(int number) const {
 
 NodeVotes::Found NodeVotes::update(int64_t now_us) {
     Found found;
+    const int primary = primary_index();
     unusable_since_us_.resize(static_cast<size_t>(shared_.node_count()));
     for (int i = 0; i < shared_.node_count(); i++) {
         int64_t &unusable_since = unusable_since_us_[i];
@@ -206,18 +208,26 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
         const uint64_t bit = uint64_t{1} << (node.leaders_number() % 64);
         found.known[word] |= bit;
         const bool stuck = unusable_since != 0 && now_us - unusable_since >= startup_grace_.count();
-        const bool is_no_longer_primary = i == shared_.former_primary() && i != shared_.primary_node() &&
-                                          (node.status == NodeStatus::quarantined ||
-                                           (node.status == NodeStatus::up && node.role == NodeRole::standby));
-        found.lost[word] |= seen.outcome == CheckOutcome::failed || stuck || is_no_longer_primary ? bit : 0;
+        const bool is_lost = seen.outcome == CheckOutcome::failed || stuck;
+        found.lost[word] |= is_lost ? bit : 0;
+        const bool may_be_primary =
+            (primary < 0 || i == primary) && node.role != NodeRole::standby && node.status != NodeStatus::quarantined;
+        found.sees_primary = found.sees_primary || (may_be_primary && !is_lost);
     }
     return found;
 }
 
-int NodeVotes::primary() const {
-    const int slot = shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
+bool NodeVotes::sees_primary(const PeerHeartbeat &peer) const {
+    if (peer.sees_primary >= 0) {
+        return peer.sees_primary == 1;
+    }
     NodeSnapshot node;
-    return slot >= 0 && slot < shared_.node_count() && shared_.read_node(slot, node) ? node.leaders_number() : -1;
+    return shared_.read_node(primary_index(), node) && contains(peer.known, node.leaders_number()) &&
+           !contains(peer.lost, node.leaders_number());
+}
+
+int NodeVotes::primary_index() const {
+    return shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
 }
 
 AcceptedHistory NodeVotes::history() const {

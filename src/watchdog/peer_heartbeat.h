@@ -72,6 +72,7 @@ struct PeerHeartbeat {
     int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
     std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it lists
     std::array<uint64_t, 2> known{};
+    int sees_primary = -1; // 1 or 0, see NodeVotes; -1 if not sent
     // The sender's position, with the fields that is_same_history() compares. The position advances as long as the
     // primary writes, so the log, which never shrinks, cannot carry it.
     AcceptedHistory history = {};
@@ -158,9 +159,10 @@ class PeerTable {
 // NodeVotes collects the nodes that this machine's health process finds lost. The watchdog process sends them to the
 // other pgbalancers as its vote.
 //
-// A node is lost if it does not answer, or if it is starting up and has not been up for startup_grace. The last
-// primary is also lost if it answers as a standby or is quarantined. The leader begins a failover for the same reasons
-// (failover/failover_policy.h).
+// A node is lost if it does not answer, or if it is starting up and has not been up for startup_grace.
+//
+// A pgbalancer sees the primary if the last primary is not lost, not a standby and not quarantined. Until it has had
+// a primary, any such node counts. A failover needs a majority that does not see the primary.
 
 // A bit for each node number.
 using NodeSet = std::array<uint64_t, 2>;
@@ -174,6 +176,7 @@ class NodeVotes {
     struct Found {
         NodeSet lost{};
         NodeSet known{}; // the nodes in the configuration
+        bool sees_primary = false;
         bool operator==(const Found &) const = default;
     };
 
@@ -181,11 +184,13 @@ class NodeVotes {
     void configure(std::chrono::microseconds startup_grace) { startup_grace_ = startup_grace; }
 
     Found update(int64_t now_us);
-    // Returns the number of the current primary, or else of the last primary; -1 if neither is known.
-    int primary() const;
+    // For a peer of an older version, the answer is derived from the nodes that it finds lost.
+    bool sees_primary(const PeerHeartbeat &peer) const;
     AcceptedHistory history() const; // for PeerHeartbeat::history
 
   private:
+    int primary_index() const; // of the current primary, or else of the last primary; -1 if neither is known
+
     const SharedState &shared_;
     std::chrono::microseconds startup_grace_{0};
     std::vector<int64_t> unusable_since_us_; // by index in shared memory; 0 if the node is up

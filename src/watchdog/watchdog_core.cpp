@@ -466,11 +466,6 @@ void WatchdogCore::act_as_leader() {
 }
 
 StepDown::View WatchdogCore::step_down_view() const {
-    // Until a primary has been seen, a lost node may be the primary.
-    int primary = node_votes_.primary();
-    for (int node = 0; primary < 0 && node < 128; node++) {
-        primary = contains(found_.lost, node) ? node : -1;
-    }
     Operation latest;
     const bool recovery = shared_.read_operation(shared_.last_operation(), latest) &&
                           latest.kind == OperationKind::recovery && latest.state == OperationState::running;
@@ -489,14 +484,13 @@ StepDown::View WatchdogCore::step_down_view() const {
         const bool votes = (view.voters & voter(i)) != 0;
         view.peers[i] = i == peers_.self() ? LeaderCandidate{.able = !leaving_,
                                                              .unfit = shm_.is_unfit(now_us_),
-                                                             .primary_lost = contains(found_.lost, primary),
+                                                             .primary_lost = !found_.sees_primary,
                                                              .priority = peers_.own_config().priority}
                                            : LeaderCandidate{.able = votes && peers_.is_alive(i, now_us_) &&
                                                                      !reported.leaving && mandate_.follows(i, now_us_),
                                                              .unfit = reported.unfit,
-                                                             .primary_lost = contains(reported.lost, primary),
-                                                             .priority = peers_[i].config.priority,
-                                                             .lists_primary = contains(reported.known, primary)};
+                                                             .primary_lost = !node_votes_.sees_primary(reported),
+                                                             .priority = peers_[i].config.priority};
     }
     return view;
 }
@@ -594,6 +588,7 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.founder = join_.founder();
     heartbeat.lost = found_.lost;
     heartbeat.known = found_.known;
+    heartbeat.sees_primary = found_.sees_primary ? 1 : 0;
     return heartbeat;
 }
 

@@ -133,6 +133,7 @@ void WatchdogCore::publish_votes(int number) {
         published.lost[i] = own ? found_.lost[i] : peer.reported.lost[i];
         published.known[i] = own ? found_.known[i] : peer.reported.known[i];
     }
+    published.sees_primary = own ? found_.sees_primary : node_votes_.sees_primary(peer.reported);
     published.heard_us = own ? now_us_ : peers_.is_alive(number, now_us_) ? peer.heard_us : 0;
 }
 

@@ -43,6 +43,9 @@ class Peers:
             balancer.launch()
         for balancer in self.balancers:
             await_condition(balancer.serves, 20, "pgbalancer serves")
+        self.await_votes()
+
+    def await_votes(self) -> None:
         self.wait_for(self._all_vote, 20, "all have joined")
         self.await_leader()
 

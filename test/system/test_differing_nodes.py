@@ -12,6 +12,10 @@ from support.waiting import await_condition
 pytestmark = pytest.mark.pooler_only
 
 
+def without_node(number: int) -> dict[str, None]:
+    return {f"backend_{name}{number}": None for name in ("hostname", "port", "weight", "application_name", "data_directory")}
+
+
 @pytest.mark.parametrize("count, how", [(1, "restart"), (1, "reload"), (3, "reload")])
 def test_servers_keep_their_state_when_their_node_numbers_change(moving, guards, count, how):
     primary, standby, detached = moving.nodes
@@ -53,6 +57,24 @@ def test_a_lost_primary_is_replaced_after_a_reload_has_changed_its_number(moving
     assert await_outcome(leader, "failover").startswith("succeeded")
 
 
+def test_a_member_with_other_host_names_and_numbers_completes_the_majority_for_a_failover(session_directory, moving):
+    old, first, second = moving.nodes
+    aliases = numbered(first, old, second) | {f"backend_hostname{number}": "localhost" for number in range(3)}
+    peers = Peers(session_directory, moving, 3, own={2: aliases}, **ADMIN | {"failover_confirm_time": 0, "wd_priority0": 9})
+    leader, other, _ = peers.balancers
+    try:
+        for balancer in peers.balancers:
+            balancer.launch()
+        await_writes(leader)
+        peers.await_votes()
+        await_condition(lambda: peers.leader() == 0, 20)
+        other.kill()
+        end(old)
+        assert await_outcome(leader, "failover").startswith("succeeded")
+    finally:
+        peers.stop()
+
+
 def test_the_vote_of_a_follower_with_other_node_numbers_counts_for_the_lost_primary(moving, guards):
     old, first, second = moving.nodes
     leader, *followers = guards(3, own={1: numbered(second, old, first), 2: numbered(first, second, old)}, wd_priority0=9)
@@ -66,7 +88,7 @@ def test_the_vote_of_a_follower_with_other_node_numbers_counts_for_the_lost_prim
 def test_a_member_that_does_not_list_the_primary_completes_the_majority_for_a_failover(moving, guards):
     balancers = guards(3, wd_priority0=9)
     leader, other, lacking = sorted(balancers, key=lambda balancer: balancer.settings["pgbalancer_node_id"])
-    lacking.write_conf(**{f"backend_{name}0": None for name in ("hostname", "port", "weight", "application_name", "data_directory")})
+    lacking.write_conf(**without_node(0))
     lacking.reload()
     await_log([lacking], "configuration reloaded")
     await_writes(leader)
@@ -75,9 +97,11 @@ def test_a_member_that_does_not_list_the_primary_completes_the_majority_for_a_fa
     assert await_outcome(leader, "failover").startswith("succeeded")
 
 
-def test_a_first_leader_that_alone_cannot_reach_the_primary_does_not_replace_it(session_directory, moving):
+@pytest.mark.parametrize("finds", ["nothing", "a standby"])
+def test_a_first_leader_that_alone_cannot_reach_the_primary_does_not_replace_it(session_directory, moving, finds):
     patience = {"failover_confirm_time": 0, "startup_grace": "1s", "wd_priority0": 9}
-    peers = Peers(session_directory, moving, 3, own={0: {"backend_port0": free_port()}}, **ADMIN | patience)
+    port = free_port() if finds == "nothing" else moving.nodes[2].port
+    peers = Peers(session_directory, moving, 3, own={0: {"backend_port0": port}}, **ADMIN | patience | without_node(2))
     try:
         for balancer in peers.balancers:
             balancer.launch()
@@ -90,8 +114,7 @@ def test_a_first_leader_that_alone_cannot_reach_the_primary_does_not_replace_it(
 
 def test_a_leader_whose_address_for_the_primary_leads_to_a_standby_does_not_replace_the_primary(moving, guards):
     primary, _, unlisted = moving.nodes
-    two_nodes = {f"backend_{name}2": None for name in ("hostname", "port", "weight", "application_name", "data_directory")}
-    leader, other, _ = guards(3, startup_grace="1s", **two_nodes)
+    leader, other, _ = guards(3, startup_grace="1s", **without_node(2))
     commit(leader, primary)
     leader.write_conf(backend_port0=unlisted.port)
     leader.reload()

@@ -72,7 +72,8 @@ struct WatchdogView {
 struct PeerVotesShm {
     std::array<std::atomic<uint64_t>, 2> lost{};
     std::array<std::atomic<uint64_t>, 2> known{};
-    std::atomic<int64_t> heard_us{0}; // when the peer last reported; 0 = its votes do not count now
+    std::atomic<bool> sees_primary{false}; // see NodeVotes
+    std::atomic<int64_t> heard_us{0};      // when the peer last reported; 0 = its votes do not count now
 
     bool counts() const { return heard_us.load(std::memory_order_relaxed) != 0; }
     // A peer that does not list the node cannot reach it either.

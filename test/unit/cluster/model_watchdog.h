@@ -170,6 +170,7 @@ class ModelWatchdog {
         if (is_connected(peer) && peer != leader_) {
             vote.lost[0] = peers_[peer].found.lost[0];
             vote.known[0] = peers_[peer].found.known[0];
+            vote.sees_primary = peers_[peer].found.sees_primary;
         }
     }
 

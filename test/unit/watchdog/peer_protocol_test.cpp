@@ -197,6 +197,7 @@ PeerHeartbeat full_heartbeat() {
             .founder = 2,
             .lost = {1, uint64_t{1} << 63},
             .known = {3, 4},
+            .sees_primary = 1,
             .history = {.system_identifier = ~uint64_t{0},
                         .timeline = 2,
                         .lsn = 30,
