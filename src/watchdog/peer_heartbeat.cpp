@@ -218,12 +218,14 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
 }
 
 bool NodeVotes::sees_primary(const PeerHeartbeat &peer) const {
-    if (peer.sees_primary >= 0) {
+    NodeSnapshot node;
+    if (!shared_.read_node(primary_index(), node)) {
         return peer.sees_primary == 1;
     }
-    NodeSnapshot node;
-    return shared_.read_node(primary_index(), node) && contains(peer.known, node.leaders_number()) &&
-           !contains(peer.lost, node.leaders_number());
+    // A peer that does not list the primary may take another server for it.
+    const int number = node.leaders_number();
+    return contains(peer.known, number) &&
+           (peer.sees_primary < 0 ? !contains(peer.lost, number) : peer.sees_primary == 1);
 }
 
 int NodeVotes::primary_index() const {

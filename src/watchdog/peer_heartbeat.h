@@ -184,7 +184,7 @@ class NodeVotes {
     void configure(std::chrono::microseconds startup_grace) { startup_grace_ = startup_grace; }
 
     Found update(int64_t now_us);
-    // For a peer of an older version, the answer is derived from the nodes that it finds lost.
+    // Returns the peer's vote. An older version sends none, so its vote is derived from the nodes that it finds lost.
     bool sees_primary(const PeerHeartbeat &peer) const;
     AcceptedHistory history() const; // for PeerHeartbeat::history
 

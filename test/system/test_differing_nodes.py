@@ -57,6 +57,22 @@ def test_a_lost_primary_is_replaced_after_a_reload_has_changed_its_number(moving
     assert await_outcome(leader, "failover").startswith("succeeded")
 
 
+def test_a_member_that_lists_only_the_replaced_primary_completes_the_majority_for_the_next_failover(moving, guards):
+    old = moving.primary
+    balancers = guards(3, own={2: without_node(1) | without_node(2)}, wd_priority0=9)
+    leader, other, lacking = sorted(balancers, key=lambda balancer: balancer.settings["pgbalancer_node_id"])
+    commit(leader, old)
+    end(old)
+    assert await_outcome(leader, "failover").startswith("succeeded")
+    new = next(server for server in moving.nodes if role_of(server) == "primary")
+    commit(leader, new)
+    old.start()
+    await_states([lacking], "up, primary")
+    other.kill()
+    end(new)
+    await_condition(lambda: sum(outcome.startswith("succeeded") for outcome in outcomes(leader, "failover")) == 2, 20)
+
+
 def test_a_member_with_other_host_names_and_numbers_completes_the_majority_for_a_failover(session_directory, moving):
     old, first, second = moving.nodes
     aliases = numbered(first, old, second) | {f"backend_hostname{number}": "localhost" for number in range(3)}

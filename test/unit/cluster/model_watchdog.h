@@ -168,9 +168,12 @@ class ModelWatchdog {
     void publish_vote(int peer, PeerVotesShm &vote) {
         vote.heard_us = is_connected(peer) ? now_us : 0;
         if (is_connected(peer) && peer != leader_) {
+            PeerHeartbeat heartbeat;
+            heartbeat.known = peers_[peer].found.known;
+            heartbeat.sees_primary = peers_[peer].found.sees_primary ? 1 : 0;
             vote.lost[0] = peers_[peer].found.lost[0];
-            vote.known[0] = peers_[peer].found.known[0];
-            vote.sees_primary = peers_[peer].found.sees_primary;
+            vote.known[0] = heartbeat.known[0];
+            vote.sees_primary = NodeVotes(instances_[leader_]->shared).sees_primary(heartbeat);
         }
     }
 
