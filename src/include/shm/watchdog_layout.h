@@ -63,7 +63,7 @@ struct WatchdogView {
     uint64_t revision = 0;       // revision of the agreed state that this instance knows
     int64_t since_us = 0;        // when this instance saw the leader take over, or lost its leader; 0 = not known
     FixedText<400> reason;       // why there is no leader; empty if there is one
-    FixedText<200> refused_peer; // which peer is refused or refuses this instance, and why; empty = none
+    FixedText<600> refused_peer; // which peer is refused or refuses this instance, and why; empty = none
     FixedText<200> hindrance;    // why this instance cannot follow a leader, or empty; also shown as `refused_peer`
     std::array<PeerView, kPeerSlots> peers{};
 };
