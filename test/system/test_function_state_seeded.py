@@ -85,6 +85,7 @@ class Scenario:
         self.balancer, self.server, self.dbname = balancer, server, dbname
         self.names = ["app.n0"]
         self.clients = []
+        self.may_be_pinned = []
         self.history = []
 
     def connect(self):
@@ -154,6 +155,7 @@ class Scenario:
     def change_by_name(self, client):
         name, value = self.random.choice([*self.names[-2:], "work_mem"]), f"{self.random.randint(1, 9)}MB"
         large = "/*" + " " * 300_000 + "*/"
+        pins_if_name_is_new = f"SELECT {large} 'set {name}', set_config('work_mem', '{value}', false)"
         choices = [
             (f"SET {name} = '{value}'", None),
             (f"SET LOCAL {name} = '{value}'", None),
@@ -166,10 +168,13 @@ class Scenario:
             ("SELECT set_config(%s, %s, false)", [name, value]),
             ("SELECT set_config(%s, %s, %s)", [name, value, self.random.random() < 0.3]),
             (f"SELECT {large} set_config(%s, %s, false)", [name, value]),
-            (f"SELECT {large} 'set {name}', set_config('work_mem', '{value}', false)", None),
+            (pins_if_name_is_new, None),
             ("SELECT 1 / 0", None),
         ]
-        self.run(client, *self.random.choice(choices))
+        sql, values = self.random.choice(choices)
+        if sql == pins_if_name_is_new and client not in self.may_be_pinned:
+            self.may_be_pinned.append(client)
+        self.run(client, sql, values)
 
     def discard(self, client):
         self.run(client, "DISCARD ALL")
@@ -241,6 +246,14 @@ class Scenario:
         with contextlib.suppress(ConditionNotMet):
             await_condition(lambda: not pooled & {pid for pid, in self.server.query(backends, [self.dbname])}, 10)
 
+    def limit_pins(self):
+        """A step needs up to two of a worker's three connections, so only one client may stay pinned."""
+        self.may_be_pinned = [client for client in self.may_be_pinned if client in self.clients]
+        while len(self.may_be_pinned) > 1:
+            oldest = self.may_be_pinned.pop(0)
+            self.compare(oldest)
+            self.reconnect(oldest)
+
     def another(self, client):
         return self.random.choice([other for other in self.clients if other is not client])
 
@@ -258,6 +271,7 @@ class Scenario:
             step(self.clients[number])
             for other in [*self.random.sample(range(CLIENTS), 2), number]:
                 self.compare(self.clients[other])
+            self.limit_pins()
         for client in self.clients:
             self.compare(client)
 
