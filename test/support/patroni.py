@@ -232,9 +232,17 @@ class PatroniCluster:
         shutil.rmtree(member.directory, ignore_errors=True)
 
     def switchover(self, candidate: str, deadline: float = 30) -> None:
-        """By Patroni; returns when the candidate leads."""
-        answer = self.leader.rest.post("/switchover", {"leader": self.leader.name, "candidate": candidate})
-        assert answer.status in (200, 202), answer
+        """By Patroni; returns when the candidate leads. Patroni may give up a switchover (503), so it is asked again."""
+
+        def accepted() -> bool:
+            leader = self.leader
+            if leader.name == candidate:
+                return True
+            answer = leader.rest.post("/switchover", {"leader": leader.name, "candidate": candidate})
+            assert answer.status in (200, 202, 503), answer.text
+            return answer.status != 503
+
+        await_condition(accepted, deadline, "Patroni has switched over")
         self.members[candidate].await_role("primary", deadline=deadline)
 
     @property
