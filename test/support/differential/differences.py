@@ -11,10 +11,11 @@ from typing import NamedTuple
 from .. import comparison
 from ..backend import Message
 from .runner import Outcome
-from .steps import Conversation
+from .steps import Conversation, Step
 
 _TEMPORARY_SCHEMA = re.compile(r"pg_(toast_)?temp_\d+")
 _TUPLE = re.compile(r"tuple \(\d+,\d+\)")
+_DISCARDS_SEQUENCES = re.compile("DISCARD (ALL|SEQUENCES)")
 
 
 def _plain(value):
@@ -27,6 +28,12 @@ def _plain(value):
 
 def comparable(messages: list[Message]) -> list[tuple]:
     return [tuple(map(_plain, message)) for message in comparison.comparable(messages)]
+
+
+def _batches(messages: list[Message]) -> list[list[Message]]:
+    """Splits replies after each ReadyForQuery."""
+    ends = [n + 1 for n, message in enumerate(messages) if message.kind == b"Z"]
+    return [messages[start:end] for start, end in zip([0, *ends], [*ends, len(messages)])]
 
 
 def _is_documented(got: list[Message], expected: list[Message]) -> bool:
@@ -42,6 +49,28 @@ def _is_refused_sooner(got: list[Message], expected: list[Message]) -> bool:
         return False
     place = errors[0][0]
     return comparable(got[:place]) == comparable(expected[:place]) and comparable(got[-1:]) == comparable(expected[-1:])
+
+
+def _resets_in_other_order(got: list[Message], expected: list[Message]) -> bool:
+    """RESET ALL and DISCARD ALL can report their settings in another order (DIFFERENCES.md)."""
+
+    def split(messages):
+        reports = [message for message in messages if message.kind == b"S"]
+        return [message.kind for message in messages], comparable([m for m in messages if m.kind != b"S"]), sorted(comparable(reports))
+
+    return bool({"RESET", "DISCARD ALL"} & set(_tags(expected))) and split(got) == split(expected)
+
+
+def _tags(messages: list[Message]) -> list[str]:
+    return [message.tag for message in messages if message.kind == b"C"]
+
+
+def _is_equivalent(got: list[Message], expected: list[Message]) -> bool:
+    return len(_batches(got)) == len(_batches(expected)) and all(
+        comparable(ours) == comparable(theirs)
+        or any(excuse(ours, theirs) for excuse in (_is_documented, _is_refused_sooner, _resets_in_other_order))
+        for ours, theirs in zip(_batches(got), _batches(expected))
+    )
 
 
 class Difference(NamedTuple):
@@ -70,7 +99,7 @@ def difference(conversation: Conversation, got: Outcome, expected: Outcome) -> D
     for number, step in enumerate(conversation.steps):
         ours = got.replies[number] if number < len(got.replies) else []
         theirs = expected.replies[number] if number < len(expected.replies) else []
-        if comparable(ours) != comparable(theirs) and not (_is_documented(ours, theirs) or _is_refused_sooner(ours, theirs)):
+        if not _is_equivalent(ours, theirs):
             return Difference(number, f"{step}\n  got      {ours}\n  expected {theirs}", _kind(ours, theirs))
     for what in ("notifications", "parameters"):
         for who, theirs in getattr(expected, what).items():
@@ -79,3 +108,14 @@ def difference(conversation: Conversation, got: Outcome, expected: Outcome) -> D
             if not equal:
                 return Difference(number, f"{what} of {who}\n  got      {ours}\n  expected {theirs}", (what,))
     return None
+
+
+def follows_failed_discard(found: Difference, conversation: Conversation, expected: Outcome) -> bool:
+    """Whether currval or lastval has failed because the session's last DISCARD of its values was refused (DIFFERENCES.md)."""
+    if found.kind != ("55000", "D"):
+        return False
+    who = conversation.steps[found.place].who
+    for step, replies in reversed(list(zip(conversation.steps, expected.replies))[: found.place + 1]):
+        if isinstance(step, Step) and step.who == who and _DISCARDS_SEQUENCES.search(str(step)):
+            return not any(map(_DISCARDS_SEQUENCES.match, _tags(replies)))
+    return False
