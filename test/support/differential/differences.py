@@ -11,11 +11,10 @@ from typing import NamedTuple
 from .. import comparison
 from ..backend import Message
 from .runner import Outcome
-from .steps import Conversation, Step
+from .steps import Conversation
 
 _TEMPORARY_SCHEMA = re.compile(r"pg_(toast_)?temp_\d+")
 _TUPLE = re.compile(r"tuple \(\d+,\d+\)")
-_DISCARDS_SEQUENCES = re.compile("DISCARD (ALL|SEQUENCES)")
 
 
 def _plain(value):
@@ -51,24 +50,9 @@ def _is_refused_sooner(got: list[Message], expected: list[Message]) -> bool:
     return comparable(got[:place]) == comparable(expected[:place]) and comparable(got[-1:]) == comparable(expected[-1:])
 
 
-def _resets_in_other_order(got: list[Message], expected: list[Message]) -> bool:
-    """RESET ALL and DISCARD ALL can report their settings in another order (DIFFERENCES.md)."""
-
-    def split(messages):
-        reports = [message for message in messages if message.kind == b"S"]
-        return [message.kind for message in messages], comparable([m for m in messages if m.kind != b"S"]), sorted(comparable(reports))
-
-    return bool({"RESET", "DISCARD ALL"} & set(_tags(expected))) and split(got) == split(expected)
-
-
-def _tags(messages: list[Message]) -> list[str]:
-    return [message.tag for message in messages if message.kind == b"C"]
-
-
 def _is_equivalent(got: list[Message], expected: list[Message]) -> bool:
     return len(_batches(got)) == len(_batches(expected)) and all(
-        comparable(ours) == comparable(theirs)
-        or any(excuse(ours, theirs) for excuse in (_is_documented, _is_refused_sooner, _resets_in_other_order))
+        comparable(ours) == comparable(theirs) or _is_documented(ours, theirs) or _is_refused_sooner(ours, theirs)
         for ours, theirs in zip(_batches(got), _batches(expected))
     )
 
@@ -108,14 +92,3 @@ def difference(conversation: Conversation, got: Outcome, expected: Outcome) -> D
             if not equal:
                 return Difference(number, f"{what} of {who}\n  got      {ours}\n  expected {theirs}", (what,))
     return None
-
-
-def follows_failed_discard(found: Difference, conversation: Conversation, expected: Outcome) -> bool:
-    """Whether currval or lastval has failed because the session's last DISCARD of its values was refused (DIFFERENCES.md)."""
-    if found.kind != ("55000", "D"):
-        return False
-    who = conversation.steps[found.place].who
-    for step, replies in reversed(list(zip(conversation.steps, expected.replies))[: found.place + 1]):
-        if isinstance(step, Step) and step.who == who and _DISCARDS_SEQUENCES.search(str(step)):
-            return not any(map(_DISCARDS_SEQUENCES.match, _tags(replies)))
-    return False

@@ -7,7 +7,7 @@ from ..raw_client import connected
 from ..rest_client import RestClient
 from ..waiting import await_condition
 from . import schema
-from .differences import Difference, difference, follows_failed_discard
+from .differences import Difference, difference
 from .generator import Generator
 from .runner import hold
 from .shrinking import shrink
@@ -64,10 +64,7 @@ class Differential:
         expected = hold(*self._direct, conversation, timeout=timeout)
         self.standbys.catch_up()
         got = hold(*self._through, conversation, self.standbys.happen, timeout, self._print_waits)
-        found = difference(conversation, got, expected)
-        if found is not None and follows_failed_discard(found, conversation, expected):
-            return None  # the error has changed the rest of the conversation
-        return found or self._different_rows(conversation)
+        return difference(conversation, got, expected) or self._different_rows(conversation)
 
     def smallest(self, conversation: Conversation, found: Difference, seconds: float) -> str:
         """What is left of a conversation that differs, in words."""
