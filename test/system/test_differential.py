@@ -9,7 +9,9 @@ import random
 
 import pytest
 
+from support.backend import Message
 from support.balancer import PgBalancer
+from support.differential.differences import is_equivalent
 from support.differential.fuzzing import Differential
 from support.postgres import PostgresCluster
 
@@ -55,6 +57,17 @@ def _fuzz(made: Differential, statements: int, shrink_seconds: float, seed: str,
     finally:
         print(f"seed {seed}: {made.statements} statements, {made.standbys.reads()} reads on standbys")
     assert made.standbys.reads() > statements / 20, "standbys took part"
+
+
+def test_an_early_currval_error_excuses_only_its_own_batch():
+    bound, ready = Message(b"2", b""), Message(b"Z", b"I")
+    undefined, other = (Message(b"E", b"SERROR\0C%s\0Mtext\0\0" % sqlstate) for sqlstate in (b"55000", b"22012"))
+    early, late = [undefined, ready], [bound, undefined, ready]
+    assert is_equivalent([*early, other, ready], [*late, other, ready])
+    assert not is_equivalent([*early, bound, ready], [*late, other, ready])
+    assert not is_equivalent(early, [*late, ready])
+    assert not is_equivalent(early, [bound, ready])
+    assert not is_equivalent([other, ready], [bound, other, ready])
 
 
 @pytest.mark.parametrize("configuration", CONFIGURATIONS)

@@ -50,7 +50,7 @@ def _is_refused_sooner(got: list[Message], expected: list[Message]) -> bool:
     return comparable(got[:place]) == comparable(expected[:place]) and comparable(got[-1:]) == comparable(expected[-1:])
 
 
-def _is_equivalent(got: list[Message], expected: list[Message]) -> bool:
+def is_equivalent(got: list[Message], expected: list[Message]) -> bool:
     return len(_batches(got)) == len(_batches(expected)) and all(
         comparable(ours) == comparable(theirs) or _is_documented(ours, theirs) or _is_refused_sooner(ours, theirs)
         for ours, theirs in zip(_batches(got), _batches(expected))
@@ -83,7 +83,7 @@ def difference(conversation: Conversation, got: Outcome, expected: Outcome) -> D
     for number, step in enumerate(conversation.steps):
         ours = got.replies[number] if number < len(got.replies) else []
         theirs = expected.replies[number] if number < len(expected.replies) else []
-        if not _is_equivalent(ours, theirs):
+        if not is_equivalent(ours, theirs):
             return Difference(number, f"{step}\n  got      {ours}\n  expected {theirs}", _kind(ours, theirs))
     for what in ("notifications", "parameters"):
         for who, theirs in getattr(expected, what).items():
