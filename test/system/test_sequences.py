@@ -7,6 +7,7 @@ import pytest
 
 from support import frontend as fe
 from support.backend import sqlstates
+from support.comparison import query, say
 from support.raw_client import cancel, connected
 from support.waiting import await_condition
 
@@ -24,6 +25,7 @@ CREATE TRIGGER draws BEFORE INSERT ON triggered FOR EACH ROW EXECUTE FUNCTION dr
 CREATE TABLE lines (serial_id int, a int);
 """
 SEQUENCES = {"serials": "serials_id_seq", "identities": "identities_id_seq", "defaults": '"Numbers"', "triggered": None}
+ASK = "SELECT currval('serials_id_seq')"
 
 
 @pytest.fixture
@@ -129,6 +131,29 @@ def test_later_values_replace_earlier_ones(one_server, cluster, tables):
         other.query("SELECT 1")
         assert told(client, fe.query("SELECT lastval()")) == "55000"
         assert told(client, fe.query("SELECT currval('serials_id_seq')")) == "55000"
+
+
+DISCARDS = {
+    "alone": [query("DISCARD SEQUENCES"), query(ASK)],
+    "in a text": [query("CLOSE ALL; DISCARD SEQUENCES; DISCARD TEMP"), query(ASK)],
+    "asked in the text": [query(f"{ASK}; DISCARD SEQUENCES; {ASK}")],
+    "asked in the batch": [say(fe.extended("DISCARD SEQUENCES"), fe.extended(ASK), fe.sync())],
+    "asked in the pipeline": [say(fe.query("SELECT 1; DISCARD SEQUENCES"), fe.query(ASK), until="ZZ")],
+    "drawn again in the batch": [say(fe.extended("DISCARD SEQUENCES"), fe.extended("INSERT INTO serials (a) VALUES (3)"), fe.sync())],
+    "skipped": [say(fe.extended("SELECT 1/0"), fe.extended("DISCARD SEQUENCES"), fe.sync(), fe.query(ASK), until="ZZ")],
+    "not executed": [say(fe.parse("", "DISCARD SEQUENCES"), fe.bind(), fe.sync())],
+    "in a failed transaction": [query("BEGIN"), query("SELECT 1/0"), query("DISCARD SEQUENCES"), query("ROLLBACK")],
+    "all": [query("DISCARD ALL")],
+    "all in a transaction": [query("BEGIN"), query("INSERT INTO serials (a) VALUES (3)"), query("DISCARD ALL"), query("ROLLBACK")],
+}
+
+
+@pytest.mark.parametrize("case", DISCARDS)
+def test_discard_drops_the_values_only_if_it_succeeds(one_server, same, case):
+    """Session b takes the connection in between, so that a's values are saved. Session c must see nobody's values."""
+    drawn = [query("INSERT INTO serials (a) VALUES (1)"), query("INSERT INTO serials (a) VALUES (2)", who="b"), query(ASK)]
+    asked = [query("SELECT lastval()", who="c"), query(ASK), query("SELECT lastval()"), query(ASK, who="b")]
+    same(one_server, *drawn, *DISCARDS[case], *asked, setup=TABLES)
 
 
 def test_values_outlive_their_server_connection(make_balancer, cluster, tables):

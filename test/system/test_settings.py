@@ -495,6 +495,22 @@ def test_several_changes_are_reported_in_order(one_server, same):
     assert [m.kind for m in replies[-1]].count(b"S") == 2
 
 
+@pytest.mark.parametrize("reset", ["RESET ALL", "DISCARD ALL"])
+def test_a_reset_is_reported_in_order_on_a_connection_that_another_session_has_used(one_server, same, reset):
+    """The first statement gives both sessions a connection with their startup settings. Only TimeZone differs there."""
+    steps = [query("RESET ALL; SELECT 1", who=who) for who in "ab"]
+    steps += [query("SET DateStyle = German"), query("SET TimeZone = 'UTC'"), query("SET TimeZone = 'UTC'", who="b"), query(reset)]
+    replies = same(one_server, *steps, parameters={who: {"TimeZone": "Asia/Tokyo"} for who in "ab"})
+    assert [m.kind for m in replies[-1]].count(b"S") == 2
+
+
+@pytest.mark.parametrize("reset", ["RESET ALL", "DISCARD ALL"])
+def test_a_restored_startup_setting_is_reported_in_order(one_server, same, reset):
+    steps = [query("SET DateStyle = German"), query("SET TimeZone = 'UTC'"), query(reset)]
+    replies = same(one_server, *steps, parameters={"a": {"TimeZone": "Asia/Tokyo"}})
+    assert [m.kind for m in replies[-1]].count(b"S") == 2
+
+
 def test_role_and_database_defaults_hold(one_server, cluster, dbname):
     cluster.primary.query(f"ALTER DATABASE {dbname} SET work_mem = '11MB'")
     cluster.primary.query(f"ALTER ROLE other IN DATABASE {dbname} SET work_mem = '12MB'")

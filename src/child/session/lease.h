@@ -242,7 +242,6 @@ class OwnQuery {
         join,      // likewise, but its channels move to the listeners' shared connection
     };
     void set_goal(Goal goal) { goal_ = goal; }
-    bool has_goal(Goal goal) const { return goal_ == goal; }
     bool finish_goal(Goal goal) { return goal_ == goal && std::exchange(goal_, Goal::none) == goal; }
 
     // -- The status of a ReadyForQuery that the client gets after the query. 0 if none is held back.
@@ -347,11 +346,12 @@ struct Lease {
 
     LeaseStatements statements;
     TableChanges changes;
-    uint64_t seen_definitions = 0;  // Database::seen_definitions() before the transaction's first statement
-    bool used_sequence = false;     // a sequence may have been used since the last transaction boundary
-    bool hidden_reset = false;      // a setting may have been reset although no text shows it, so a probe is needed
-    bool parse_lacks_types = false; // the waiting Parse gets pgbalancer's own answer, unless a connection is free soon
-    bool waits_in_queue = false;    // the transaction's schema changes make no attempts (schema_change.h)
+    uint64_t seen_definitions = 0;   // Database::seen_definitions() before the transaction's first statement
+    bool used_sequence = false;      // a sequence may have been used since the last transaction boundary
+    bool discards_sequences = false; // the unanswered request may discard the session's sequence values
+    bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
+    bool parse_lacks_types = false;  // the waiting Parse gets pgbalancer's own answer, unless a connection is free soon
+    bool waits_in_queue = false;     // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.
     bool barrier = false;        // send nothing more until the current statement or batch is answered

@@ -351,6 +351,11 @@ bool server_has_startup_settings(const Session &session) {
     return session.server()->startup_settings() == session.settings.at_start();
 }
 
+// Whether a statement may have reset settings to the server's defaults, which the client must not be told.
+bool awaits_startup_values(const Session &session) {
+    return session.this_lease.traces.may(kResets) && !server_has_startup_settings(session);
+}
+
 // Sets the client's startup values again for the settings in `names`, which the server has reset to its own defaults.
 void restore_startup(Session &session, const std::vector<std::string> &names, char status) {
     if (server_has_startup_settings(session)) {

@@ -43,9 +43,16 @@ bool uses_unnamed_sequences(const Session &session, const Classification &what) 
            session.database().facts.may_advance_sequence_implicitly(what);
 }
 
-// Removes from `known` the values of the sequences that the statement itself may advance.
-void drop_advanced(const Session &session, SequenceValueSet &known, const StatementRef &statement,
+bool discards_sequences(const Classification &what) {
+    return what.kind == StatementKind::discard && (what.name == "all" || what.name == "sequences");
+}
+
+// Removes from `known` the values of the sequences that the statement itself may advance or discard.
+void drop_outdated(const Session &session, SequenceValueSet &known, const StatementRef &statement,
                    std::string_view text) {
+    if (discards_sequences(statement->what())) {
+        known = {};
+    }
     const uint32_t effects = sequence_effects(session, statement);
     if (effects == 0) {
         return;
@@ -117,7 +124,7 @@ SequenceAccess SessionSequences::access_values(Session &session, uint32_t effect
     }
     const bool here = lease.used_sequence || session.server()->has_sequences_of(session);
     if (values_ && values_->has_unsaved() && !here) {
-        if (session.worker.pools().sequences().fetch(session)) {
+        if (!lease.discards_sequences && session.worker.pools().sequences().fetch(session)) {
             lease.own_query.set_goal(OwnQuery::Goal::sequences);
             session.buffer.await(Wait::own_query);
             return SequenceAccess::wait;
@@ -218,11 +225,9 @@ void SessionSequences::note_use(Session &session, const StatementRef &statement,
         session.server()->sequence_state().forget_restored();
         session.server()->sequence_state().note_temporary(false);
     }
-    if (what.kind == StatementKind::discard && (what.name == "all" || what.name == "sequences")) {
-        values_.reset();
-        session.this_lease.used_sequence = false;
-        session.worker.pools().sequences().disown(session, session.server());
-        return;
+    if (values_ && (discards_sequences(what) || (what.kind == StatementKind::multiple && (effects & kMayUnpin) != 0))) {
+        // Only the reply shows whether the values are discarded, so the next request waits for it.
+        session.this_lease.barrier = session.this_lease.discards_sequences = true;
     }
     if ((effects & kMayMoveSequences) == 0 || session.pool()->shares_state()) {
         return;
@@ -247,6 +252,16 @@ void SessionSequences::note_hidden_use(Session &session) {
     }
     make_values().hidden = true;
     session.this_lease.used_sequence = true;
+}
+
+// Called when DISCARD SEQUENCES or DISCARD ALL has succeeded.
+void SessionSequences::on_discarded(Session &session) {
+    session.worker.pools().sequences().disown(session, session.server());
+    if (!session.this_lease.used_sequence) {
+        values_.reset();
+    } else if (values_) {
+        values_->saved = {}; // the sources stay, because a statement after the DISCARD may use them
+    }
 }
 
 // -- Saving the values, and putting them into statements.
@@ -303,12 +318,13 @@ SequenceValueSet SessionSequences::still_valid(const Session &session) const {
 // Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
 std::string SessionSequences::substitute(const Session &session, const StatementRef &statement,
                                          std::string_view text) const {
-    if (values_->saved.empty() || session.server()->sequence_state().has_all_values()) {
+    if (values_->saved.empty() || session.this_lease.discards_sequences ||
+        session.server()->sequence_state().has_all_values()) {
         return {};
     }
     SequenceValueSet known = values_->saved;
     const auto answer = [&](const StatementRef &one, std::string_view its) {
-        drop_advanced(session, known, one, its);
+        drop_outdated(session, known, one, its);
         const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : CallTime::at_once;
         return one->what().runs_query ? with_sequence_values(its, session.settings.lex_rules(), known, when)
                                       : std::string();

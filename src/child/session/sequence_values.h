@@ -56,6 +56,7 @@ class SessionSequences {
 
     // -- When the server has answered.
     std::string_view hint_on(const ServerReport &report) const;
+    void on_discarded(Session &session);
     uint32_t forget_transient(Session &session, uint32_t effects);
     void end_transaction(Session &session);
 

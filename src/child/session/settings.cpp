@@ -634,15 +634,17 @@ bool note_parameter_status(Session &session, std::string_view name, std::string_
     if (session.settings.was_reported(name, value)) {
         return false;
     }
-    if (name == "DateStyle" && session.server()->expected().owes(Purpose::settings)) {
-        return false; // PostgreSQL 13 also reports the value after datestyle_reset(), and pgjdbc accepts only ISO
+    if (session.server()->expected().owes(Purpose::settings)) {
+        return false; // report_settings() follows pgbalancer's own query, and reports the final values in order
     }
     if (lease.traces.may(kOpaque | kRunsCode)) {
         lease.statements.use_private_context(); // a function may have changed a setting that affects parsing
     }
-    if ((lease.traces.may(kResets) && !server_has_startup_settings(session)) ||
-        lease.own_query.has_goal(OwnQuery::Goal::restore)) {
+    if (awaits_startup_values(session)) {
         return false; // the startup value is about to be restored; report_settings() reports the final value
+    }
+    if (lease.settings_ahead && lease.traces.may(kResets)) {
+        return false; // the server omits the settings that were sent ahead, so report_settings() reports all in order
     }
     if (may_be_hidden_reset(session, name, value)) {
         lease.hidden_reset = true;

@@ -154,6 +154,7 @@ enum class ResetCheck : uint8_t {
 const ParameterSetRef &required_startup_settings(const Session &session);
 void require_startup_settings(Session &session);
 bool server_has_startup_settings(const Session &session);
+bool awaits_startup_values(const Session &session);
 void restore_startup(Session &session, const std::vector<std::string> &names, char status);
 bool may_be_hidden_reset(const Session &session, std::string_view name, std::string_view value);
 Step check_reset_in_query(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);

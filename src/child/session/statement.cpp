@@ -467,6 +467,9 @@ void Session::on_command_complete(std::string_view tag) {
     if (tag == "COMMIT" && this_lease.changes.any()) { // a client may act before ReadyForQuery
         this_lease.changes.publish_ddl(*this);
     }
+    if (tag == "DISCARD SEQUENCES" || tag == "DISCARD ALL") {
+        sequences.on_discarded(*this);
+    }
     if (this_lease.traces.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
         server_->forget_statements();
         statements.remove_named();
@@ -511,7 +514,7 @@ bool Session::relay(char status) {
     if (node_choice.is_read()) {
         return end_read(*this);
     }
-    if (this_lease.settings_ahead && !this_lease.traces.may(kResets)) { // after a RESET, changes are reported later
+    if (this_lease.settings_ahead && !awaits_startup_values(*this)) {
         this_lease.settings_ahead = false;
         report_settings(*this);
     }
@@ -531,6 +534,7 @@ bool Session::relay(char status) {
         return false;
     }
     this_lease.traces.note_ready(status == 'I');
+    this_lease.discards_sequences = false;
     const bool barred = buffer.statement_ended(); // the next message follows after the reply or the internal query
     if (status == 'I') {
         return settle();
