@@ -43,14 +43,19 @@ bool uses_unnamed_sequences(const Session &session, const Classification &what) 
            session.database().facts.may_advance_sequence_implicitly(what);
 }
 
-bool discards_sequences(const Classification &what) {
+bool discards_sequences(const Session &session, const Classification &what, std::string_view text) {
+    if (what.kind == StatementKind::multiple && (what.effects & kMayUnpin) != 0) {
+        return std::ranges::any_of(split_statements(text, session.settings.lex_rules()), [&](std::string_view part) {
+            return part.size() < text.size() && discards_sequences(session, classify_for(session, part)->what(), part);
+        });
+    }
     return what.kind == StatementKind::discard && (what.name == "all" || what.name == "sequences");
 }
 
 // Removes from `known` the values of the sequences that the statement itself may advance or discard.
 void drop_outdated(const Session &session, SequenceValueSet &known, const StatementRef &statement,
                    std::string_view text) {
-    if (discards_sequences(statement->what())) {
+    if (discards_sequences(session, statement->what(), text)) {
         known = {};
     }
     const uint32_t effects = sequence_effects(session, statement);
@@ -225,7 +230,7 @@ void SessionSequences::note_use(Session &session, const StatementRef &statement,
         session.server()->sequence_state().forget_restored();
         session.server()->sequence_state().note_temporary(false);
     }
-    if (values_ && (discards_sequences(what) || (what.kind == StatementKind::multiple && (effects & kMayUnpin) != 0))) {
+    if (values_ && discards_sequences(session, what, text)) {
         // Only the reply shows whether the values are discarded, so the next request waits for it.
         session.this_lease.barrier = session.this_lease.discards_sequences = true;
     }
@@ -344,9 +349,9 @@ std::string SessionSequences::substitute(const Session &session, const Statement
 
 // Turns a FunctionCall of currval() or lastval() into a call of int8up(), which returns its argument, the saved value.
 // Returns an empty string if no value is known.
-std::string SessionSequences::substitute_call(std::string_view body) const {
+std::string SessionSequences::substitute_call(const Session &session, std::string_view body) const {
     constexpr uint32_t kInt8Up = 1910; // the OID of int8up() in pg_proc.dat
-    if (!values_ || values_->has_unsaved()) {
+    if (!values_ || values_->has_unsaved() || session.this_lease.discards_sequences) {
         return {};
     }
     FieldReader fields(body);

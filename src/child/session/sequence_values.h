@@ -50,7 +50,7 @@ class SessionSequences {
     bool can_substitute(uint32_t effects) const { return (effects & kReadsSequenceState) != 0 && values_ != nullptr; }
     [[gnu::cold]] std::string substitute(const Session &session, const StatementRef &statement,
                                          std::string_view text) const;
-    std::string substitute_call(std::string_view body) const;
+    std::string substitute_call(const Session &session, std::string_view body) const;
     void note_statement(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
     void note_hidden_use(Session &session);
 

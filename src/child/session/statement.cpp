@@ -534,8 +534,8 @@ bool Session::relay(char status) {
         return false;
     }
     this_lease.traces.note_ready(status == 'I');
-    this_lease.discards_sequences = false;
-    const bool barred = buffer.statement_ended(); // the next message follows after the reply or the internal query
+    this_lease.discards_sequences &= status == 'T'; // a bound DISCARD can still be executed in this transaction
+    const bool barred = buffer.statement_ended();   // the next message follows after the reply or the internal query
     if (status == 'I') {
         return settle();
     }

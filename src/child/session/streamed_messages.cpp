@@ -88,7 +88,7 @@ size_t on_function_call(Session &session, MessageHeader header, std::string_view
             return 0;
         }
         const std::string answer =
-            asks ? session.sequences.substitute_call(data.substr(kHeaderBytes, header.body())) : std::string();
+            asks ? session.sequences.substitute_call(session, data.substr(kHeaderBytes, header.body())) : std::string();
         then = session.transaction.deferred() ? ClientBuffer::AfterMessage::barrier
                                               : ClientBuffer::AfterMessage::nothing; // as for a Query
         open_deferred_transaction(session);
