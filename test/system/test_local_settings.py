@@ -90,6 +90,21 @@ def test_a_transaction_in_few_requests_reads_on_the_standby(client, request_of, 
     assert read(client, fe.query(READ)) == Read([[b"a"], [b"b"]], "standby", "balanced")
 
 
+def test_with_share_a_setting_that_began_as_local_stays_with_its_session(session_directory, pair, target):
+    balancer = PgBalancer(session_directory, pair, **SETTINGS | {"num_init_children": 1, "max_pool": 4, "session_state": "share"})
+    with contextlib.ExitStack() as stack:
+        stack.callback(balancer.stop)
+        client, other = (stack.enter_context(connected(balancer, DBNAME, options="-c pgbalancer.report_route=on")) for _ in range(2))
+        default = other.parameters["TimeZone"]
+        await_standby(client, READ)
+        client.rows("BEGIN")
+        assert read(client, fe.query("SET LOCAL TimeZone = 'Asia/Tokyo'")).role == "standby"
+        client.rows("SET TimeZone = 'Asia/Tokyo'")
+        client.rows("COMMIT")
+        shown = "/*+ pgbalancer: primary */ SHOW TimeZone"
+        assert [other.value(shown), client.value(shown)] == [default, "Asia/Tokyo"]
+
+
 def test_explain_route_knows_a_whole_transaction_in_one_query(client):
     assert client.rows("EXPLAIN ROUTE " + "; ".join(WHOLE))[0][3:5] == [b"standby", b"balanced"]
 

@@ -1,6 +1,7 @@
 """Sessions that are not pinned: because no pin is needed, by session_state = share, or under the name pgbouncer."""
 
 import contextlib
+import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -207,6 +208,42 @@ def test_with_share_reported_settings_follow_a_reset_as_with_pgbouncer(one_conne
 
     sharing = one_connection(workers=1, environment={"PGBALANCER_CONF_SESSION_STATE": "share"})
     assert settings_after(sharing) == settings_after(one_connection(oracle=True))
+
+
+REPORTED = {"TimeZone": ["'Europe/Rome'", "'Etc/UTC'"], "DateStyle": ["German", "ISO, MDY"], "IntervalStyle": ["iso_8601", "postgres"]}
+
+
+def _changes_of_settings(rng):
+    """The queries of one transaction."""
+
+    def statement():
+        name, values = rng.choice(list(REPORTED.items()))
+        value = rng.choice(values)
+        by_function = f"SELECT set_config('{name}', $${value.strip(chr(39))}$$, false)"
+        return rng.choice([f"SET {name} = {value}"] * 3 + [f"SET LOCAL {name} = {value}", f"RESET {name}", "RESET ALL", by_function])
+
+    statements = [statement() for _ in range(rng.randint(1, 3))]
+    text = "; ".join(statements)
+    return rng.choice([[text], [text], [text + "; SELECT 1/0"], ["BEGIN", *statements, "COMMIT"], ["BEGIN", *statements, "ROLLBACK"]])
+
+
+@pytest.mark.parametrize("seed", [0, 11, 19])
+def test_with_share_reported_settings_stay_with_their_session(make_balancer, raw, cluster, seed):
+    """Three sessions change settings on one server connection. Each has a twin that is connected directly."""
+    rng = random.Random(seed)
+    balancer = make_balancer(num_init_children=1, max_pool=1, session_state="share")
+    pairs = [(raw(balancer), raw(cluster.primary)) for _ in range(3)]
+    shown = "SELECT " + ", ".join(f"current_setting('{name}')" for name in REPORTED)
+    history = []
+    for _ in range(400):
+        who = rng.randrange(len(pairs))
+        pooled, direct = pairs[who]
+        looks = rng.random() < 0.4
+        history.append((who, [shown] if looks else _changes_of_settings(rng)))
+        for sql in history[-1][1]:
+            assert sqlstates(pooled.query(sql)) == sqlstates(direct.query(sql)), history[-8:]
+        assert [pooled.parameters[name] for name in REPORTED] == [direct.parameters[name] for name in REPORTED], history[-8:]
+        assert not looks or pooled.rows(shown) == direct.rows(shown), history[-8:]
 
 
 def test_with_share_a_custom_setting_replaces_no_connection_and_a_reset_keeps_startup_settings(make_balancer, raw):

@@ -294,6 +294,7 @@ struct PendingWork {
 
     std::unique_ptr<PendingSetting> setting;
     NamedSettings named;
+    ParameterSetRef reported_before; // what the client was told before this transaction; see note_reported_change()
     ProbeParts probe_parts;
     bool is_released = false;            // the session gives up the connection, whatever has pinned it
     bool keeps_channels = false;         // they cannot move to the listeners' shared connection
@@ -348,7 +349,7 @@ struct Lease {
     TableChanges changes;
     uint64_t seen_definitions = 0;   // Database::seen_definitions() before the transaction's first statement
     bool used_sequence = false;      // a sequence may have been used since the last transaction boundary
-    bool discards_sequences = false; // the unanswered request may discard the session's sequence values
+    bool discards_sequences = false; // a DISCARD was sent that may still drop the session's sequence values
     bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
     bool parse_lacks_types = false;  // the waiting Parse gets pgbalancer's own answer, unless a connection is free soon
     bool waits_in_queue = false;     // the transaction's schema changes make no attempts (schema_change.h)

@@ -192,6 +192,16 @@ bool is_followed_by_report(std::string_view name) {
     return std::ranges::find(kNames, name) != std::end(kNames);
 }
 
+// Called before the client is told of a changed setting. A pool that shares state learns the session's settings from
+// these reports, when the transaction has ended. For resets, see adopt_reported_settings().
+void note_reported_change(Session &session) {
+    Lease &lease = session.this_lease;
+    if (session.pool()->shares_state() && session.pins() == kNotPinned && !lease.traces.may(kResets) &&
+        !lease.make_pending().reported_before) {
+        lease.pending->reported_before = session.settings.reported();
+    }
+}
+
 // Whether an ordinary user has taken the role of a superuser.
 bool has_superuser_role(const ServerConnection &server) {
     const std::string *at_login = server.reported_at_login("is_superuser");
@@ -567,6 +577,21 @@ void adopt_setting(Session &session, std::string_view name, std::string_view sta
                                  : session.worker.parameters().with(*server.settings(), name, statement));
 }
 
+// Records the settings whose reported values the ended transaction has changed.
+void adopt_reported_changes(Session &session) {
+    const ParameterSetRef before = std::exchange(session.this_lease.pending->reported_before, {});
+    if (!session.this_lease.traces.may(kProbedEffects)) {
+        return; // the server's configuration has changed
+    }
+    for (const auto &entry : session.server()->reported()->entries()) {
+        const std::string *old = before->find(entry.name);
+        const std::string name = lower_case(entry.name);
+        if (old != nullptr && *old != entry.value && is_followed_by_report(name)) {
+            adopt_setting(session, name, setting_statement(entry.name, entry.value));
+        }
+    }
+}
+
 // Takes the settings that the server reports from those reports. For a pool that shares state, and so does not probe.
 void adopt_reported_settings(Session &session) {
     ServerConnection &server = *session.server();
@@ -650,10 +675,7 @@ bool note_parameter_status(Session &session, std::string_view name, std::string_
         lease.hidden_reset = true;
         return false; // report_settings() reports the final value here, too
     }
-    if (session.pool()->shares_state() && session.pins() == kNotPinned && !lease.traces.may(kResets) &&
-        lease.traces.may(kProbedEffects) && is_followed_by_report(lower_case(name))) {
-        adopt_setting(session, lower_case(name), setting_statement(name, value));
-    }
+    note_reported_change(session);
     session.settings.note_reported(name, value);
     return true;
 }
@@ -666,6 +688,7 @@ void report_settings(Session &session) {
     if (session.transaction.local_settings() != nullptr && !session.this_lease.reads_in_block) {
         return; // the local settings have not been repeated on this connection yet
     }
+    note_reported_change(session); // the server does not report a change that undoes a setting which was sent ahead
     const std::string out = session.settings.report_changes(session.server()->reported());
     if (!out.empty()) {
         session.reply(out);
