@@ -246,6 +246,23 @@ def test_with_share_reported_settings_stay_with_their_session(make_balancer, raw
         assert not looks or pooled.rows(shown) == direct.rows(shown), history[-8:]
 
 
+def test_with_share_a_default_that_another_session_has_seen_stays_a_default(make_balancer, raw, cluster):
+    balancer = make_balancer(num_init_children=1, max_pool=1, session_state="share")
+    client, other = raw(balancer), raw(balancer)
+
+    def change_default(command, value):
+        cluster.primary.query(f"ALTER SYSTEM {command}")
+        cluster.primary.reload()
+        await_condition(lambda: other.value("SHOW IntervalStyle") == value, 10, "the server has reloaded")
+
+    try:
+        change_default("SET IntervalStyle = iso_8601", "iso_8601")
+        client.rows("SET work_mem = 7000")
+    finally:
+        change_default("RESET IntervalStyle", "postgres")
+    assert client.value("SHOW IntervalStyle") == "postgres"
+
+
 def test_with_share_a_custom_setting_replaces_no_connection_and_a_reset_keeps_startup_settings(make_balancer, raw):
     balancer = make_balancer(num_init_children=1, max_pool=1, session_state="share")
     client, other = raw(balancer, options="-c work_mem=7MB"), raw(balancer)

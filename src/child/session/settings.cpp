@@ -688,7 +688,9 @@ void report_settings(Session &session) {
     if (session.transaction.local_settings() != nullptr && !session.this_lease.reads_in_block) {
         return; // the local settings have not been repeated on this connection yet
     }
-    note_reported_change(session); // the server does not report a change that undoes a setting which was sent ahead
+    if (session.this_lease.traces.sent() != 0) {
+        note_reported_change(session); // the server does not report a change that undoes a setting which was sent ahead
+    }
     const std::string out = session.settings.report_changes(session.server()->reported());
     if (!out.empty()) {
         session.reply(out);
