@@ -85,7 +85,7 @@ FAMILIES = {
         SELECT id FROM (SELECT id FROM {items} WHERE id = {i} FOR NO KEY UPDATE NOWAIT) x
         SELECT random() < 2, count(*) FROM {items}
         SELECT setseed(0.5); SELECT random()
-        EXPLAIN (COSTS OFF, ANALYZE, TIMING OFF, SUMMARY OFF) INSERT INTO {serials} (n) VALUES ({v})
+        EXPLAIN (COSTS OFF, ANALYZE, TIMING OFF, SUMMARY OFF, BUFFERS OFF) INSERT INTO {serials} (n) VALUES ({v})
         EXPLAIN (COSTS OFF) DELETE FROM {serials}
         CALL commits('{serials}')
         CALL fails_late('{serials}')
