@@ -309,7 +309,9 @@ def test_idle_connections_give_way_to_a_lookup_at_a_full_database(asking, cluste
             session.execute(statement)
     stack.callback(cluster.primary.query, "ALTER DATABASE auth_scram CONNECTION LIMIT -1")
     cluster.primary.query("ALTER DATABASE auth_scram CONNECTION LIMIT 3")
-    cluster.primary.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'asker'")
+    # This ends the connection for lookups, and those that the pgbalancers of other tests keep.
+    others = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'auth_scram' AND usename <> 'filling'"
+    await_condition(lambda: cluster.primary.query(others) == [], 10, "only the pool is connected")
     assert outcome(balancer, "filling", "right") == "filling"
 
 

@@ -116,14 +116,21 @@ def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_t
     await_successor(balancer, 1)
     receiver = worker_process(lagging, "walreceiver")
     os.kill(receiver, signal.SIGSTOP)
-    balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
-    written = primary.scalar("SELECT pg_current_wal_lsn() - '0/0'")
     state = Path(balancer.settings["work_dir"]) / "pgbalancer.state"
 
-    def has_seen_the_commit():
-        return any(int(lsn) >= written for lsn in re.findall(r'"lsn": ?(\d+)', state.read_text()))
+    def commit_and_await_saving():
+        balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
+        written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+        await_condition(lambda: any(int(lsn) >= written for lsn in re.findall(r'"lsn": ?(\d+)', state.read_text())), 20)
+        return written
 
-    await_condition(has_seen_the_commit, 20)
+    def position_of_standby():
+        high, low = (RestClient(balancer.rest_port).get("/api/v1/nodes/1").json["lsn"] or "0/0").split("/")
+        return int(high, 16) << 32 | int(low, 16)
+
+    written = commit_and_await_saving()
+    await_condition(lambda: position_of_standby() >= written, 20, "the standby is seen beyond its backup")
+    commit_and_await_saving()  # the supervisor has now read that position
     for server in confirming, primary:
         end(server, signal.SIGKILL)
     os.kill(receiver, signal.SIGTERM)

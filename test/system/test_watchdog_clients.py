@@ -34,8 +34,19 @@ def peers(session_directory, trio):
     peers = Peers(session_directory, trio, num_init_children=2, read_your_writes="global", sr_check_period="50ms",
                   backend_weight0=0, statement_level_load_balance="on")  # fmt: skip
     peers.start()
+    peers.wait_for(lambda: all(map(has_joined, peers.balancers)), 20, "all have the cluster state")
     yield peers
     peers.stop()
+
+
+def has_joined(balancer) -> bool:
+    """A new member can be listed as a voter before it has received the cluster state."""
+    try:
+        return balancer.query("SELECT 1", dbname="postgres") == [(1,)]
+    except psycopg.OperationalError as error:
+        if "has not joined" not in str(error):
+            raise
+        return False
 
 
 @pytest.fixture
