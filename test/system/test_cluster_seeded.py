@@ -165,7 +165,8 @@ class Play:
         return [node for node in NODES if pid_in(self.servers[node]) is None]
 
     def receivers_of(self, source: int) -> list[int]:
-        streaming = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
+        """A diverged standby is also 'streaming' for a moment at each attempt, but it has replayed more than it is sent."""
+        streaming = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' AND replay_lsn <= sent_lsn"
         names = {name for (name,) in self.servers[source].query(streaming)}
         return [node for node in NODES if f"server{node}" in names and node not in self.down()]
 
