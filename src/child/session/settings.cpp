@@ -577,7 +577,7 @@ void adopt_setting(Session &session, std::string_view name, std::string_view sta
                                  : session.worker.parameters().with(*server.settings(), name, statement));
 }
 
-// Records the settings whose reported values the ended transaction has changed.
+// Adds to the session's settings each value that the server reports differently than before the transaction.
 void adopt_reported_changes(Session &session) {
     const ParameterSetRef before = std::exchange(session.this_lease.pending->reported_before, {});
     if (!session.this_lease.traces.may(kProbedEffects)) {
