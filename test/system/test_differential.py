@@ -13,6 +13,7 @@ from support.backend import Message
 from support.balancer import PgBalancer
 from support.differential.differences import is_equivalent
 from support.differential.fuzzing import Differential
+from support.differential.steps import Conversation, Event, Part, Step
 from support.postgres import PostgresCluster
 
 pytestmark = pytest.mark.pooler_only
@@ -68,6 +69,41 @@ def test_an_early_currval_error_excuses_only_its_own_batch():
     assert not is_equivalent(early, [*late, ready])
     assert not is_equivalent(early, [bound, ready])
     assert not is_equivalent([other, ready], [bound, other, ready])
+
+
+def test_an_early_parameter_status_must_have_the_same_value():
+    done, bound, ready = Message(b"C", b"SET\0"), Message(b"2", b""), Message(b"Z", b"T")
+    tokyo, utc = (Message(b"S", b"TimeZone\0%s\0" % value) for value in (b"Asia/Tokyo", b"UTC"))
+    expected = [done, bound, done, tokyo, ready]
+    assert is_equivalent([done, tokyo, bound, done, ready], expected)
+    assert not is_equivalent([done, utc, bound, done, ready], expected)
+    assert not is_equivalent([done, tokyo, bound, done, utc, ready], expected)
+    assert not is_equivalent([done, tokyo, bound, ready], expected)
+    assert not is_equivalent([tokyo, done, bound, done, ready], expected)
+
+
+def _query(who: str, sql: str) -> Step:
+    return Step(who, (Part("query", (sql,)),))
+
+
+def _batch(who: str, *statements: str) -> Step:
+    parts = [part for sql in statements for part in (Part("parse", ("", sql)), Part("bind"), Part("execute"))]
+    return Step(who, (*parts, Part("sync")))
+
+
+RARE_CONVERSATIONS = {
+    "read of a locked table": (Event("rest"), _query("b", "BEGIN"), _query("b", "LOCK b_items"), _query("a", "TABLE b_items")),
+    "setting and DDL in one batch": (
+        _query("a", "BEGIN"),
+        _query("a", "INSERT INTO a_serials (n) VALUES (1)"),
+        _batch("a", "SET TimeZone = 'Asia/Tokyo'", "DROP VIEW missing"),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", RARE_CONVERSATIONS)
+def test_same_outcome_of_a_rare_conversation(differential, name):
+    assert differential("global").compare(Conversation(RARE_CONVERSATIONS[name], {})) is None
 
 
 @pytest.mark.parametrize("configuration", CONFIGURATIONS)

@@ -50,9 +50,19 @@ def _is_refused_sooner(got: list[Message], expected: list[Message]) -> bool:
     return comparable(got[:place]) == comparable(expected[:place]) and comparable(got[-1:]) == comparable(expected[-1:])
 
 
+def _is_reported_sooner(got: list[Message], expected: list[Message]) -> bool:
+    """A changed setting is reported before the Bind of a schema change, and not only at the end of the batch (DIFFERENCES.md)."""
+    if not any(message.kind == b"S" and following.kind == b"2" for message, following in zip(got, got[1:])):
+        return False
+    ours, theirs = ([m for m in messages if m.kind != b"S"] for messages in (got, expected))
+    our_values, their_values = (dict(m.parameter for m in messages if m.kind == b"S") for messages in (got, expected))
+    return comparable(ours) == comparable(theirs) and their_values.items() <= our_values.items()
+
+
 def is_equivalent(got: list[Message], expected: list[Message]) -> bool:
+    known = _is_documented, _is_refused_sooner, _is_reported_sooner
     return len(_batches(got)) == len(_batches(expected)) and all(
-        comparable(ours) == comparable(theirs) or _is_documented(ours, theirs) or _is_refused_sooner(ours, theirs)
+        comparable(ours) == comparable(theirs) or any(is_known(ours, theirs) for is_known in known)
         for ours, theirs in zip(_batches(got), _batches(expected))
     )
 

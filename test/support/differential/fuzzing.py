@@ -63,7 +63,9 @@ class Differential:
         self._renew = conversation.ddl
         expected = hold(*self._direct, conversation, timeout=timeout)
         self.standbys.catch_up()
-        got = hold(*self._through, conversation, self.standbys.happen, timeout, self._print_waits)
+        # A read on a standby waits for a lock only when that standby has replayed the lock (doc/ROUTING.md, "Known limits").
+        locked = [n for n, replies in enumerate(expected.replies) if any(m.kind == b"E" and m.sqlstate == "55P03" for m in replies)]
+        got = hold(*self._through, conversation, self.standbys.happen, timeout, self._print_waits, rest_before=locked)
         return difference(conversation, got, expected) or self._different_rows(conversation)
 
     def smallest(self, conversation: Conversation, found: Difference, seconds: float) -> str:

@@ -22,14 +22,17 @@ class Outcome(NamedTuple):
     parameters: dict[str, dict[str, str]]
 
 
-def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: float = 10, on_silence=lambda: None) -> Outcome:
-    """`happen(what)` makes an event happen; without it there are none. Sessions leave as the conversation leaves them, but
-    are read to the end first.
+def hold(target, dbname: str, conversation: Conversation, happen=None, timeout: float = 10, on_silence=lambda: None,
+         rest_before=()) -> Outcome:
+    """`happen(what)` makes an event happen; without it there are none. `rest_before` has the numbers of steps that get an extra
+    event `rest`. Sessions leave as the conversation leaves them, but are read to the end first.
     """
     outcome = Outcome([], {}, {})
     with contextlib.ExitStack() as stack:
         clients: dict[str, RawClient] = {}
-        for step in conversation.steps:
+        for number, step in enumerate(conversation.steps):
+            if number in rest_before:
+                happen("rest")
             if isinstance(step, Event):
                 outcome.replies.append([])
                 if happen:
