@@ -71,15 +71,22 @@ def test_an_early_currval_error_excuses_only_its_own_batch():
     assert not is_equivalent([other, ready], [bound, other, ready])
 
 
-def test_an_early_parameter_status_must_have_the_same_value():
-    done, bound, ready = Message(b"C", b"SET\0"), Message(b"2", b""), Message(b"Z", b"T")
+def test_a_parameter_status_may_come_early_only_before_ddl():
+    done, dropped, inserted = (Message(b"C", tag) for tag in (b"SET\0", b"DROP VIEW\0", b"INSERT 0 1\0"))
+    bound, ready, idle = Message(b"2", b""), Message(b"Z", b"T"), Message(b"Z", b"I")
     tokyo, utc = (Message(b"S", b"TimeZone\0%s\0" % value) for value in (b"Asia/Tokyo", b"UTC"))
-    expected = [done, bound, done, tokyo, ready]
-    assert is_equivalent([done, tokyo, bound, done, ready], expected)
-    assert not is_equivalent([done, utc, bound, done, ready], expected)
-    assert not is_equivalent([done, tokyo, bound, done, utc, ready], expected)
+    other = Message(b"S", b"application_name\0other\0")
+    expected = [done, bound, dropped, tokyo, ready]
+    assert is_equivalent([done, tokyo, bound, dropped, ready], expected)
+    assert is_equivalent([done, tokyo, bound, dropped, done, utc, idle], [done, bound, dropped, done, idle])
+    assert not is_equivalent([done, tokyo, bound, inserted, ready], [done, bound, inserted, tokyo, ready])
+    assert not is_equivalent([done, utc, bound, dropped, ready], expected)
+    assert not is_equivalent([done, tokyo, bound, dropped, utc, ready], expected)
+    assert not is_equivalent([done, tokyo, bound, dropped, other, ready], expected)
+    assert not is_equivalent([done, other, tokyo, bound, dropped, ready], expected)
+    assert not is_equivalent([done, tokyo, bound, tokyo, dropped, ready], expected)
     assert not is_equivalent([done, tokyo, bound, ready], expected)
-    assert not is_equivalent([tokyo, done, bound, done, ready], expected)
+    assert not is_equivalent([tokyo, done, bound, dropped, ready], expected)
 
 
 def _query(who: str, sql: str) -> Step:

@@ -5,6 +5,7 @@ is that of a server process; where in a table or an index something stands; when
 (their order counts).
 """
 
+import itertools
 import re
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from .steps import Conversation
 
 _TEMPORARY_SCHEMA = re.compile(r"pg_(toast_)?temp_\d+")
 _TUPLE = re.compile(r"tuple \(\d+,\d+\)")
+_DDL_TAGS = (b"ALTER ", b"CLUSTER", b"CREATE ", b"DROP ", b"LOCK ", b"REFRESH ", b"REINDEX", b"TRUNCATE ")
 
 
 def _plain(value):
@@ -50,13 +52,29 @@ def _is_refused_sooner(got: list[Message], expected: list[Message]) -> bool:
     return comparable(got[:place]) == comparable(expected[:place]) and comparable(got[-1:]) == comparable(expected[-1:])
 
 
+def _precedes_schema_change(messages: list[Message], number: int) -> bool:
+    """After this run of ParameterStatus messages, a statement is bound that ends with the tag of DDL, or fails and so has no tag."""
+    following = list(itertools.dropwhile(lambda message: message.kind == b"S", messages[number:]))
+    end = next((message for message in following if message.kind in b"CE"), None)
+    return end is not None and following[0].kind == b"2" and (end.kind == b"E" or end.payload.startswith(_DDL_TAGS))
+
+
 def _is_reported_sooner(got: list[Message], expected: list[Message]) -> bool:
     """A changed setting is reported before the Bind of a schema change, and not only at the end of the batch (DIFFERENCES.md)."""
-    if not any(message.kind == b"S" and following.kind == b"2" for message, following in zip(got, got[1:])):
+    early = [n for n, message in enumerate(got) if message.kind == b"S" and _precedes_schema_change(got, n)]
+    if not early:
         return False
-    ours, theirs = ([m for m in messages if m.kind != b"S"] for messages in (got, expected))
+    names = {got[n].parameter[0] for n in early}
+    ours, theirs = ([m for m in messages if m.kind != b"S" or m.parameter[0] not in names] for messages in (got, expected))
     our_values, their_values = (dict(m.parameter for m in messages if m.kind == b"S") for messages in (got, expected))
-    return comparable(ours) == comparable(theirs) and their_values.items() <= our_values.items()
+    late = [n for n, message in enumerate(got) if message.kind == b"S" and n not in early]
+    # PostgreSQL does not report a setting that has its old value again at the end of the batch. pgbalancer has to report it twice.
+    changed_back = {got[n].parameter[0] for n in late}
+    return (
+        comparable(ours) == comparable(theirs)
+        and all(message.kind in b"SZ" for message in got[min(late, default=-1):])
+        and all(our_values[name] == their_values[name] if name in their_values else name in changed_back for name in names)
+    )
 
 
 def is_equivalent(got: list[Message], expected: list[Message]) -> bool:
