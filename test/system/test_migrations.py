@@ -158,6 +158,9 @@ def test_a_full_pool_answers_a_parse_with_the_newest_types_that_it_knows(make_ba
     cluster.primary.query(ITEMS, dbname=dbname, user="app")
     balancer = make_balancer(num_init_children=1, max_pool=2)
     before, after, client = (raw(balancer) for _ in range(3))
+    # The catalog query takes a connection. Until it ends, the pool is full too early, and no server sees the second Parse.
+    explained = "EXPLAIN ROUTE INSERT INTO items VALUES (1)"
+    await_condition(lambda: before.rows("SELECT 1") and before.rows(explained)[0][5] is None, what="the catalog is read")
     prepare = fe.parse("s", "SELECT id FROM items") + fe.sync()
     before.ask(prepare)
     before.rows("BEGIN; SELECT txid_current()")
