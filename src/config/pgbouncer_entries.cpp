@@ -106,7 +106,7 @@ class EntryConverter {
         }
     }
 
-    // auth_query uses libpq, which needs a plain password.
+    // A SCRAM verifier is not enough to log in.
     void check_auth_users(const FileReader &read) {
         std::set<std::string> users = {file_.general.value("auth_user")};
         for (const PgbouncerEntry &entry : file_.databases) {
@@ -114,8 +114,7 @@ class EntryConverter {
         }
         users.erase("");
         for (const std::string &user : users) {
-            if (const SecretText secret = secret_of(user, read);
-                !secret.empty() && !secret.view().starts_with("TEXT")) {
+            if (secret_of(user, read).view().starts_with("SCRAM-SHA-256$")) {
                 problems_.warning(file_.general.line("auth_file"),
                                   "auth_query cannot log in with the hashed password of \"{}\": store that password in "
                                   "clear text, unless the server asks for none",

@@ -28,6 +28,7 @@ void NodeConnection::open(const NodeTarget &target, Deadline deadline, OnOpen on
     on_open_ = std::move(on_open);
     enter(Stage::connecting, deadline);
     accepted_ = answered_ = false;
+    md5_hash_ = target.md5_hash;
     looked_up_ = target.lookup != NodeTarget::Lookup::not_needed;
     if (looked_up_ && target.addresses.empty()) {
         close_with({.during = Stage::connecting,
@@ -130,7 +131,11 @@ void NodeConnection::peek_for_server_reply() {
 void NodeConnection::continue_login() {
     event_.disarm();
     peek_for_server_reply();
-    connection_.continue_login();
+    if (md5_hash_.empty()) {
+        connection_.continue_login();
+    } else {
+        connection_.continue_login_with_hash(md5_hash_);
+    }
     // If libpq tries several addresses, accepted_ describes the last one.
     const ConnStatusType status = PQstatus(connection_.get());
     accepted_ = status == CONNECTION_BAD ? accepted_ : status != CONNECTION_STARTED && status != CONNECTION_NEEDED;

@@ -72,9 +72,31 @@ def test_the_log_names_the_parameters_without_effect(make_bouncer):
     assert re.findall(r"(\w+) is set, but has no effect", bouncer.log_text()) == ["dns_nxdomain_ttl", "pkt_buf"]
 
 
-def test_the_log_says_that_auth_query_cannot_use_a_hash(make_bouncer):
-    bouncer = make_bouncer(auth_user="asker", files={"userlist.txt": f'"app" ""\n"asker" "md5{"0" * 32}"\n'})
+def test_the_log_says_that_auth_query_cannot_use_a_scram_verifier(make_bouncer, cluster):
+    verifier = cluster.primary.scalar("SELECT rolpassword FROM pg_authid WHERE rolname = 'app'")
+    bouncer = make_bouncer(auth_user="asker", files={"userlist.txt": f'"app" ""\n"asker" "{verifier}"\n'})
     assert 'auth_query cannot log in with the hashed password of "asker"' in bouncer.log_text()
+
+
+def test_auth_query_logs_in_with_an_md5_hash(session_directory, request):
+    server = EncryptedServer(session_directory)
+    request.addfinalizer(server.cluster.stop)
+    secret = server.primary.scalar("SELECT 'md5' || md5('secretasker')")
+    server.primary.query(f"CREATE ROLE asker SUPERUSER LOGIN PASSWORD '{secret}'")
+
+    def admits(sslmode: str, method: str, listed: str) -> bool:
+        server.take_rules(f"host all asker 127.0.0.1/32 {method}", "host all all 127.0.0.1/32 trust")
+        settings = {"auth_type": "scram-sha-256", "auth_user": "asker", "server_tls_sslmode": sslmode}
+        bouncer = Bouncer(session_directory, server.cluster, files={"userlist.txt": f'"asker" "{listed}"\n'}, **settings)
+        request.addfinalizer(bouncer.stop)
+        assert "auth_query cannot log in" not in bouncer.log_text()
+        return succeeds(bouncer, password="app-secret")
+
+    for sslmode in ("disable", "require"):
+        assert admits(sslmode, "md5", secret), sslmode
+        assert admits(sslmode, "trust", secret), sslmode
+        assert not admits(sslmode, "md5", "md5" + "0" * 32), sslmode
+        assert not admits(sslmode, "password", secret), sslmode
 
 
 @pytest.mark.parametrize("plain_password_in", ["nowhere", "auth_file", "variable"])

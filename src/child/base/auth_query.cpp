@@ -247,9 +247,14 @@ NodeTarget AuthConnection::target_of(int node) const {
     }
     target.tls.min_version = config.backend_ssl_min_protocol_version;
     target.tls.max_version = config.backend_ssl_max_protocol_version;
-    const auto *listed = std::get_if<PlainSecret>(worker_.passwords().find(server_.user));
-    if (target.password.empty() && listed != nullptr && (config.pgbouncer_auth || !config.databases.empty())) {
-        target.password = listed->password.view();
+    if (target.password.empty() && (config.pgbouncer_auth || !config.databases.empty())) {
+        const Secret *listed = worker_.passwords().find(server_.user);
+        if (const auto *plain = std::get_if<PlainSecret>(listed)) {
+            target.password = plain->password.view();
+        } else if (const auto *hash = std::get_if<Md5Secret>(listed);
+                   hash != nullptr && target.password_socket.empty()) {
+            target.md5_hash = hash->hex.view();
+        }
     }
     return target;
 }

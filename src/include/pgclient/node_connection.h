@@ -118,6 +118,7 @@ class NodeConnection {
     bool accepted_ = false;
     bool answered_ = false;
     std::string address_;
+    std::string md5_hash_; // NodeTarget::md5_hash
     PgConnection connection_;
     LibpqResult result_; // the running statement's result, until the server is ready for the next
     std::unique_ptr<CommandLogin> command_login_; // null unless a login with password_command is in progress
