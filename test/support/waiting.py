@@ -32,3 +32,9 @@ def await_condition(condition, deadline: float = 10.0, what: str = "", interval:
             raise ConditionNotMet(f"not within {deadline} s: {name} (last: {last!r})")
         time.sleep(interval)
         interval = min(interval * 1.5, 0.25)
+
+
+def await_catalog(client, table: str) -> None:
+    """Waits until the worker of a RawClient has read the catalog, so that an INSERT into `table` needs no probe."""
+    explained = f"EXPLAIN ROUTE INSERT INTO {table} VALUES (1)"
+    await_condition(lambda: client.rows("SELECT 1") and client.rows(explained)[0][5] is None, 30, "the catalog is read")

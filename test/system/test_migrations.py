@@ -6,7 +6,7 @@ import pytest
 
 from support import frontend as fe
 from support.comparison import query, say
-from support.waiting import await_condition
+from support.waiting import await_catalog, await_condition
 
 ITEMS = "CREATE TABLE items (id int, name varchar(20)); INSERT INTO items VALUES (7, 'seven')"
 BINARY = [1]
@@ -159,8 +159,7 @@ def test_a_full_pool_answers_a_parse_with_the_newest_types_that_it_knows(make_ba
     balancer = make_balancer(num_init_children=1, max_pool=2)
     before, after, client = (raw(balancer) for _ in range(3))
     # The catalog query takes a connection. Until it ends, the pool is full too early, and no server sees the second Parse.
-    explained = "EXPLAIN ROUTE INSERT INTO items VALUES (1)"
-    await_condition(lambda: before.rows("SELECT 1") and before.rows(explained)[0][5] is None, what="the catalog is read")
+    await_catalog(before, "items")
     prepare = fe.parse("s", "SELECT id FROM items") + fe.sync()
     before.ask(prepare)
     before.rows("BEGIN; SELECT txid_current()")

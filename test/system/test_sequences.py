@@ -9,7 +9,7 @@ from support import frontend as fe
 from support.backend import sqlstates
 from support.comparison import query, say
 from support.raw_client import cancel, connected
-from support.waiting import await_condition
+from support.waiting import await_catalog, await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -44,11 +44,6 @@ def two(balancer, dbname, **startup):
         yield a, b
 
 
-def await_catalog(client):
-    explained = "EXPLAIN ROUTE INSERT INTO lines VALUES (1)"
-    await_condition(lambda: client.rows("SELECT 1") and client.rows(explained)[0][5] is None, 30, "the catalog is read")
-
-
 def told(client, *messages):
     """The one value of the answer, or its error."""
     client.send(*messages)
@@ -80,7 +75,7 @@ def test_the_first_lastval_of_each_application_is_right(one_server, cluster, tab
 def test_a_sequence_on_which_the_table_does_not_depend(cluster, single_server_balancer, tables, schema):
     cluster.primary.query(schema, dbname=tables, user="app")
     with two(single_server_balancer, tables) as clients:
-        await_catalog(clients[0])
+        await_catalog(clients[0], "lines")
         for _ in range(8):
             drawn = [client.value("INSERT INTO t DEFAULT VALUES RETURNING id") for client in clients]
             assert [client.value("SELECT lastval()") for client in clients] == drawn
@@ -230,7 +225,7 @@ def test_the_search_for_sequences_scans_no_catalog_for_each_partition(make_balan
     before = catalog_rows_read(cluster, tables, *catalogs)
     balancer = make_balancer(num_init_children=1, max_pool=1)
     with two(balancer, tables) as (a, b):
-        await_catalog(a)
+        await_catalog(a, "lines")
         for client in a, b:
             client.rows("INSERT INTO events (a) VALUES (1)")
         assert a.value("SELECT currval('events_id_seq')") == "1"
@@ -248,7 +243,7 @@ def test_the_search_for_sequences_follows_a_foreign_key(one_server, cluster, tab
         user="app",
     )
     with two(one_server, tables) as (a, b):
-        await_catalog(a)
+        await_catalog(a, "lines")
         a.rows("UPDATE parents SET a = 2")
         b.rows("INSERT INTO serials (a) VALUES (2)")
         assert a.value("SELECT currval('serials_id_seq')") == "1"
@@ -264,7 +259,7 @@ def test_currval_is_right_among_more_sequences_than_are_tried(one_server, cluste
     answers = []
     for statements in ["INSERT INTO serials (a) VALUES (1)", hidden], [named], [named]:
         with two(one_server, dbname) as (a, b):
-            await_catalog(a)
+            await_catalog(a, "lines")
             for sql in statements:
                 a.rows(sql)
                 b.rows("INSERT INTO identities (a) VALUES (1)")
@@ -685,7 +680,7 @@ def test_a_cancel_request_while_values_are_fetched_hits_the_waiting_statement(ma
     cluster.primary.query(f"CREATE TABLE many (a int, {' serial, '.join(serials)} serial)", dbname=tables, user="app")
     waiting = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND wait_event_type = 'Lock'"
     with connected(balancer, tables, work_mem="7MB") as client, connected(cluster.primary, tables, user="postgres") as holder:
-        await_catalog(client)  # a later reading would fetch the numbers too early
+        await_catalog(client, "lines")  # a later reading would fetch the numbers too early
         client.query("INSERT INTO many (a) VALUES (1)")
         # The last sequence stays unlocked: lastval() is lost if its fetch waits for 100 ms.
         holder.query("BEGIN;" + "".join(f"ALTER SEQUENCE many_{name}_seq CACHE 2;" for name in serials[:-1]))
@@ -712,7 +707,7 @@ def test_currval_if_the_first_schema_in_search_path_may_not_be_used(one_server, 
 
     def assert_own_values(user, role="NONE"):
         with two(one_server, tables, user=user, search_path="first, public") as clients:
-            await_catalog(clients[0])
+            await_catalog(clients[0], "lines")
             for client in clients:
                 client.rows(f"SET ROLE {role}")
             for _ in range(3):
