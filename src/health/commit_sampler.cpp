@@ -3,9 +3,11 @@
 #include "common/clock.h"
 #include "common/descriptors.h"
 #include "pgclient/connection.h"
+#include "sql/catalog_facts.h"
 
 #include <algorithm>
-#include <set>
+#include <map>
+#include <string>
 #include <utility>
 
 namespace pgbalancer {
@@ -29,6 +31,43 @@ constexpr int64_t kShortestRetryUs = 250;
 constexpr int64_t kLongestLagUs = 400'000;
 // An idle server process may not have read its last statement yet.
 constexpr int64_t kIdleProcessUs = 5'000'000;
+
+const char *const kProcessesQuery =
+    "SELECT pid, datname, state, wait_event_type, backend_type, usesysid, backend_xid, backend_xmin, client_addr, "
+    "pg_catalog.inet_client_addr(), pg_catalog.date_part('epoch', pg_catalog.now() OPERATOR(pg_catalog.-) "
+    "backend_start) "
+    "FROM pg_catalog.pg_stat_activity WHERE datid IS NOT NULL";
+
+struct ListedProcess {
+    std::string database;
+    bool is_idle = false;
+    bool is_at_work = false;      // it may commit without a further message from its client
+    bool may_be_orphaned = false; // it may have served a pgbalancer that ran before this one
+};
+
+// Returns the processes by their ID; none if the query has failed. A user without pg_monitor sees of another user's
+// process only the database, the user, and whether it has a snapshot or a transaction ID.
+std::map<uint32_t, ListedProcess> parse_processes(const PGresult &answer, int64_t uptime_us) {
+    enum Column { kPid, kDatabase, kState, kWait, kType, kUser, kXid, kXmin, kAddress, kOwnAddress, kAge, kColumns };
+    std::map<uint32_t, ListedProcess> processes;
+    for (int row = 0; row < PQntuples(&answer) && PQnfields(&answer) == kColumns; row++) {
+        const auto text = [&](Column column) { return result_value(answer, row, column); };
+        ListedProcess &process = processes[number_or_zero<uint32_t>(text(kPid))];
+        process.database = text(kDatabase);
+        if (text(kState).empty()) {
+            process.is_at_work = !text(kXid).empty() || !text(kXmin).empty();
+            process.may_be_orphaned = !text(kUser).empty();
+            continue;
+        }
+        process.is_idle = text(kState).starts_with("idle");
+        process.is_at_work = !process.is_idle && text(kWait) != "Client";
+        // A report from another machine must not keep reads on the primary. But pgbalancer's address may have changed.
+        process.may_be_orphaned = text(kType) == "client backend" &&
+                                  number_or_zero<double>(text(kAge)) * 1e6 > static_cast<double>(uptime_us) &&
+                                  (text(kAddress) == text(kOwnAddress) || !text(kXid).empty());
+    }
+    return processes;
+}
 
 } // namespace
 
@@ -160,6 +199,30 @@ void CommitSampler::flush_awaited_wal() {
     }
 }
 
+void CommitSampler::inherit_commits() {
+    primary().ask(kProcessesQuery, [this, &servers = primary()](const PGresult &answer) {
+        inherit_running_statements(answer);
+        marks_.has_inherited.store(true);
+        servers.sample_positions();
+    });
+}
+
+// A statement keeps running when its pgbalancer ends. Its text is unknown, so it counts as a lost commit of any DDL.
+void CommitSampler::inherit_running_statements(const PGresult &answer) {
+    for (const auto &[pid, process] : parse_processes(answer, wall_now_us() - shared_.start_time_us())) {
+        if (process.is_at_work && process.may_be_orphaned) {
+            const CatalogFacts facts(0, process.database);
+            CommitShm commit{};
+            commit.server_pid = pid;
+            commit.database = facts.unknown_change_key();
+            commit.catalog = SharedState::name_key(process.database);
+            commit.is_inherited = true;
+            marks_.add(commit, facts.any_change_key());
+            marks_.note_lost(commit);
+        }
+    }
+}
+
 // Ends the lost commits whose server process is gone. Only members of pg_monitor also see that a process is idle.
 void CommitSampler::end_lost_commits() {
     std::vector<LostCommit> lost = marks_.lost_commits();
@@ -167,24 +230,26 @@ void CommitSampler::end_lost_commits() {
         return;
     }
     const auto on_answer = [this, lost = std::move(lost), asked_us = monotonic_now_us()](const PGresult &answer) {
-        std::set<std::pair<uint32_t, bool>> processes;
-        for (int row = 0; row < PQntuples(&answer) && PQnfields(&answer) == 2; row++) {
-            processes.emplace(number_or_zero<uint32_t>(result_value(answer, row, 0)),
-                              result_value(answer, row, 1).starts_with("idle"));
-        }
+        const std::map<uint32_t, ListedProcess> processes = parse_processes(answer, 0);
         for (const LostCommit &commit : lost) {
-            if (!processes.contains({commit.server_pid, false}) &&
-                (!processes.contains({commit.server_pid, true}) || asked_us - commit.lost_us > kIdleProcessUs)) {
-                if (commit.catalog != 0) {
-                    shared_.catalog_version(commit.catalog).note_unknown_change(monotonic_now_us());
-                }
-                marks_.end_lost(commit);
-                marks_.sample_wanted.store(true);
+            const auto found = processes.find(commit.server_pid);
+            if (found != processes.end() &&
+                (commit.is_inherited ? found->second.is_at_work
+                                     : !found->second.is_idle || asked_us - commit.lost_us <= kIdleProcessUs)) {
+                continue;
             }
+            if (commit.catalog != 0) {
+                shared_.catalog_version(commit.catalog).note_unknown_change(monotonic_now_us());
+            }
+            if (commit.is_inherited) { // it may have changed a role
+                marks_.raise(kAllDatabases, monotonic_now_us());
+            }
+            marks_.end_lost(commit);
+            marks_.sample_wanted.store(true);
         }
         send_due_queries();
     };
-    primary().ask("SELECT pid, state FROM pg_catalog.pg_stat_activity WHERE datid IS NOT NULL", on_answer);
+    primary().ask(kProcessesQuery, on_answer);
 }
 
 } // namespace pgbalancer

@@ -34,6 +34,9 @@ class CommitSampler {
     // Call this when the table has taken a node's answer to the short query.
     void on_lsn(int node, const LsnSample &sample);
     void on_period();
+    // Asks the primary what an earlier pgbalancer may have left there, sets TableMarksShm::has_inherited, and then
+    // queries the primary's position. Does nothing if the connection is lost meanwhile.
+    void inherit_commits();
 
   private:
     struct Budget {
@@ -51,6 +54,7 @@ class CommitSampler {
     void ask(size_t node, int64_t now_us);
     bool has_strict_reads(int64_t now_us) const;
     void flush_awaited_wal();
+    void inherit_running_statements(const PGresult &answer);
     void end_lost_commits();
     NodeServers &primary() const { return *servers_[static_cast<size_t>(table_.primary())]; }
 

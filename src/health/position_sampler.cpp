@@ -112,7 +112,12 @@ void PositionSampler::on_lsn(int node, const LsnSample &sample) {
 
 void PositionSampler::on_position(int node, const PositionSample &sample) {
     note_primary();
-    table_.take(node, sample);
+    // A standby must not count as fresh by a position from before the inherited commits were known.
+    if (node == table_.primary() && !sample.in_recovery && !shared_.table_marks().has_inherited.load()) {
+        commits_.inherit_commits();
+    } else {
+        table_.take(node, sample);
+    }
     if (synchronous_.take_standby(node, sample) && !shared_.is_synchronous(node)) {
         shared_.note_synchronous(node, true);
         on_synchronous_change_();

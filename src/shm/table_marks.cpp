@@ -63,8 +63,11 @@ std::vector<LostCommit> TableMarksShm::lost_commits() const {
     std::vector<LostCommit> commits;
     for (size_t i = 0; i < kLostCommits; i++) {
         if (const int64_t lost_us = lost_us_[i].load(); lost_us > 0) {
-            commits.push_back(
-                {.index = i, .server_pid = lost_[i].server_pid, .lost_us = lost_us, .catalog = lost_[i].catalog});
+            commits.push_back({.index = i,
+                               .server_pid = lost_[i].server_pid,
+                               .lost_us = lost_us,
+                               .catalog = lost_[i].catalog,
+                               .is_inherited = lost_[i].is_inherited});
         }
     }
     return commits;

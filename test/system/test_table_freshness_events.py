@@ -16,7 +16,7 @@ from support.freshness import (
     HELD, NO_FACTS, SETTINGS, Read, Sessions, answer_in,
     await_lock_wait, await_release, await_standby, catch_up, gate, pause_replay, read,
 )  # fmt: skip
-from support.postgres import PostgresCluster
+from support.postgres import USERS, PostgresCluster
 from support.raw_client import connected
 from support.waiting import await_condition
 
@@ -36,6 +36,7 @@ NEW_TRIGGER = "CREATE TRIGGER counts AFTER INSERT ON events FOR EACH ROW EXECUTE
 NEW_VIEW = "CREATE VIEW young AS SELECT 1"  # unlike a trigger, it shows in a read's route whether the catalog has been reread
 FIRE_TRIGGER = "INSERT INTO events VALUES (1)"
 NO_USER = {"health_check_user": None, "cluster_admin_user": "postgres"}  # sr_check_user defaults to health_check_user
+WITHOUT_PG_MONITOR = {"sr_check_user": "other", "sr_check_password": USERS["other"]}
 
 _number = itertools.count(1)
 
@@ -100,6 +101,12 @@ class Service:
 
     def add_standby(self):
         self.reload(backend_hostname1=self.standby.host, backend_port1=self.standby.port)
+
+    def kill_and_start(self):
+        self.balancer.kill()
+        self.sessions.close()
+        self.balancer.start()
+        self.connect()
 
     def replace_writing_worker(self):
         """Kills that worker. The new writer is a session of its successor."""
@@ -233,6 +240,35 @@ def test_a_write_counts_that_commits_after_its_client_is_lost(serve, loss):
     service.assert_fresh()
     service.catch_up()
     await_standby(service.reader, READ)
+
+
+@pytest.mark.parametrize("settings", [{}, WITHOUT_PG_MONITOR], ids=["pg_monitor", "no_pg_monitor"])
+def test_a_write_counts_that_outlives_its_pgbalancer(serve, settings):
+    """The write has no transaction ID yet when pgbalancer starts again."""
+    service = serve(**settings)
+    service.catch_up()
+    with gate(service.primary, service.dbname, 1):
+        service.writer.send(fe.query(f"SELECT {wait_at(1)}; {WRITE}; {NEW_TRIGGER}"))
+        await_lock_wait(service.primary)
+        service.kill_and_start()
+        await_facts(service.reader)
+        catch_up(service.primary, service.standby, service.reader)
+        with service.sessions.open(service.reading_worker, "postgres") as elsewhere:
+            await_standby(elsewhere, "SELECT 1")
+        pause_replay(service.standby)
+    service.await_commit()
+    service.assert_fresh()
+    service.catch_up_and_pause()
+    service.writer.rows(FIRE_TRIGGER)
+    service.assert_held_by_table()
+
+
+def test_a_transaction_that_waits_for_its_client_holds_no_reads_after_a_start(serve):
+    service = serve()
+    with connected(service.primary, service.dbname) as other:
+        other.rows(f"BEGIN; {FIRE_TRIGGER}")
+        service.kill_and_start()
+        service.catch_up()
 
 
 def test_ddl_counts_before_its_commit_is_acknowledged(serve):

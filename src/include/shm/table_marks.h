@@ -41,6 +41,7 @@ struct CommitShm {
     TableKey database;   // the key for changes of unknown tables
     uint64_t catalog;    // SharedState::name_key() of the database if the commit may contain DDL, else 0
     bool holds_database; // `database` is under way, but the end of the commit does not raise its mark
+    bool is_inherited;   // the server process was at work when the service started, and may have a client
     std::array<TableKey, 68> tables;
 };
 
@@ -50,6 +51,7 @@ struct LostCommit {
     uint32_t server_pid;
     int64_t lost_us;
     uint64_t catalog;
+    bool is_inherited;
 };
 
 // Two tables may hash to the same slot and share a mark. A shared mark can only send more reads to the primary. The
@@ -83,6 +85,8 @@ class TableMarksShm {
     std::atomic<bool> sample_wanted;
     // Likewise, but set when a read waits for the answer.
     std::atomic<bool> sample_awaited;
+    // Set by the health process when it has noted what an earlier pgbalancer may have left running on the primary.
+    std::atomic<bool> has_inherited;
 
   private:
     static constexpr size_t kEntries = 65536;
