@@ -200,10 +200,15 @@ void CommitSampler::flush_awaited_wal() {
 }
 
 void CommitSampler::inherit_commits() {
-    primary().ask(kProcessesQuery, [this, &servers = primary()](const PGresult &answer) {
-        inherit_running_statements(answer);
-        marks_.has_inherited.store(true);
-        servers.sample_positions();
+    primary().ask("SELECT gid FROM pg_catalog.pg_prepared_xacts", [this, &servers = primary()](const PGresult &gids) {
+        for (int row = 0; row < PQntuples(&gids) && PQnfields(&gids) == 1; row++) { // each may have run DDL
+            shared_.prepared_ddl().add(PreparedDdlShm::key_of(result_value(gids, row, 0)));
+        }
+        servers.ask(kProcessesQuery, [this, &servers](const PGresult &answer) {
+            inherit_running_statements(answer);
+            marks_.has_inherited.store(true);
+            servers.sample_positions();
+        });
     });
 }
 

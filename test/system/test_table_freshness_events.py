@@ -271,6 +271,17 @@ def test_a_transaction_that_waits_for_its_client_holds_no_reads_after_a_start(se
         service.catch_up()
 
 
+def test_ddl_counts_that_was_prepared_before_a_restart(serve):
+    service = serve()
+    service.writer.rows(f"BEGIN; {NEW_TRIGGER}; PREPARE TRANSACTION 'earlier'")
+    service.kill_and_start()
+    service.catch_up()
+    service.writer.rows("COMMIT PREPARED 'earlier'")
+    service.catch_up_and_pause()
+    service.writer.rows(FIRE_TRIGGER)
+    service.assert_held_by_table()
+
+
 def test_ddl_counts_before_its_commit_is_acknowledged(serve):
     service = serve()
     service.catch_up_and_pause()

@@ -76,6 +76,7 @@ class Topology {
     int standbys() const { return standbys_; }
     // Whether the standby's replay position is being measured. If so, it is not considered fresh without a position.
     bool is_measured(const RoutingNode &node) const { return positions_expected_ && !node.lacks_position; }
+    bool expects_positions() const { return positions_expected_; }
     // Increases when a node's role, state, weight or servers have changed. Sessions then choose their node again.
     uint32_t version() const { return version_; }
     // The value of SharedState::nodes_generation() at the last refresh().

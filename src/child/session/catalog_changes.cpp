@@ -244,16 +244,20 @@ void TableChanges::announce_ddl(Session &session) {
 void TableChanges::note_two_phase(Session &session, StatementKind kind, std::string_view text) {
     PreparedDdlShm &prepared = session.worker.shared().prepared_ddl();
     const bool finishes = kind == StatementKind::commit_prepared;
+    // Until the health process has listed the transactions from before the start, any may have run DDL.
+    const bool is_unlisted =
+        !session.worker.table_marks().has_inherited.load() && session.worker.topology().expects_positions();
     const std::optional<std::string> identifier =
-        !finishes || !prepared.empty() ? read_transaction_identifier(text) : std::nullopt;
+        !finishes || is_unlisted || !prepared.empty() ? read_transaction_identifier(text) : std::nullopt;
     if (!identifier) {
         return;
     }
     const uint64_t key = PreparedDdlShm::key_of(*identifier);
-    if (!finishes || prepared.has(key)) {
+    const bool commits_ddl = finishes && (is_unlisted || prepared.has(key));
+    if (!finishes || commits_ddl) {
         session.this_lease.make_pending().prepared_key = key;
     }
-    if (finishes && prepared.has(key)) {
+    if (commits_ddl) {
         note_hidden_ddl(session);
         note_sent(session);
     }

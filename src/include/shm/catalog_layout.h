@@ -137,8 +137,9 @@ struct NewSettingsShm {
     std::array<SeqlockShm<Entry>, 128> entries; // a ring
 };
 
-// The prepared transactions that have run DDL, by a hash of their identifiers. Any worker writes. If there are too
-// many, the DDL of some is noticed only like DDL that has bypassed pgbalancer.
+// The prepared transactions that have run DDL, by a hash of their identifiers. Any worker writes. The health process
+// adds all that exist when the service starts. If there are too many, the DDL of some is noticed only like DDL that has
+// bypassed pgbalancer.
 class PreparedDdlShm {
   public:
     static constexpr uint64_t kAny = 2; // for an identifier that is not known; it matches all, for ever
@@ -150,7 +151,7 @@ class PreparedDdlShm {
     bool empty() const;
 
   private:
-    std::array<std::atomic<uint64_t>, 32> keys_;
+    std::array<std::atomic<uint64_t>, 512> keys_;
 };
 
 // Carries snapshots from one worker to the others, which copy them at once. New snapshots overwrite the oldest ones. A
