@@ -236,6 +236,7 @@ std::optional<PositionSample> parse_position(const PGresult &answer, FunctionSet
         sample.synchronous = parse_synchronous_names(row.text(kSynchronousNames));
         for (int i = 0; i < rows; i++) {
             Row sender(answer, i);
+            sample.has_senders |= sender.text(kSenderHidden) == "t" || !sender.text(kState).empty();
             if (sender.text(kSenderHidden) == "t" && sample.synchronous.lists(sender.text(kApplicationName))) {
                 sample.hidden_candidates.emplace_back(sender.text(kApplicationName));
             }

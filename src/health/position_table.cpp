@@ -69,6 +69,10 @@ void PositionTable::take(int node, const PositionSample &sample) {
     if (sample.in_recovery == (node == primary_) || sample.lsn == 0) {
         forget(node);
         position(node).delay_us = sample.reported_lag_us;
+        if (node != primary_ && sample.has_senders) {
+            standbys_[static_cast<size_t>(node)].sent_timeline = sample.timeline;
+            compare();
+        }
         return;
     }
     if (node == primary_) {
@@ -144,7 +148,8 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
                .replay_age_us = sample.replay_age_us,
                .caught_up_until_us = standby.caught_up_until_us,
                .replayed_lsn = sample.lsn,
-               .queried_us = sample.queried_us};
+               .queried_us = sample.queried_us,
+               .doubted_pid = standby.doubted_pid};
 }
 
 void PositionTable::forget(int node) {
@@ -187,8 +192,25 @@ bool PositionTable::follows_primary(const Standby &standby) const {
                                                    : standby.receiver_pid == standby.former_receiver_pid;
 }
 
+// A rival that stops answering may still send WAL. So the doubt lasts until the standby has another WAL receiver, or is
+// exactly at the primary's position.
+void PositionTable::note_rivals() {
+    const bool has_rival = timeline_ != 0 && std::ranges::any_of(standbys_, [this](const Standby &other) {
+                               return other.sent_timeline > timeline_;
+                           });
+    for (Standby &standby : standbys_) {
+        if (has_rival && standby.timeline == 0) {
+            standby.doubted_pid = standby.receiver_pid;
+        } else if (standby.doubted_pid != 0 && (standby.doubted_pid != standby.receiver_pid ||
+                                                standby.replayed_lsn == position(primary_).flushed_lsn)) {
+            standby.doubted_pid = 0;
+        }
+    }
+}
+
 // Recomputes each standby's lag and freshness from the latest samples.
 void PositionTable::compare() {
+    note_rivals();
     const uint64_t end = primary_ >= 0 ? position(primary_).flushed_lsn : 0;
     for (size_t node = 0; node < positions_.size(); node++) {
         NodePosition &standby = positions_[node];
@@ -207,6 +229,9 @@ void PositionTable::compare() {
             standby.received_until_us =
                 std::max(standby.received_until_us, flushes_.time_of(std::max(standby.lsn, standby.received_lsn)));
         }
+        if (more.doubted_pid != 0) {
+            standby.fresh_until_us = standby.confirmed_until_us = 0;
+        }
         standby.proven_lag_us = end != 0 ? proven_lag_of(more) : -1;
         standby.lag_bytes = end > replayed ? end - replayed : 0;
         standby.delay_us = awaits_rest ? 0 : delay_of(standby, more);
@@ -214,8 +239,8 @@ void PositionTable::compare() {
 }
 
 int64_t PositionTable::proven_lag_of(const Standby &standby) const {
-    if (!follows_primary(standby) || standby.receiver_is_hidden) {
-        return -1; // the standby gets no short queries
+    if (!follows_primary(standby) || standby.receiver_is_hidden || standby.doubted_pid != 0) {
+        return -1; // no short query would confirm the standby
     }
     const int64_t since_us = flushes_.time_beyond(standby.replayed_lsn);
     return since_us == 0 ? 0 : std::max<int64_t>(standby.queried_us - since_us, 0);

@@ -51,6 +51,7 @@ struct PositionSample {
 
     // Set only for a primary:
     std::vector<WalSenderRow> senders = {};
+    bool has_senders = false; // also without pg_monitor
     // A user without pg_monitor sees only the senders' names. These are the ones that synchronous_standby_names lists.
     std::vector<std::string> hidden_candidates = {};
     SynchronousNames synchronous = {};
@@ -100,6 +101,9 @@ class PositionHistory {
 // stay true whatever happens next:
 // - A standby counts as fresh only while it receives the timeline that the primary writes. A former primary that came
 //   back with WAL of its own is *ahead* of the current primary, and would otherwise appear fresh.
+// - Without pg_monitor, a standby's timeline is hidden. Such a standby is not fresh while it may follow a *rival*:
+// another
+//   node that was promoted, and that sends WAL.
 // - A server may be in a different state after a lost connection: a primary may have lost unflushed WAL, and a standby
 //   may replay from an earlier point. So call forget() for that node.
 //
@@ -138,14 +142,17 @@ class PositionTable {
         int64_t replay_age_us = -1;
         // The standby has replayed all that the primary had flushed at this time; 0 if unknown.
         int64_t caught_up_until_us = 0;
-        uint64_t replayed_lsn = 0; // from take() or take_lsn()
-        int64_t queried_us = 0;    // likewise
+        uint64_t replayed_lsn = 0;  // from take() or take_lsn()
+        int64_t queried_us = 0;     // likewise
+        int32_t doubted_pid = 0;    // a receiver_pid that may receive from a rival
+        uint32_t sent_timeline = 0; // if the node has left recovery and sends WAL, the timeline that it writes
     };
     NodePosition &position(int node) { return positions_[static_cast<size_t>(node)]; }
     void take_primary(const PositionSample &sample);
     void take_standby(int node, const PositionSample &sample);
     void note_senders(const std::vector<WalSenderRow> &senders);
     bool follows_primary(const Standby &standby) const;
+    void note_rivals();
     void compare();
     int64_t proven_lag_of(const Standby &standby) const;
     bool awaits_end_of_record(const NodePosition &standby) const;

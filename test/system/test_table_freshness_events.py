@@ -660,6 +660,33 @@ def test_reads_stay_fresh_through_a_failover(serve, session_directory):
         cluster.stop()
 
 
+def test_a_standby_behind_a_promoted_node_is_not_fresh(serve, session_directory):
+    """The cascading standby hides its timeline, and its position looks like that of a standby that lags."""
+    cluster = PostgresCluster(session_directory, standbys=2)
+    try:
+        relay, cascaded = cluster.standbys
+        cascaded.query(f"ALTER SYSTEM SET primary_conninfo = 'host={relay.host} port={relay.port} user=postgres'")
+        cascaded.reload()
+        await_condition(lambda: relay.query("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"), 20, "the cascade streams")
+        rights = WITHOUT_PG_MONITOR | {"health_check_user": "other", "health_check_password": USERS["other"]}
+        service = serve(cluster, backend_weight1=0, **rights)
+        service.catch_up_and_pause()
+        relay.query("SELECT pg_promote()")
+        service.writer.rows(WRITE)
+        service.assert_fresh()
+        filler = "SELECT pg_logical_emit_message(true, 'filler', repeat('x', %s))"
+        service.primary.query(filler, [1_000_000])
+        relay.query(filler, [500_000])
+        end = relay.scalar("SELECT pg_current_wal_flush_lsn()::text")
+        cascaded.query("SELECT pg_wal_replay_resume()")
+        await_condition(lambda: cascaded.scalar("SELECT pg_last_wal_replay_lsn() >= %s::pg_lsn", [end]), 20, "the standby replays")
+        service.reload(read_your_writes_wait="300ms")  # time for pgbalancer to learn that position
+        service.assert_fresh()
+        service.assert_fresh(service.writer)
+    finally:
+        cluster.stop()
+
+
 @pytest.mark.parametrize("settings", [NO_USER, {"sr_check_period": 0}], ids=["no_user", "no_period"])
 def test_without_positions_the_own_writes_count(serve, settings):
     service = serve(**settings)

@@ -280,6 +280,25 @@ TEST(without_the_right_to_see_the_timeline_a_receiver_must_last) {
     assert_int_equal(c.fresh(1), 10);
 }
 
+TEST(a_standby_that_may_follow_a_promoted_node_is_not_fresh) {
+    Cluster c;
+    PositionSample promoted = primary_at(1200, 20, 2);
+    c.table.take(0, primary_at(1000, 10));
+    c.table.take(0, primary_at(2000, 20));
+    c.table.take(2, standby_at(1200, 21, 0));
+    c.table.take(2, standby_at(1200, 22, 0));
+    c.table.take(1, promoted);
+    const int64_t without_senders = c.fresh(2);
+    promoted.has_senders = true;
+    c.table.take(1, promoted);
+    const int64_t with_senders = c.fresh(2);
+    c.table.forget(1);
+    c.table.take(2, standby_at(1300, 30, 0));
+    const int64_t after_its_loss = c.fresh(2);
+    c.table.take(2, standby_at(2000, 40, 0));
+    assert_true(without_senders == 10 && with_senders == 0 && after_its_loss == 0 && c.fresh(2) == 20);
+}
+
 TEST(the_same_server_on_another_timeline_is_another_primary) {
     Cluster c;
     c.table.take(0, primary_at(1000, 10, 1));
