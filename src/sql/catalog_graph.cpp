@@ -57,6 +57,16 @@ std::string unescaped(std::string_view text) {
     return bytes.append(text);
 }
 
+// Returns a setting's name in lower case. `bytes` is a text value as decimal bytes, which may be signed. The first four
+// are its length.
+std::string stored_setting_name(std::string_view bytes) {
+    std::string value;
+    while (!bytes.empty()) {
+        value.push_back(static_cast<char>(number_or_zero<int>(take_until(bytes, ' '))));
+    }
+    return lower_case(value.erase(0, 4));
+}
+
 } // namespace
 
 // -- Vertices and names.
@@ -196,6 +206,8 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         add_system_relation(row);
     } else if (row.kind == "sets") {
         add_stored_set_config(row);
+    } else if (row.kind == "setting") {
+        add_stored_current_setting(row);
     } else if (row.kind == "functions") {
         snapshot_.digest = row.object;
         snapshot_.login_trigger = row.detail == "login";
@@ -349,16 +361,21 @@ void CatalogGraph::add_system_relation(const CatalogRow &row) {
     }
 }
 
-// The detail is a text value as decimal bytes, which may be signed. The first four are its length.
 void CatalogGraph::add_stored_set_config(const CatalogRow &row) {
-    std::string value;
-    for (std::string_view bytes = row.detail; !bytes.empty();) {
-        value.push_back(static_cast<char>(number_or_zero<int>(take_until(bytes, ' '))));
-    }
-    if (value.size() <= 4) {
+    std::string name = stored_setting_name(row.detail);
+    if (name.empty()) {
         add_effects(vertex_of(row.object), kOpaque | kPinSession, "set_config");
-    } else if (value.find('.', 4) != std::string::npos) {
-        snapshot_.custom_settings.push_back(lower_case(value.substr(4)));
+    } else if (name.find('.') != std::string::npos) {
+        snapshot_.custom_settings.push_back(std::move(name));
+    }
+}
+
+// Custom settings count as the same on all nodes, as in a function's text: a policy mostly reads the session's value.
+void CatalogGraph::add_stored_current_setting(const CatalogRow &row) {
+    const std::string name = stored_setting_name(row.detail);
+    if (name.find('.') == std::string::npos && !is_same_on_all_nodes(name)) {
+        const Vertex vertex = vertex_of(row.object);
+        snapshot_.uses[vertex].effects |= kNodeBound;
     }
 }
 

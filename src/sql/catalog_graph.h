@@ -113,6 +113,7 @@ class CatalogGraph {
     void add_builtin_call(const CatalogRow &row);
     void add_system_relation(const CatalogRow &row);
     void add_stored_set_config(const CatalogRow &row);
+    void add_stored_current_setting(const CatalogRow &row);
 
     void add_effects(Vertex vertex, uint32_t effects, std::string cause);
     void classify_last_function();

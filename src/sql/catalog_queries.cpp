@@ -20,6 +20,7 @@
 //   calls      any     provolatile                      a builtin function in a stored expression
 //   shows      any                                      a system relation in a stored expression
 //   sets       any     the bytes of set_config()'s first argument in a stored expression; empty if it is no constant
+//   setting    any     the same for current_setting(); of a computed name, the constant with which it begins
 //   names      any                                      a relation whose row type it has; empty for a type such as
 //   regclass rules      (the database has a rule that is not a view's own)
 //
@@ -219,6 +220,12 @@ found(kind, object, detail, schema, name, text) AS (
   SELECT 'sets', s.object, coalesce(m[1], ''), 0, '', ''
     FROM stored s, regexp_matches(s.tree, $r$:funcid 2078 [^{]*\{(?:CONST [^[}]*\[ ([-0-9 ]*) \])?$r$, 'g') m
    WHERE strpos(s.tree, ':funcid 2078 ') > 0
+  UNION ALL
+  -- 2077 and 3294 are current_setting().
+  SELECT 'setting', s.object, coalesce(m[1], ''), 0, '', ''
+    FROM stored s, regexp_matches(s.tree,
+           $r$:funcid (?:2077|3294) [^{]*\{(?:(?:OPEXPR|RELABELTYPE) [^{]*\{)*(?:CONST [^[}]*\[ ([-0-9 ]*) \])?$r$, 'g') m
+   WHERE s.object !~ '^w' AND (strpos(s.tree, ':funcid 2077 ') > 0 OR strpos(s.tree, ':funcid 3294 ') > 0)
   UNION ALL
   SELECT 'rules', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_rewrite WHERE ev_type <> '1' AND oid >= 16384)
   UNION ALL

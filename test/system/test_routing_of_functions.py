@@ -56,6 +56,35 @@ def test_a_function_goes_where_its_expression_goes(session_directory, pair):
             balancer.stop()
 
 
+def assert_nodes(session_directory, pair, script, expected):
+    with pair.database("stored") as dbname:
+        pair.primary.query(SCHEMA + script, dbname=dbname, user="app")
+        pair.await_replay()
+        balancer = PgBalancer(session_directory, pair, **SETTINGS)
+        try:
+            with connected(balancer, dbname, options="-c pgbalancer.report_route=on -c app.tenant=a") as client:
+                await_standby(client, "TABLE plain")
+                assert {sql: nodes_of(client, sql)[0] for sql in expected} == expected
+        finally:
+            balancer.stop()
+
+
+def test_a_stored_expression_that_shows_a_setting_of_the_node_needs_the_primary(session_directory, pair):
+    arguments = dict.fromkeys(["'app.tenant'", "'app.other', true", "'app.' || user, true", "'TimeZone'", "'role'::varchar"], "standby")
+    arguments |= dict.fromkeys(["'port'", "'transaction_read_only', true", "'po' || 'rt'", "lower('PORT')"], "primary")
+    script, expected = "", {}
+    for number, (argument, node) in enumerate(arguments.items()):
+        call = f"current_setting('app.tenant') || current_setting({argument})"
+        script += f"""CREATE VIEW v{number} AS SELECT {call} AS value;
+            CREATE TABLE t{number} (); CREATE POLICY p ON t{number} USING ({call} <> '');"""
+        reads = [f"TABLE v{number}", f"TABLE t{number}"]
+        if postgres_major() >= 14:
+            script += f"CREATE FUNCTION f{number}() RETURNS text STABLE RETURN {call};"
+            reads.append(f"SELECT f{number}()")
+        expected |= {f"{sql} /* {argument} */": node for sql in reads}
+    assert_nodes(session_directory, pair, script, expected)
+
+
 # By function: its arguments, and a body that opens the cursor "c".
 CURSORS = {
     "declared": ("", "DECLARE c refcursor := 'c'; BEGIN OPEN c FOR TABLE plain; RETURN c; END"),
