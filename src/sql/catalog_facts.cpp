@@ -45,8 +45,10 @@ TableKey key_in_some_schema(uint32_t database_hash, uint32_t name_hash) {
 
 // Whether the text has DDL, and no query or write that could run what the DDL has defined.
 bool only_defines(const Classification &what) {
-    return (what.effects & kDdl) != 0 && !what.runs_query && what.written.empty() && !what.by_words &&
-           what.verbs[static_cast<size_t>(StatementVerb::select)] == 0 && (what.effects & kRunsCode) == 0;
+    const bool may_fill_domain = what.writes_relations && !what.types.empty(); // ALTER TABLE runs a domain's default
+    return (what.effects & kDdl) != 0 && !what.validates && !may_fill_domain && !what.runs_query &&
+           what.written.empty() && !what.by_words && what.verbs[static_cast<size_t>(StatementVerb::select)] == 0 &&
+           (what.effects & kRunsCode) == 0;
 }
 
 // Event triggers fire for DDL, also on temporary tables, and for REFRESH MATERIALIZED VIEW and REINDEX. The last two
@@ -191,6 +193,12 @@ CatalogFacts::UseTimes CatalogFacts::times_of(const Classification &what) const 
         const CatalogUse *writing = find(snapshot_.relations, name, kForWriting);
         add(times_of(name, true));
         add_reached(writing != nullptr || !loaded() ? writing : &snapshot_.uses[snapshot_.defaults]);
+    }
+    if (what.validates && loaded()) {
+        add(times_[snapshot_.defaults]);
+        for (const std::string &name : what.relations) {
+            add(times_of(name, true));
+        }
     }
     if (loaded() && (what.computes || !what.relations.empty() || !what.functions.empty())) {
         add(times_[snapshot_.unnamed]);
@@ -621,7 +629,7 @@ void CatalogFacts::tables_in_snapshot(const Classification &what, StatementTable
     for (const std::string &name : what.written) {
         tables.writes_unlisted |= !for_each_relation(name, path, add_write);
     }
-    if (tables.writes_unlisted) {
+    if (tables.writes_unlisted || what.rechecks_rows) {
         tables.changed.add(snapshot_.uses[snapshot_.defaults].changed);
     }
 }

@@ -497,6 +497,11 @@ bool collect_relations(const PgQuery__Node &statement, Classification &what) {
     }
 }
 
+bool has_alteration(const PgQuery__AlterTableStmt &stmt, PgQuery__AlterTableType type) {
+    return std::ranges::any_of(std::span(stmt.cmds, stmt.n_cmds),
+                               [type](const PgQuery__Node *node) { return node->alter_table_cmd->subtype == type; });
+}
+
 bool is_shared_object(PgQuery__ObjectType type) {
     return type == PG_QUERY__OBJECT_TYPE__OBJECT_ROLE || type == PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE ||
            type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLESPACE || type == PG_QUERY__OBJECT_TYPE__OBJECT_PARAMETER_ACL;
@@ -543,6 +548,12 @@ void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification
     case PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT:
         std::ranges::move(names_in(statement).relations, std::back_inserter(what.written));
         what.write_kinds |= kWritesOtherwise;
+        break;
+    case PG_QUERY__NODE__NODE_ALTER_TABLE_STMT:
+        what.validates |=
+            has_alteration(*statement.alter_table_stmt, PG_QUERY__ALTER_TABLE_TYPE__AT_ValidateConstraint);
+        what.rechecks_rows |= what.validates || has_alteration(*statement.alter_table_stmt,
+                                                               PG_QUERY__ALTER_TABLE_TYPE__AT_AlterColumnType);
         break;
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
         what.uses_unnamed_tables |=

@@ -627,9 +627,16 @@ RUNNER = plpgsql("@run", "EXECUTE t", "t text")
 MATERIALIZED = "CREATE MATERIALIZED VIEW @mv AS TABLE @a; CREATE UNIQUE INDEX ON @mv (n); " + WRITE_A + ";"
 IS_MEMBER = "SELECT pg_has_role('other', '@role', 'member')"
 ROLE = as_superuser("CREATE ROLE @role")
+UNVALIDATED = "ALTER TABLE @b ADD CONSTRAINT c CHECK (@w() > 0) NOT VALID"
+WRITING_DOMAIN = "CREATE DOMAIN @d bigint DEFAULT @w()"
 
 DDL = [
     ddl("add column", "ALTER TABLE @a ADD m int", long=False),
+    ddl("validated check", "ALTER TABLE @b VALIDATE CONSTRAINT c", setup=WRITER + UNVALIDATED, long=False),
+    ddl("validated new check", right_after(UNVALIDATED, "ALTER TABLE @b VALIDATE CONSTRAINT c"), setup=WRITER),
+    ddl("check of a changed column", "ALTER TABLE @b ALTER n TYPE bigint", setup=WRITER + "ALTER TABLE @b ADD CHECK (@w() + n > 0)"),
+    ddl("default of a domain", "ALTER TABLE @b ADD m @d", setup=WRITER + WRITING_DOMAIN),
+    ddl("default of a new domain", right_after(WRITING_DOMAIN, "ALTER TABLE @b ADD m @d"), setup=WRITER, long=False),
     ddl("row type of a partition", "ALTER TABLE @p ADD m int", "SELECT (NULL::@low).*", PARTITIONS),
     ddl("create table", "CREATE TABLE @t ()", "SELECT to_regclass('@t')"),
     ddl("select into", "SELECT 1 INTO @t", "SELECT count(*) FROM information_schema.tables WHERE table_name = '@t'"),
