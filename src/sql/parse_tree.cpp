@@ -240,7 +240,7 @@ class Collector {
         } else if (type == &pg_query__a__indirection__descriptor) {
             const auto &indirection = as<PgQuery__AIndirection>(message);
             for (const PgQuery__Node *step : std::span(indirection.indirection, indirection.n_indirection)) {
-                on_attribute(string_of(step));
+                on_field(string_of(step));
             }
         }
     }
@@ -277,6 +277,15 @@ class Collector {
     void on_attribute(std::string_view name) {
         if (!name.empty()) {
             what_.attributes.push_back(attribute_hash(name));
+        }
+    }
+    // If the value has no such field, (value).name calls name(value), whatever the value's type.
+    void on_field(std::string_view name) {
+        on_attribute(name);
+        if (builtin_function_effects(name)) {
+            on_function({.schema = {}, .name = name});
+        } else if (!name.empty()) {
+            what_.builtins.emplace_back(name);
         }
     }
     void on_call(const PgQuery__FuncCall &call) {

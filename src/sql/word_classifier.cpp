@@ -130,6 +130,9 @@ class WordReader {
             what_.uses_unnamed_tables |= builtin_runs_queries(token.text);
         } else if (at(i - 1).is({"."})) {
             what_.attributes.push_back(attribute_hash(token.text));
+            if (at(i - 2).is({")"})) { // (value).name may call name(value)
+                what_.functions.push_back(token.text);
+            }
         }
     }
 

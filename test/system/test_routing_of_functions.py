@@ -15,6 +15,7 @@ CREATE TABLE plain AS SELECT 1 AS n, 2 AS age;
 CREATE UNLOGGED TABLE fleeting AS SELECT 1 AS n;
 CREATE SEQUENCE numbers;
 CREATE FUNCTION changing() RETURNS int LANGUAGE sql AS 'SELECT 1';
+CREATE FUNCTION changing_with(int) RETURNS int LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION last_of(sequence text, OUT n bigint) STABLE LANGUAGE plpgsql
     AS $$BEGIN EXECUTE format('SELECT last_value FROM %I', sequence) INTO n; END$$;
 SELECT lo_from_bytea(4711, 'text');
@@ -26,7 +27,7 @@ NODES |= dict.fromkeys(
     [
         "lo_get(4711)", "(SELECT last_value + 0 FROM numbers)", "pg_try_advisory_xact_lock(1)", "random()", "pg_conf_load_time()",
         "(SELECT n FROM fleeting)", "(SELECT count(*) FROM pg_replication_slots)", "current_setting('port')", "changing()",
-        "last_of('num' || 'bers')",
+        "last_of('num' || 'bers')", "(1).changing_with", "(1).pg_try_advisory_xact_lock",
     ],
     ["primary", "primary"],
 )  # fmt: skip

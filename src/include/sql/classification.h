@@ -169,6 +169,7 @@ struct Classification {
     std::vector<std::string> operators; // operators whose names are not builtin
     std::vector<std::string> types;     // types in casts and column definitions whose names are not builtin
     // Builtin functions called without a schema. Such a call may resolve to a user's overload of the same name.
+    // Also the name in (value).name, which may be a user's function.
     std::vector<std::string> builtins;
     // The roles and databases that kAltersDefaults or kNeedsIdleDatabase applies to. Empty means that it may be any.
     std::vector<std::string> concerned;
