@@ -132,13 +132,13 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used, uint8_t
     const uint32_t passing = user[0] == 'r' || user[0] == 'f'   ? kToReader
                              : user[0] == 'w' || user[0] == 'l' ? kToWriter
                              : user[0] == 'o'                   ? kToAnyUser | kOfRouting
-                             : user[0] == 't'                   ? kToAnyUser | kNodeBound
+                             : user[0] == 't' || user[0] == 'c' ? kToAnyUser | kNodeBound
                                                                 : kToAnyUser;
     const Vertex from = vertex_of(user);
     edges_.push_back({from, vertex_of(used), passing, write_kinds});
     if (used.starts_with('t') && (user[0] == 'w' || user[0] == 't')) { // a column, an element or a domain's base type
         const Vertex container = vertex_of(as_object(user[0] == 'w' ? 'r' : 'c', user));
-        edges_.push_back({container, vertex_of(as_object('c', used)), kToAnyUser});
+        edges_.push_back({container, vertex_of(as_object('c', used)), kToAnyUser | kNodeBound});
     }
 }
 
@@ -557,7 +557,8 @@ void CatalogGraph::propagate() {
             user.effects |= effects;
             // A type's casts and operators take no unknown tables from harmless functions. Otherwise one stable
             // function of an extension would add unknown tables to every table that uses the extension's type.
-            const bool only_known = (roles_[edge->user] & kUnnamed) != 0 && (used.effects & (kOpaque | kRunsCode)) == 0;
+            const bool only_known =
+                (roles_[edge->user] & kUnnamed) != 0 && (used.effects & (kOpaque | kRunsCode | kDynamicQuery)) == 0;
             grows |= !(only_known && used.changed.unknown()) && user.changed.add(used.changed);
             grows |=
                 !(only_known && used.read.unknown()) && (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);

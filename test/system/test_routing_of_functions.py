@@ -86,6 +86,16 @@ def test_a_stored_expression_that_shows_a_setting_of_the_node_needs_the_primary(
     assert_nodes(session_directory, pair, script, expected)
 
 
+def test_a_cast_that_is_bound_to_its_node_needs_the_primary(session_directory, pair):
+    script, expected = "", {}
+    for name, value, node in ("bound", "pg_backend_pid()", "primary"), ("free", "1", "standby"):
+        script += f"""CREATE TYPE {name} AS ENUM ('x'); CREATE TABLE of_{name} AS SELECT 'x'::{name} AS value;
+            CREATE FUNCTION number({name}) RETURNS int STABLE LANGUAGE sql AS 'SELECT {value}';
+            CREATE CAST ({name} AS int) WITH FUNCTION number({name});"""
+        expected |= dict.fromkeys([f"SELECT 'x'::{name}::int", f"SELECT value::int FROM of_{name}"], node)
+    assert_nodes(session_directory, pair, script, expected)
+
+
 # By function: its arguments, and a body that opens the cursor "c".
 CURSORS = {
     "declared": ("", "DECLARE c refcursor := 'c'; BEGIN OPEN c FOR TABLE plain; RETURN c; END"),

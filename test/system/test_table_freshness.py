@@ -392,6 +392,9 @@ READS = [
 ]  # fmt: skip
 
 FUNCTIONS = [
+    Case("cast with dynamic sql", WRITE_A, "SELECT 'x'::@e::bigint", UNTOLD_READ, "CREATE TYPE @e AS ENUM ('x');"
+         + plpgsql("@r", "EXECUTE 'SELECT sum(n) FROM @' || 'a' INTO total; RETURN total", "@e", "STABLE").replace(
+             "BEGIN", "DECLARE total bigint; BEGIN") + "CREATE CAST (@e AS bigint) WITH FUNCTION @r(@e)"),
     Case("plpgsql function writes", "SELECT @w()", setup=WRITER),
     Case("sql function writes", "SELECT * FROM @w()", setup=f"CREATE FUNCTION @w() RETURNS void LANGUAGE sql AS '{WRITE_A}'"),
     Case("atomic function writes", "SELECT @w()", setup=f"CREATE FUNCTION @w() RETURNS void BEGIN ATOMIC {WRITE_A}; END", since=14),
