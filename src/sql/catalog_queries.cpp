@@ -185,8 +185,9 @@ found(kind, object, detail, schema, name, text) AS (
          LATERAL (SELECT proname, provolatile FROM pg_proc
                    WHERE oid = substring(left(rest, 6) FROM '^[0-9]+')::oid AND oid < 16384 AND provolatile <> 'i' OFFSET 0) p
   UNION ALL
-  SELECT 'calls', object, 's', 0, 'now', '' -- current_timestamp and its relatives
+  SELECT 'calls', object, 's', 0, 'now', '' -- current_timestamp and its relatives, and the text 'now'
     FROM stored WHERE CASE WHEN strpos(tree, '{SQLVALUEFUNCTION ') > 0 THEN tree ~ '[{]SQLVALUEFUNCTION :op [0-8] ' END
+                      OR strpos(tree, ' 110 111 119 ]') > 0
   UNION ALL
   -- The OIDs are those of regproc, regclass and their relatives, and of the arrays of these. 14 is current_schema.
   SELECT CASE attidentity WHEN '' THEN 'names' ELSE 'calls' END, CASE attidentity WHEN '' THEN 'r' ELSE 'w' END || attrelid,

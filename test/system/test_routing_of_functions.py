@@ -14,6 +14,7 @@ SCHEMA = """
 CREATE TABLE plain AS SELECT 1 AS n, 2 AS age;
 CREATE UNLOGGED TABLE fleeting AS SELECT 1 AS n;
 CREATE SEQUENCE numbers;
+CREATE VIEW moment AS SELECT 'now'::text::timestamptz AS at;
 CREATE FUNCTION changing() RETURNS int LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION changing_with(int) RETURNS int LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION last_of(sequence text, OUT n bigint) STABLE LANGUAGE plpgsql
@@ -22,7 +23,7 @@ SELECT lo_from_bytea(4711, 'text');
 """
 # By expression: its node outside a transaction block, and inside.
 NODES = dict.fromkeys(["lower('A')", "(SELECT age FROM plain)", "current_setting('search_path')"], ["standby", "standby"])
-NODES |= dict.fromkeys(["now()", "current_date", "age(date '2000-01-01')"], ["standby", "primary"])
+NODES |= dict.fromkeys(["now()", "current_date", "age(date '2000-01-01')", "(TABLE moment)"], ["standby", "primary"])
 NODES |= dict.fromkeys(
     [
         "lo_get(4711)", "(SELECT last_value + 0 FROM numbers)", "pg_try_advisory_xact_lock(1)", "random()", "pg_conf_load_time()",
