@@ -240,7 +240,7 @@ class Collector {
         } else if (type == &pg_query__a__indirection__descriptor) {
             const auto &indirection = as<PgQuery__AIndirection>(message);
             for (const PgQuery__Node *step : std::span(indirection.indirection, indirection.n_indirection)) {
-                on_attribute(string_of(step));
+                on_field(string_of(step));
             }
         }
     }
@@ -277,6 +277,15 @@ class Collector {
     void on_attribute(std::string_view name) {
         if (!name.empty()) {
             what_.attributes.push_back(attribute_hash(name));
+        }
+    }
+    // If the value has no such field, (value).name calls name(value), whatever the value's type.
+    void on_field(std::string_view name) {
+        on_attribute(name);
+        if (builtin_function_effects(name)) {
+            on_function({.schema = {}, .name = name});
+        } else if (!name.empty()) {
+            what_.builtins.emplace_back(name);
         }
     }
     void on_call(const PgQuery__FuncCall &call) {
@@ -497,6 +506,11 @@ bool collect_relations(const PgQuery__Node &statement, Classification &what) {
     }
 }
 
+bool has_alteration(const PgQuery__AlterTableStmt &stmt, PgQuery__AlterTableType type) {
+    return std::ranges::any_of(std::span(stmt.cmds, stmt.n_cmds),
+                               [type](const PgQuery__Node *node) { return node->alter_table_cmd->subtype == type; });
+}
+
 bool is_shared_object(PgQuery__ObjectType type) {
     return type == PG_QUERY__OBJECT_TYPE__OBJECT_ROLE || type == PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE ||
            type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLESPACE || type == PG_QUERY__OBJECT_TYPE__OBJECT_PARAMETER_ACL;
@@ -543,6 +557,12 @@ void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification
     case PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT:
         std::ranges::move(names_in(statement).relations, std::back_inserter(what.written));
         what.write_kinds |= kWritesOtherwise;
+        break;
+    case PG_QUERY__NODE__NODE_ALTER_TABLE_STMT:
+        what.validates |=
+            has_alteration(*statement.alter_table_stmt, PG_QUERY__ALTER_TABLE_TYPE__AT_ValidateConstraint);
+        what.rechecks_rows |= what.validates || has_alteration(*statement.alter_table_stmt,
+                                                               PG_QUERY__ALTER_TABLE_TYPE__AT_AlterColumnType);
         break;
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
         what.uses_unnamed_tables |=

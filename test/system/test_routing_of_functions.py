@@ -14,19 +14,21 @@ SCHEMA = """
 CREATE TABLE plain AS SELECT 1 AS n, 2 AS age;
 CREATE UNLOGGED TABLE fleeting AS SELECT 1 AS n;
 CREATE SEQUENCE numbers;
+CREATE VIEW moment AS SELECT 'now'::text::timestamptz AS at;
 CREATE FUNCTION changing() RETURNS int LANGUAGE sql AS 'SELECT 1';
+CREATE FUNCTION changing_with(int) RETURNS int LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION last_of(sequence text, OUT n bigint) STABLE LANGUAGE plpgsql
     AS $$BEGIN EXECUTE format('SELECT last_value FROM %I', sequence) INTO n; END$$;
 SELECT lo_from_bytea(4711, 'text');
 """
 # By expression: its node outside a transaction block, and inside.
 NODES = dict.fromkeys(["lower('A')", "(SELECT age FROM plain)", "current_setting('search_path')"], ["standby", "standby"])
-NODES |= dict.fromkeys(["now()", "current_date", "age(date '2000-01-01')"], ["standby", "primary"])
+NODES |= dict.fromkeys(["now()", "current_date", "age(date '2000-01-01')", "(TABLE moment)"], ["standby", "primary"])
 NODES |= dict.fromkeys(
     [
         "lo_get(4711)", "(SELECT last_value + 0 FROM numbers)", "pg_try_advisory_xact_lock(1)", "random()", "pg_conf_load_time()",
         "(SELECT n FROM fleeting)", "(SELECT count(*) FROM pg_replication_slots)", "current_setting('port')", "changing()",
-        "last_of('num' || 'bers')",
+        "last_of('num' || 'bers')", "(1).changing_with", "(1).pg_try_advisory_xact_lock",
     ],
     ["primary", "primary"],
 )  # fmt: skip
@@ -54,6 +56,45 @@ def test_a_function_goes_where_its_expression_goes(session_directory, pair):
                 assert {expression: nodes_of(client, f"SELECT {expression}") for expression in expected} == expected
         finally:
             balancer.stop()
+
+
+def assert_nodes(session_directory, pair, script, expected):
+    with pair.database("stored") as dbname:
+        pair.primary.query(SCHEMA + script, dbname=dbname, user="app")
+        pair.await_replay()
+        balancer = PgBalancer(session_directory, pair, **SETTINGS)
+        try:
+            with connected(balancer, dbname, options="-c pgbalancer.report_route=on -c app.tenant=a") as client:
+                await_standby(client, "TABLE plain")
+                assert {sql: nodes_of(client, sql)[0] for sql in expected} == expected
+        finally:
+            balancer.stop()
+
+
+def test_a_stored_expression_that_shows_a_setting_of_the_node_needs_the_primary(session_directory, pair):
+    arguments = dict.fromkeys(["'app.tenant'", "'app.other', true", "'app.' || user, true", "'TimeZone'", "'role'::varchar"], "standby")
+    arguments |= dict.fromkeys(["'port'", "'transaction_read_only', true", "'po' || 'rt'", "lower('PORT')"], "primary")
+    script, expected = "", {}
+    for number, (argument, node) in enumerate(arguments.items()):
+        call = f"current_setting('app.tenant') || current_setting({argument})"
+        script += f"""CREATE VIEW v{number} AS SELECT {call} AS value;
+            CREATE TABLE t{number} (); CREATE POLICY p ON t{number} USING ({call} <> '');"""
+        reads = [f"TABLE v{number}", f"TABLE t{number}"]
+        if postgres_major() >= 14:
+            script += f"CREATE FUNCTION f{number}() RETURNS text STABLE RETURN {call};"
+            reads.append(f"SELECT f{number}()")
+        expected |= {f"{sql} /* {argument} */": node for sql in reads}
+    assert_nodes(session_directory, pair, script, expected)
+
+
+def test_a_cast_that_is_bound_to_its_node_needs_the_primary(session_directory, pair):
+    script, expected = "", {}
+    for name, value, node in ("bound", "pg_backend_pid()", "primary"), ("free", "1", "standby"):
+        script += f"""CREATE TYPE {name} AS ENUM ('x'); CREATE TABLE of_{name} AS SELECT 'x'::{name} AS value;
+            CREATE FUNCTION number({name}) RETURNS int STABLE LANGUAGE sql AS 'SELECT {value}';
+            CREATE CAST ({name} AS int) WITH FUNCTION number({name});"""
+        expected |= dict.fromkeys([f"SELECT 'x'::{name}::int", f"SELECT value::int FROM of_{name}"], node)
+    assert_nodes(session_directory, pair, script, expected)
 
 
 # By function: its arguments, and a body that opens the cursor "c".

@@ -16,7 +16,7 @@ from support.freshness import (
     HELD, NO_FACTS, SETTINGS, Read, Sessions, answer_in,
     await_lock_wait, await_release, await_standby, catch_up, gate, pause_replay, read,
 )  # fmt: skip
-from support.postgres import PostgresCluster
+from support.postgres import USERS, PostgresCluster
 from support.raw_client import connected
 from support.waiting import await_condition
 
@@ -36,6 +36,7 @@ NEW_TRIGGER = "CREATE TRIGGER counts AFTER INSERT ON events FOR EACH ROW EXECUTE
 NEW_VIEW = "CREATE VIEW young AS SELECT 1"  # unlike a trigger, it shows in a read's route whether the catalog has been reread
 FIRE_TRIGGER = "INSERT INTO events VALUES (1)"
 NO_USER = {"health_check_user": None, "cluster_admin_user": "postgres"}  # sr_check_user defaults to health_check_user
+WITHOUT_PG_MONITOR = {"sr_check_user": "other", "sr_check_password": USERS["other"]}
 
 _number = itertools.count(1)
 
@@ -100,6 +101,12 @@ class Service:
 
     def add_standby(self):
         self.reload(backend_hostname1=self.standby.host, backend_port1=self.standby.port)
+
+    def kill_and_start(self):
+        self.balancer.kill()
+        self.sessions.close()
+        self.balancer.start()
+        self.connect()
 
     def replace_writing_worker(self):
         """Kills that worker. The new writer is a session of its successor."""
@@ -233,6 +240,46 @@ def test_a_write_counts_that_commits_after_its_client_is_lost(serve, loss):
     service.assert_fresh()
     service.catch_up()
     await_standby(service.reader, READ)
+
+
+@pytest.mark.parametrize("settings", [{}, WITHOUT_PG_MONITOR], ids=["pg_monitor", "no_pg_monitor"])
+def test_a_write_counts_that_outlives_its_pgbalancer(serve, settings):
+    """The write has no transaction ID yet when pgbalancer starts again."""
+    service = serve(**settings)
+    service.catch_up()
+    with gate(service.primary, service.dbname, 1):
+        service.writer.send(fe.query(f"SELECT {wait_at(1)}; {WRITE}; {NEW_TRIGGER}"))
+        await_lock_wait(service.primary)
+        service.kill_and_start()
+        await_facts(service.reader)
+        catch_up(service.primary, service.standby, service.reader)
+        with service.sessions.open(service.reading_worker, "postgres") as elsewhere:
+            await_standby(elsewhere, "SELECT 1")
+        pause_replay(service.standby)
+    service.await_commit()
+    service.assert_fresh()
+    service.catch_up_and_pause()
+    service.writer.rows(FIRE_TRIGGER)
+    service.assert_held_by_table()
+
+
+def test_a_transaction_that_waits_for_its_client_holds_no_reads_after_a_start(serve):
+    service = serve()
+    with connected(service.primary, service.dbname) as other:
+        other.rows(f"BEGIN; {FIRE_TRIGGER}")
+        service.kill_and_start()
+        service.catch_up()
+
+
+def test_ddl_counts_that_was_prepared_before_a_restart(serve):
+    service = serve()
+    service.writer.rows(f"BEGIN; {NEW_TRIGGER}; PREPARE TRANSACTION 'earlier'")
+    service.kill_and_start()
+    service.catch_up()
+    service.writer.rows("COMMIT PREPARED 'earlier'")
+    service.catch_up_and_pause()
+    service.writer.rows(FIRE_TRIGGER)
+    service.assert_held_by_table()
 
 
 def test_ddl_counts_before_its_commit_is_acknowledged(serve):
@@ -609,6 +656,33 @@ def test_reads_stay_fresh_through_a_failover(serve, session_directory):
         service.catch_up_and_pause()
         service.writer.rows(WRITE)
         service.assert_held_by_table()
+    finally:
+        cluster.stop()
+
+
+def test_a_standby_behind_a_promoted_node_is_not_fresh(serve, session_directory):
+    """The cascading standby hides its timeline, and its position looks like that of a standby that lags."""
+    cluster = PostgresCluster(session_directory, standbys=2)
+    try:
+        relay, cascaded = cluster.standbys
+        cascaded.query(f"ALTER SYSTEM SET primary_conninfo = 'host={relay.host} port={relay.port} user=postgres'")
+        cascaded.reload()
+        await_condition(lambda: relay.query("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"), 20, "the cascade streams")
+        rights = WITHOUT_PG_MONITOR | {"health_check_user": "other", "health_check_password": USERS["other"]}
+        service = serve(cluster, backend_weight1=0, **rights)
+        service.catch_up_and_pause()
+        relay.query("SELECT pg_promote()")
+        service.writer.rows(WRITE)
+        service.assert_fresh()
+        filler = "SELECT pg_logical_emit_message(true, 'filler', repeat('x', %s))"
+        service.primary.query(filler, [1_000_000])
+        relay.query(filler, [500_000])
+        end = relay.scalar("SELECT pg_current_wal_flush_lsn()::text")
+        cascaded.query("SELECT pg_wal_replay_resume()")
+        await_condition(lambda: cascaded.scalar("SELECT pg_last_wal_replay_lsn() >= %s::pg_lsn", [end]), 20, "the standby replays")
+        service.reload(read_your_writes_wait="300ms")  # time for pgbalancer to learn that position
+        service.assert_fresh()
+        service.assert_fresh(service.writer)
     finally:
         cluster.stop()
 

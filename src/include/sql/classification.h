@@ -169,6 +169,7 @@ struct Classification {
     std::vector<std::string> operators; // operators whose names are not builtin
     std::vector<std::string> types;     // types in casts and column definitions whose names are not builtin
     // Builtin functions called without a schema. Such a call may resolve to a user's overload of the same name.
+    // Also the name in (value).name, which may be a user's function.
     std::vector<std::string> builtins;
     // The roles and databases that kAltersDefaults or kNeedsIdleDatabase applies to. Empty means that it may be any.
     std::vector<std::string> concerned;
@@ -214,6 +215,8 @@ struct Classification {
     bool temporary_code = false; // creates a temporary view, or a temporary table that calls a user's function
     // The text may read or change tables that its names do not lead to: EXECUTE, TRUNCATE … CASCADE, query_to_xml().
     bool uses_unnamed_tables = false;
+    bool rechecks_rows = false; // ALTER TABLE may run the table's checks: it changes a column's type, or `validates`
+    bool validates = false;     // VALIDATE CONSTRAINT
     bool reads_catalog = false; // through a builtin function or type, so any DDL can change the result
     bool by_words = false;      // classified without the grammar (classify_words()), so most names are not objects
 
