@@ -34,8 +34,8 @@ constexpr int64_t kIdleProcessUs = 5'000'000;
 
 const char *const kProcessesQuery =
     "SELECT pid, datname, state, wait_event_type, backend_type, usesysid, backend_xid, backend_xmin, client_addr, "
-    "pg_catalog.inet_client_addr(), pg_catalog.date_part('epoch', pg_catalog.now() OPERATOR(pg_catalog.-) "
-    "backend_start) "
+    "pg_catalog.inet_client_addr(), "
+    "pg_catalog.date_part('epoch', pg_catalog.now() OPERATOR(pg_catalog.-) backend_start) "
     "FROM pg_catalog.pg_stat_activity WHERE datid IS NOT NULL";
 
 struct ListedProcess {

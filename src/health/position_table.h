@@ -102,8 +102,7 @@ class PositionHistory {
 // - A standby counts as fresh only while it receives the timeline that the primary writes. A former primary that came
 //   back with WAL of its own is *ahead* of the current primary, and would otherwise appear fresh.
 // - Without pg_monitor, a standby's timeline is hidden. Such a standby is not fresh while it may follow a *rival*:
-// another
-//   node that was promoted, and that sends WAL.
+//   another node that was promoted, and that sends WAL.
 // - A server may be in a different state after a lost connection: a primary may have lost unflushed WAL, and a standby
 //   may replay from an earlier point. So call forget() for that node.
 //
