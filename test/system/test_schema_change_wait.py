@@ -46,8 +46,11 @@ class Scene:
             client.rows(f"BEGIN; {sql}")
             yield client
 
+    def log_lines(self) -> list[str]:
+        return [line for line in self.server.log_text()[self._log_began :].splitlines() if f"@{self.dbname}/" in line]
+
     def logged(self, text: str) -> int:
-        return sum(f"@{self.dbname}/" in line and text in line for line in self.server.log_text()[self._log_began :].splitlines())
+        return sum(text in line for line in self.log_lines())
 
     def timeouts(self) -> int:
         return self.logged("canceling statement due to lock timeout")
@@ -118,6 +121,7 @@ CONVERSATIONS = {
     "under the client's savepoint": [BEGIN, query("SAVEPOINT own"), query(ALTER)],
     "pinned": [query(PIN), query(ALTER)],
     "with the session's own zero": [query("SET lock_timeout = 0"), query(ALTER)],
+    "beside a temporary table": [query("CREATE TEMP TABLE scratch ()"), query(f"DROP TABLE scratch; {ALTER}")],
     "several statements with notices": [query(f"DROP TABLE IF EXISTS missing; CREATE TABLE made (); {ALTER}")],
     "after SET CONSTRAINTS": [BEGIN, query(f"SET CONSTRAINTS ALL IMMEDIATE; {ALTER}")],
     "a file with a new enum": [query(f"CREATE TYPE mood AS ENUM ('sad'); {ALTER}")],
@@ -181,6 +185,14 @@ def test_readers_pass_and_the_client_gets_postgresqls_replies(target, cluster, s
     for step in AFTERWARDS:
         take(step)
     comparison.assert_same(steps, got, expected)
+
+
+def test_a_zero_that_overrides_the_roles_lock_timeout_stays(target, scene, raw):
+    scene.run(f"ALTER DATABASE {scene.dbname} SET lock_timeout = '1min'")
+    client = raw(target)
+    for sql in PIN, "DO $$ BEGIN SET lock_timeout = 0; END $$", ALTER:
+        client.rows(sql)
+    assert client.value("SHOW lock_timeout") == "0"
 
 
 def test_requests_behind_the_statement_keep_their_order(balancer, scene, raw):
@@ -678,6 +690,32 @@ def test_lock_and_truncate_cost_no_query_of_pgbalancer(balancer, scene, raw):
     for sql in "TRUNCATE items", "BEGIN", "LOCK items", "COMMIT":
         client.rows(sql)
     assert (scene.logged("TRUNCATE items"), scene.logged("deadlock_timeout")) == (1, 0)
+
+
+@pytest.mark.parametrize("begin, end", [([], []), (["BEGIN"], ["COMMIT"])], ids=["alone", "in a transaction"])
+@pytest.mark.parametrize("kind", ["", "TEMP"], ids=["permanent", "temporary"])
+def test_a_work_table_costs_no_planning_and_a_temporary_one_no_attempt(single_server_balancer, scene, raw, kind, begin, end):
+    client = raw(single_server_balancer, user="postgres", log_min_duration_statement="0")
+
+    def checks_after(rounds: int) -> tuple[int, int]:
+        """How often the server has parsed and has run the check that begins an attempt."""
+        for sql in [*begin, f"CREATE {kind} TABLE work (n int)", "CREATE INDEX ON work (n)", "DROP TABLE work", *end] * rounds:
+            client.rows(sql)
+        lines = [line for line in scene.log_lines() if "epoch FROM current_setting('deadlock_timeout')" in line]
+        assert not any("pg_settings" in line for line in lines)
+        return tuple(sum(f" {step} " in line or " statement: " in line for line in lines) for step in ("parse", "execute"))
+
+    parsed, run = checks_after(1)
+    assert checks_after(5) == ((0, 0) if kind else (parsed, run + 10))
+
+
+@pytest.mark.parametrize("first, status", [("SELECT", "I"), ("BEGIN", "T")])
+def test_a_schema_change_succeeds_after_code_has_deallocated_all_statements(single_server_balancer, scene, raw, first, status):
+    client = raw(single_server_balancer)
+    for sql in PIN, first, "DROP TABLE IF EXISTS missing", "DO $$ BEGIN EXECUTE 'DEALLOCATE ALL'; END $$":
+        client.rows(sql)
+    client.send(frontend.query(ALTER))
+    assert outcome(client) == ("ALTER TABLE", status)
 
 
 @pytest.mark.parametrize("asked", [False, True])

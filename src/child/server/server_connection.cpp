@@ -35,6 +35,14 @@ constexpr std::string_view kSharedByListeners = "shared listen"; // as pinned_re
 // inherit that mode from a role or a session. Unlike SET TRANSACTION, this form causes no warning in a batch.
 constexpr std::string_view kNotDeferrable = "SET transaction_deferrable TO off;";
 
+// Sends Parse, Bind and Execute for the unnamed statement.
+void send_unnamed(ServerConnection &server, std::string_view text) {
+    std::string parse;
+    MessageWriter(parse).begin('P').string("").string(text).u16(0).end();
+    server.send_copy(parse);
+    send_execute(server, {});
+}
+
 // Of the three defaults, the server reports only this one (since PostgreSQL 14).
 bool may_be_deferrable(const ServerConnection &server) {
     const std::string *read_only = server.reported()->find("default_transaction_read_only");
@@ -681,6 +689,23 @@ void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef>
     begin_own_query(purpose);
 }
 
+void ServerConnection::send_internal_batch(std::span<const std::string> statements, size_t kept, Purpose purpose) {
+    for (size_t i = 0; i < statements.size(); i++) {
+        if (i == kept) {
+            run_prepared(*this, worker_.own_statement(statements[i]), purpose);
+            continue;
+        }
+        send_unnamed(*this, statements[i]);
+        for (const Reply reply : {Reply::parse, Reply::bind, Reply::execute}) {
+            expect(reply, purpose);
+        }
+    }
+    set_unnamed({.exists = true, .statement = {}});
+    send_sync();
+    expect(Reply::sync, purpose);
+    begin_own_query(purpose);
+}
+
 bool ServerConnection::send_sequence_query_ahead(std::span<const PreparedStatementRef> statements,
                                                  SequenceQuery question) {
     const auto is_prepared = [this](const auto &statement) { return this->statements().touch(*statement) != nullptr; };
@@ -697,10 +722,7 @@ bool ServerConnection::send_sequence_query_ahead(std::span<const PreparedStateme
 
 void ServerConnection::send_settings_ahead(const std::vector<std::string> &statements) {
     const auto run = [this](std::string_view text) {
-        std::string parse;
-        MessageWriter(parse).begin('P').string("").string(text).u16(0).end();
-        send_copy(parse);
-        send_execute(*this, {});
+        send_unnamed(*this, text);
         settings_ahead_++;
     };
     run(may_be_deferrable(*this) ? "BEGIN NOT DEFERRABLE" : "BEGIN");

@@ -254,6 +254,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void send_reset();
     // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
+    // Likewise, but only the statement with the index `kept` stays prepared. The others replace the unnamed statement.
+    void send_internal_batch(std::span<const std::string> statements, size_t kept, Purpose purpose);
     // Returns the result of the last probe.
     ProbeResult take_probe() { return own_result_.take_probe(); }
 

@@ -388,7 +388,8 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
     }
     const Expectation failed = fail_first();
     if (!ends_with_ready(failed.reply) &&
-        (failed.purpose == Purpose::probe || failed.purpose == Purpose::sequence_values)) {
+        (failed.purpose == Purpose::probe || failed.purpose == Purpose::sequence_values ||
+         failed.purpose == Purpose::schema_change)) {
         own_result_.note_error(report, body);
         if (report.sqlstate == "26000") {
             mark_stale(); // a function has deallocated statements

@@ -54,6 +54,16 @@ bool is_between_statements(const Session &session) {
                                                                : ~(kSentTraces | sent_kind(StatementKind::begin)));
 }
 
+// Whether the text names only temporary relations that the session has created. No other session can lock these.
+bool changes_only_temporary(const Session &session, const Classification &what) {
+    const PendingWork *pending = session.this_lease.pending.get();
+    const auto is_own = [&](const std::string &name) {
+        return pending != nullptr && pending->temporary_tables.has(name, session.database().facts, false);
+    };
+    return what.ddl_scope == DdlScope::none && !what.uses_unnamed_tables && std::ranges::all_of(what.altered, is_own) &&
+           std::ranges::all_of(what.dropped, is_own) && std::ranges::all_of(what.relations, is_own);
+}
+
 // Whether the context of a lock timeout names a function. Since PostgreSQL 19, its first line names the lock.
 bool is_in_code(const ServerReport &timeout, const ServerConnection &server) {
     constexpr int kFirstVersionThatNamesLock = 19;
@@ -84,7 +94,8 @@ Step SchemaChanges::before_sending(Session &session, const Classification &what,
     const PoolSettings limits = limits_of(session);
     if (session.worker.config().schema_change_wait.count() == 0 || session.this_lease.waits_in_queue ||
         limits.query_timeout.count() != 0 || limits.transaction_timeout.count() != 0 || session.node_choice.is_read() ||
-        !session.worker.pools().is_on_primary(*session.server()) || session.statements.unnamed().has_client_name) {
+        !session.worker.pools().is_on_primary(*session.server()) || session.statements.unnamed().has_client_name ||
+        changes_only_temporary(session, what)) {
         return Step::next;
     }
     const std::optional<size_t> size = size_of_request(session, data);
@@ -217,8 +228,20 @@ void SchemaChange::on_own_query(Session &session, std::string_view answer, const
 
 void SchemaChange::begin_attempt(const Session &session) {
     in_block_ = server_->transaction_status() == 'T';
-    send(Stage::beginning,
-         begin_attempt_query(in_block_, attempt_.length, session.this_lease.traces.may_have_transaction_lock()));
+    const Traces &traces = session.this_lease.traces;
+    const BeginQuery query = begin_attempt_query(
+        {.in_block = in_block_,
+         .may_have_transaction_lock = traces.may_have_transaction_lock(),
+         .may_have_set_timeout = traces.ever_had(kSetsSetting) || server_->settings()->find("lock_timeout") != nullptr},
+        attempt_.length);
+    // Later attempts differ in their lengths. A stale connection may have lost its prepared statements.
+    if (timed_out_ms_ != 0 || server_->stale() || session.pool()->is_behind_pooler()) {
+        send(Stage::beginning, query.text());
+        return;
+    }
+    stage_ = Stage::beginning;
+    server_->send_internal_batch(query.statements, query.check, Purpose::schema_change);
+    worker_.to_servers().flush();
 }
 
 void SchemaChange::on_attempt_begun(Session &session, std::string_view answer) {

@@ -7,6 +7,7 @@
 // A statement steps back only if that is the same as sending it later. The text (../../sql/strong_locks.h) and the
 // server (begin_attempt_query()) decide that. An attempt takes these steps, each after the answer to the previous one:
 //   Sync, if a batch is open; begin_attempt_query(); the client's messages; end_attempt_query().
+// Most statements get their lock at once, so the first attempt must be cheap: its check is a prepared statement.
 // Between attempts, the connection returns to the pool unless a transaction block or a pin keeps it.
 //
 // The worker owns the state, so other sessions need no memory for it. Nothing blocks.

@@ -51,25 +51,43 @@ constexpr std::string_view kCatchingCode =
 
 } // namespace
 
-std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length, bool may_have_transaction_lock) {
+BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseconds length) {
+    // Unlike SET LOCAL, this form causes no warning in a batch.
+    constexpr std::string_view kSetsPath =
+        "SELECT FROM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)";
+    // A scan of pg_settings takes longer than all the rest. With NULL, set_config() returns what RESET would restore.
+    const std::string_view has_set_zero =
+        place.in_block               ? "false"
+        : place.may_have_set_timeout ? "(SELECT source = 'session' FROM pg_settings WHERE name = 'lock_timeout')"
+                                     : "set_config('lock_timeout', NULL, true) <> '0'";
     const int64_t ms = std::min<int64_t>(length.count(), INT_MAX);
     std::string check = fmt::format(
-        "{}SELECT (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000)::int, "
-        "current_setting('client_min_messages') NOT IN ('warning', 'error'), source = 'session', "
-        "set_config(name, '{}', false) FROM pg_settings WHERE name = 'lock_timeout' AND setting = '0' "
+        "SELECT (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000)::int, "
+        "current_setting('client_min_messages') NOT IN ('warning', 'error'), {}, "
+        "set_config('lock_timeout', '{}', false) WHERE current_setting('lock_timeout') = '0' "
         "AND current_setting('statement_timeout') = '0' AND has_function_privilege('pg_sleep(float8)', 'execute') "
         "AND coalesce(current_setting('transaction_timeout', true), '0') = '0' "
         "AND NOT EXISTS ({})",
-        kOwnSearchPath, ms, kCatchingCode);
-    if (!in_block) {
-        return check;
+        has_set_zero, ms, kCatchingCode);
+    if (!place.in_block) {
+        return {.statements = {std::string(kSetsPath), std::move(check)}, .check = 1};
     }
     // At a higher isolation level, the transaction would keep its first attempt's snapshot, and miss the writes that
     // pass. The rollback releases the locks on the catalog, and restores both settings.
-    return fmt::format("SAVEPOINT {0}; {1} AND current_setting('transaction_isolation') = 'read committed' "
-                       "AND NOT EXISTS ({2}); ROLLBACK TO {0}; SET LOCAL lock_timeout = {3}",
-                       kSavepoint, check,
-                       fmt::format(kHarmfulLock, may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables), ms);
+    check +=
+        fmt::format(" AND current_setting('transaction_isolation') = 'read committed' AND NOT EXISTS ({})",
+                    fmt::format(kHarmfulLock, place.may_have_transaction_lock ? "" : ", 'advisory'", kHistoryTables));
+    return {.statements = {fmt::format("SAVEPOINT {}", kSavepoint), std::string(kSetsPath), std::move(check),
+                           fmt::format("ROLLBACK TO {}", kSavepoint), fmt::format("SET LOCAL lock_timeout = {}", ms)},
+            .check = 2};
+}
+
+std::string BeginQuery::text() const {
+    std::string sql;
+    for (const std::string &statement : statements) {
+        sql.append(sql.empty() ? "" : "; ").append(statement);
+    }
+    return sql;
 }
 
 std::optional<AttemptSettings> read_attempt_settings(std::string_view answer) {

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <chrono>
+#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -21,10 +22,21 @@ struct AttemptSettings {
     bool has_set_zero = false;  // the session itself has set lock_timeout to 0, so RESET would not restore it
 };
 
-// Begins an attempt if stepping back is the same as sending the statement later; otherwise there is no row. In a block,
-// end_attempt_query() must follow in either case. pg_locks does not show whether an advisory lock is the session's,
-// which is harmless, or the transaction's; so the caller says that.
-std::string begin_attempt_query(bool in_block, std::chrono::milliseconds length, bool may_have_transaction_lock);
+struct AttemptPlace {
+    bool in_block = false;
+    // pg_locks does not show whether an advisory lock is the session's, which is harmless, or the transaction's.
+    bool may_have_transaction_lock = false;
+    bool may_have_set_timeout = false; // the session may have run SET lock_timeout
+};
+struct BeginQuery {
+    std::vector<std::string> statements;
+    size_t check = 0; // the index of the statement that takes much longer to plan than to run
+
+    std::string text() const;
+};
+// Begins an attempt if stepping back is the same as sending the statement later; otherwise the answer is empty. In a
+// block, end_attempt_query() must follow in either case.
+BeginQuery begin_attempt_query(const AttemptPlace &place, std::chrono::milliseconds length);
 std::optional<AttemptSettings> read_attempt_settings(std::string_view answer);
 
 // The statement that ends the attempt's timeout.
