@@ -319,8 +319,12 @@ Boundary decide_boundary(const BoundaryView &view) {
         boundary.next = Next::take_named;
         boundary.probed = reasons_in_texts(view);
     } else if (view.hidden_reset || wants_probe(boundary.pins, view.effects)) {
-        const bool may_be_unchanged = setting == nullptr && boundary.pins == kNotPinned &&
-                                      !(boundary.may_have_chosen_role && view.began_with_role);
+        // The digest shows no SET that has left a value as it was, and no probe follows a pinned session's SET.
+        const bool has_seen_sets =
+            boundary.pins == kNotPinned ||
+            (boundary.pins == kPinnedByTempObject && (view.earlier_effects & (kSetsSetting | kResets)) == 0);
+        const bool may_be_unchanged =
+            setting == nullptr && has_seen_sets && !(boundary.may_have_chosen_role && view.began_with_role);
         boundary.next = may_be_unchanged ? Next::compare : Next::probe;
     } else if (resets && !view.restores) {
         // With several statements, the order of SET and RESET is not known, so only a probe finds the values.
