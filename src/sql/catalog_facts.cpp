@@ -209,6 +209,13 @@ Classification CatalogFacts::any_use_of(std::string_view name) {
 
 int64_t CatalogFacts::touched_us(std::string_view name) const { return times_of(any_use_of(name)).touched_us; }
 
+bool CatalogFacts::knows_code_of(const Classification &what) const {
+    StatementTables tables;
+    tables_in_snapshot(what, tables);
+    return knows(what) && (what.effects & kOpaque) == 0 && (known_effects(what) & kDynamicQuery) == 0 &&
+           !tables.changed.unknown() && !tables.writes_unlisted && implicit_function().empty();
+}
+
 // Whether the statement is a query that calls no user's function by name, and names nothing that may be new.
 bool CatalogFacts::only_reads_listed_relations(const Classification &what) const {
     const auto is_listed = [&](const std::string &name) {
@@ -263,7 +270,7 @@ template <class Visit> void CatalogFacts::for_each_implicit_call(const Classific
 }
 
 uint32_t CatalogFacts::effects_of(const Classification &what) const {
-    const uint32_t listed = known_effects(what) & ~(kPinLoad | kChangesRoles);
+    const uint32_t listed = known_effects(what) & ~(kPinLoad | kChangesRoles | kDynamicQuery);
     // A statement has kPinSequence only if its own text moves the sequence, so indirect moves become kSerialInsert.
     const uint32_t effects =
         (listed & kPinSequence) != 0 ? (listed & ~kPinSequence) | kSerialInsert | kRunsCode : listed;

@@ -17,10 +17,6 @@ namespace {
 // for direct calls, so a trigger that sometimes creates a partition does not cause a catalog query after each row.
 constexpr uint32_t kStaticDdl = kChain; // reuses a bit that no catalog object has
 
-// Marks a non-volatile function with dynamic SQL. When a query calls it, its declaration is trusted, so that the query
-// can run on a standby. The bit becomes kOpaque for volatile code that reaches the function.
-constexpr uint32_t kDynamicQuery = kTransactionControl; // also reuses a bit that no catalog object has
-
 // The effects that pass along an edge. Here kPinSequence means that a function advances a sequence, and kSerialInsert
 // that a default or a view does.
 constexpr uint32_t kToAnyUser =
@@ -204,6 +200,8 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         row_type_users_.emplace_back(unescaped(row.name), vertex_of(row.object));
     } else if (row.kind == "rules") {
         snapshot_.rules = true;
+    } else if (row.kind == "deferred") {
+        snapshot_.deferrable_triggers = true;
     }
 }
 
@@ -561,7 +559,7 @@ void CatalogGraph::finish_effects() {
             use.effects |= kVolatile;
         }
         use.effects |= (use.effects & kStaticDdl) != 0 ? kDdl : kNoEffect;
-        use.effects &= ~(kReadsSequenceState | kStaticDdl | kDynamicQuery);
+        use.effects &= ~(kReadsSequenceState | kStaticDdl | ((use.effects & kOpaque) == 0 ? kDynamicQuery : kNoEffect));
     }
 }
 

@@ -25,6 +25,10 @@ namespace pgbalancer {
 
 // Marks a function that may change a role, and all that can run it. No statement gets this effect.
 inline constexpr uint32_t kChangesRoles = kSetsRole; // reuses a bit that no catalog object has
+// Marks a function with dynamic SQL. When a query calls a non-volatile one, its declaration is trusted, so that the
+// query can run on a standby. Volatile code that reaches the function gets kOpaque. Only uses with kOpaque keep the
+// bit.
+inline constexpr uint32_t kDynamicQuery = kTransactionControl; // likewise
 
 // A function's properties, parsed from the space-separated words that the catalog query returns for it.
 struct FunctionTraits {

@@ -20,8 +20,9 @@
 //   calls      any     provolatile                      a builtin function in a stored expression
 //   shows      any                                      a system relation in a stored expression
 //   sets       any     the bytes of set_config()'s first argument in a stored expression; empty if it is no constant
-//   names      any                                      a relation whose row type it has; empty for a type such as
-//   regclass rules      (the database has a rule that is not a view's own)
+//   names      any                                      a relation whose row type it has; empty for regclass etc.
+//   rules      (the database has a rule that is not a view's own)
+//   deferred   (the database has a user's trigger that can be deferred)
 //
 // Schema, name and text are sent as escaped bytes in the database's encoding, because the connection may have a
 // client_encoding that cannot hold them. The query runs on PostgreSQL 13 to 19; it reaches prosqlbody, which 13 lacks,
@@ -221,6 +222,8 @@ found(kind, object, detail, schema, name, text) AS (
    WHERE strpos(s.tree, ':funcid 2078 ') > 0
   UNION ALL
   SELECT 'rules', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_rewrite WHERE ev_type <> '1' AND oid >= 16384)
+  UNION ALL
+  SELECT 'deferred', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal)
   UNION ALL
   SELECT 'uses', 'd', 'f' || refobjid, 0, '', '' FROM dependency
    WHERE classid IN ('pg_attrdef'::regclass, 'pg_constraint'::regclass) AND refclassid = 'pg_proc'::regclass

@@ -37,6 +37,13 @@ constexpr PgQuery__AlterTableType kPlainAlterations[] = {
     PG_QUERY__ALTER_TABLE_TYPE__AT_ForceRowSecurity,  PG_QUERY__ALTER_TABLE_TYPE__AT_NoForceRowSecurity,
 };
 
+// These extensions define only types, operators, index methods and functions that use no table. Their scripts change no
+// other object. Only set_limit() of pg_trgm leaves state in a session.
+constexpr std::string_view kPlainExtensions[] = {
+    "bloom", "btree_gin",   "btree_gist", "citext",   "cube", "earthdistance", "fuzzystrmatch", "hstore", "intarray",
+    "ltree", "moddatetime", "pg_trgm",    "pgcrypto", "seg",  "unaccent",      "uuid-ossp",     "vector",
+};
+
 bool is_relation(PgQuery__ObjectType type) {
     return type == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE || type == PG_QUERY__OBJECT_TYPE__OBJECT_VIEW ||
            type == PG_QUERY__OBJECT_TYPE__OBJECT_MATVIEW || type == PG_QUERY__OBJECT_TYPE__OBJECT_FOREIGN_TABLE ||
@@ -104,6 +111,7 @@ class DdlChangeReader {
     void rename(PgQuery__ObjectType type, const PgQuery__RangeVar *relation, const PgQuery__Node *object,
                 std::string_view new_name);
     void grant(const PgQuery__GrantStmt &stmt);
+    void extension(std::string_view name);
     void select(const PgQuery__SelectStmt *stmt);
     bool definition(const PgQuery__Node &node);
 
@@ -312,6 +320,16 @@ void DdlChangeReader::grant(const PgQuery__GrantStmt &stmt) {
     }
 }
 
+// A statement that calls a new function or operator by name counts as harmful until a snapshot lists that name.
+void DdlChangeReader::extension(std::string_view name) {
+    const bool is_plain = std::ranges::find(kPlainExtensions, name) != std::end(kPlainExtensions);
+    reaches(is_plain ? Reach::any_table : Reach::any_object);
+    change_.hides_code |= !is_plain || name == "pg_trgm";
+    if (name == "pg_trgm") {
+        redefines("set_limit");
+    }
+}
+
 void DdlChangeReader::select(const PgQuery__SelectStmt *stmt) {
     while (stmt->larg != nullptr) {
         stmt = stmt->larg;
@@ -394,8 +412,8 @@ void DdlChangeReader::statement(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_ALTER_OWNER_STMT:
     case PG_QUERY__NODE__NODE_REASSIGN_OWNED_STMT:
     case PG_QUERY__NODE__NODE_DROP_OWNED_STMT: return reaches(Reach::any_table);
-    case PG_QUERY__NODE__NODE_CREATE_EXTENSION_STMT:
-    case PG_QUERY__NODE__NODE_ALTER_EXTENSION_STMT: change_.hides_code = true; return reaches(Reach::any_object);
+    case PG_QUERY__NODE__NODE_CREATE_EXTENSION_STMT: return extension(text_of(node.create_extension_stmt->extname));
+    case PG_QUERY__NODE__NODE_ALTER_EXTENSION_STMT: return extension(text_of(node.alter_extension_stmt->extname));
     default: break;
     }
     const DdlScope scope = is_ddl_statement(node) ? ddl_scope_of(node) : DdlScope::none;

@@ -459,10 +459,11 @@ def test_a_harmless_new_function_has_no_other_call_probed(logged, watch):
     [
         "DROP TABLE changing CASCADE",
         "CREATE EXTENSION citext",
+        "CREATE EXTENSION tablefunc",
         "DO $$ BEGIN EXECUTE 'CREATE TABLE ' || 'made ()'; END $$",
         f"CREATE TABLE made (n int DEFAULT {TOO_DEEP})",
     ],
-    ids=["cascade", "extension", "dynamic SQL", "unreadable"],
+    ids=["cascade", "plain extension", "extension", "dynamic SQL", "unreadable"],
 )
 def test_unbounded_ddl_gives_plain_reads_no_probe(logged, watch, ddl):
     watched = watch(make_database(logged, BUSY_SCHEMA))

@@ -1,5 +1,7 @@
 """Prepared statements and session state meet a migration as on a direct connection, whichever server connection is used."""
 
+import contextlib
+import itertools
 import struct
 
 import pytest
@@ -340,3 +342,106 @@ def test_a_setting_stays_with_its_writer_while_the_request_that_made_its_trigger
     for writer in writers:
         writer.rows(VISIT)
     assert [client for client in clients if client.value(SETTING.replace("app.a", "app.b"))] == writers
+
+
+# DDL that brings session state, while a lock keeps pgbalancer from reading the catalog again
+
+BUSY = """
+    CREATE TABLE busy (n int); CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+    CREATE TRIGGER fires AFTER INSERT ON busy EXECUTE FUNCTION fires();
+    CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.tenant', '1', false); END $$;
+    CREATE FUNCTION calls(name text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ' || name || '()'; END $$;
+    CREATE FUNCTION asks(name text) RETURNS void STABLE LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ' || name || '()'; END $$;
+    CREATE FUNCTION calls_asks() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM asks('fr' || 'esh'); END $$;
+    CREATE FUNCTION quiet() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'"""
+SETS = "CREATE OR REPLACE FUNCTION {} LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.b', '42', false); RETURN NULL; END $$"
+FRESH, REPLACE_QUIET = SETS.format("fresh() RETURNS int"), SETS.format("quiet() RETURNS int")
+
+
+@contextlib.contextmanager
+def without_new_snapshot(make_balancer, cluster, dbname, raw, schema: str = ""):
+    """Gives a pgbalancer that knows BUSY, and a session for DDL, which does not wait for the catalog because it is pinned."""
+    cluster.primary.query(f"{BUSY}; {schema}", dbname=dbname, user="app")
+    balancer = make_balancer(num_init_children=1, max_pool=4)
+    migration = raw(balancer)
+    migration.rows("SELECT enter()")  # its probe waits for the catalog
+    migration.rows("SELECT pg_advisory_lock(1)")
+    openers = [raw(balancer) for _ in range(3)]  # without a free connection, a pinned session would read the catalog itself
+    for sql, opener in itertools.product(["BEGIN; SELECT txid_current()", "COMMIT"], openers):
+        opener.rows(sql)
+    holder = raw(cluster.primary, user="postgres")
+    holder.rows("BEGIN; LOCK pg_policy")
+    yield balancer, migration
+    holder.rows("ROLLBACK")
+
+
+def count_catalog_pins(balancer) -> int:
+    return sum(row["pinned_reason"] == "catalog unknown" for row in balancer.show("POOL_PROCESSES"))
+
+
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("ddl", [FRESH, "CREATE EXTENSION citext", "CREATE EXTENSION pg_trgm"], ids=["function", "citext", "pg_trgm"])
+def test_sessions_that_cannot_reach_new_state_keep_no_connection(make_balancer, cluster, dbname, raw, ddl):
+    with without_new_snapshot(make_balancer, cluster, dbname, raw) as (balancer, migration):
+        clients = [raw(balancer) for _ in range(6)]
+        clients[0].rows("BEGIN; INSERT INTO busy VALUES (1)")
+        migration.rows(ddl)
+        clients[0].rows("COMMIT")
+        for client in clients:
+            for sql in "INSERT INTO busy VALUES (1)", "SELECT enter()", "TABLE busy":
+                assert count_catalog_pins(balancer) == 0
+                client.rows(sql)
+
+
+DEFERRED = """CREATE TABLE checked (); CREATE FUNCTION checks() RETURNS trigger STABLE LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+              CREATE CONSTRAINT TRIGGER checks AFTER INSERT ON checked INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION checks()"""
+ASK_B = SETTING.replace("app.a", "app.b")
+# A read of a table makes an open transaction notice the DDL.
+# name: (more schema, the client's statements before the DDL, the DDL, the client's statements after it, a question about the state)
+REACHES = {
+    "dynamic SQL": ("", [], FRESH, ["SELECT calls('fresh')"], ASK_B),
+    "a stable function's dynamic SQL": ("", [], FRESH, ["SELECT calls_asks()"], ASK_B),
+    "a cursor": ("", ["BEGIN", "DECLARE c CURSOR FOR SELECT quiet()"], REPLACE_QUIET, ["TABLE busy", "FETCH c", "COMMIT"], ASK_B),
+    "a deferred trigger": (
+        DEFERRED,
+        ["BEGIN", "INSERT INTO checked DEFAULT VALUES"],
+        SETS.format("checks() RETURNS trigger"),
+        ["TABLE busy", "COMMIT"],
+        ASK_B,
+    ),
+    "an extension's function": (
+        "CREATE FUNCTION limits() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM set_limit(0.42); END'",
+        [],
+        "CREATE EXTENSION pg_trgm",
+        ["SELECT limits()"],
+        "SELECT round(show_limit() * 100)",
+    ),
+}
+
+
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("name", REACHES)
+def test_a_session_that_reaches_new_state_indirectly_keeps_it(make_balancer, cluster, dbname, raw, name):
+    schema, before, ddl, after, question = REACHES[name]
+    with without_new_snapshot(make_balancer, cluster, dbname, raw, schema) as (balancer, migration):
+        client, others = raw(balancer), [raw(balancer) for _ in range(3)]
+        for one, sql in [*((client, sql) for sql in before), (migration, ddl), *((client, sql) for sql in after)]:
+            one.rows(sql)
+        assert count_catalog_pins(balancer) == 1
+    await_condition(lambda: count_catalog_pins(balancer) == 0, what="the catalog is read")
+    assert "42" not in [other.value(f"BEGIN; {question}") for other in others]
+    others[0].rows("COMMIT")
+    assert client.value(question) == "42"
+
+
+@pytest.mark.pooler_only
+def test_a_batch_keeps_the_state_of_a_new_trigger_that_its_first_statement_has_waited_for(make_balancer, cluster, dbname, raw):
+    with without_new_snapshot(make_balancer, cluster, dbname, raw, "CREATE TABLE visits (n int)") as (balancer, migration):
+        client = raw(balancer)
+        migration.rows(f"BEGIN; {NEW_FUNCTION}; {TRIGGER.format('new')}")
+        client.send(fe.extended(VISIT) + fe.extended("SELECT 1") + fe.sync())
+        waits = "SELECT 1 FROM pg_locks WHERE relation = 'visits'::regclass AND NOT granted"
+        await_condition(lambda: cluster.primary.query(waits, dbname=dbname), what="the INSERT waits")
+        migration.rows("COMMIT")
+        assert not errors(client.receive_ready())
+        assert count_catalog_pins(balancer) == 1

@@ -19,23 +19,41 @@ bool is_between_transactions(const Session &session) {
            !session.server()->mid_reply() && session.this_lease.traces.effects() == 0;
 }
 
+// Whether the marks of DDL prove that the session has run no code which the snapshot lacks.
+bool has_run_only_known_code(Session &session) {
+    const Database &known = session.database();
+    const PendingWork &pending = *session.this_lease.pending;
+    // A snapshot that was read while a commit is under way hides that DDL's marks, until the next tick renews them.
+    const int64_t hiding_us = known.version.hiding_us.load(std::memory_order_acquire);
+    const bool lacks_marks =
+        hiding_us > known.version.hidden_us.load(std::memory_order_acquire) && known.covers(hiding_us);
+    return !lacks_marks && !pending.needs_snapshot && (session.pins() & ~kPinnedByCatalog) == 0 &&
+           !session.this_lease.traces.ever_had(kDdl | kPinTempObject | kPinHoldCursor) &&
+           pending.code_statements.are_known(known.facts);
+}
+
+Awaited awaited_for_any_code(Database &known, PendingWork &pending) {
+    if (!pending.awaited_us) { // later DDL does not prolong the wait
+        if (known.awaits_commit(pending.code_ended_us)) {
+            return Awaited::commit;
+        }
+        pending.awaited_us = known.version.hidden_us.load(std::memory_order_acquire);
+    }
+    return known.covers(*pending.awaited_us) ? Awaited::nothing : Awaited::snapshot;
+}
+
 } // namespace
 
 Awaited awaited_for_probe(Session &session) {
     PendingWork *pending = session.this_lease.pending.get();
-    if (pending == nullptr || (!pending->needs_snapshot && pending->opaque_names.empty()) ||
+    if (pending == nullptr ||
+        (!pending->needs_snapshot && pending->opaque_names.empty() && pending->code_statements.empty()) ||
         !session.worker.pools().is_on_primary(*session.server())) {
         return Awaited::nothing;
     }
-    Database &known = session.database();
-    session.worker.pools().follow_catalog(known);
-    if (!pending->awaited_us) { // later DDL does not prolong the wait
-        if (known.awaits_commit(pending->code_ended_us)) {
-            return Awaited::commit;
-        }
-        pending->awaited_us = known.version.hidden_us.load(std::memory_order_acquire);
-    }
-    return known.covers(*pending->awaited_us) ? Awaited::nothing : Awaited::snapshot;
+    session.worker.pools().follow_catalog(session.database());
+    const Awaited awaited = awaited_for_any_code(session.database(), *pending);
+    return awaited == Awaited::nothing || has_run_only_known_code(session) ? Awaited::nothing : awaited;
 }
 
 uint32_t CatalogWaits::at_boundary(Session &session, uint32_t effects) {

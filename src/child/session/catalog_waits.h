@@ -3,6 +3,7 @@
 // A probe finds only the state that it knows to ask for. After DDL that brings other state, a session that may have run
 // the new code is pinned (kPinnedByCatalog) and goes on. It is probed and unpinned when the snapshot has come. A
 // session waits for the snapshot itself only after its own DDL, or if the pin has lasted long and is in the way.
+// Other sessions are probed at once: the marks of the DDL show that their statements cannot reach the new code.
 //
 // One object per worker; nothing blocks.
 #pragma once

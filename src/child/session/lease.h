@@ -49,12 +49,19 @@ class Traces {
     // The number of statements in the last Query.
     uint32_t query_size() const { return query_size_; }
 
+    // Whether the requests that the server has just answered ran this statement, and no other one.
+    bool ran_only(const Classification &what) const { return running_ == &what && !runs_several_; }
+
     // -- Since the connection was leased.
     bool ever_had(uint32_t effects) const { return ((earlier_effects_ | effects_) & effects) != 0; }
     uint32_t earlier_effects() const { return earlier_effects_; } // of the statements before the last boundary
 
     // -- Called before a statement is sent.
     void follow(SentKinds next) { sent_ = followed_by(sent_, effects_, next); }
+    void note_running(const Classification &what) {
+        runs_several_ |= running_ != nullptr && running_ != &what;
+        running_ = &what;
+    }
     // Call after follow(). `effects` come from the text and the catalog. If `catalog_known` is false, the functions
     // that the statement calls may do anything.
     void note(const Classification &what, uint32_t effects, bool catalog_known);
@@ -71,6 +78,7 @@ class Traces {
         }
     }
     void note_executed(std::string_view portal) {
+        runs_several_ |= !portal.empty(); // an earlier batch may have bound it
         if (end_portal_ != 0) {
             note_end_executed(portal);
         }
@@ -83,6 +91,10 @@ class Traces {
     void end_batch() { failed_ = false; }
     // Called when all replies have arrived. `idle` means that no transaction is open.
     void note_ready(bool idle) { sent_ &= idle ? kSentTraces : ~(kSentEnds | kSentSeveral); }
+    void forget_running() {
+        running_ = nullptr;
+        runs_several_ = false;
+    }
     void forget_ends() { sent_ &= ~(kSentEnds | kSentHiddenEnd | kSentSeveral); }
     // What was noted between two boundaries. After pass_boundary(), these effects remain only in earlier_effects().
     struct Passed {
@@ -100,6 +112,7 @@ class Traces {
     [[gnu::cold]] void note_end_executed(std::string_view portal);
 
     SentKinds sent_ = 0;
+    const Classification *running_ = nullptr; // only compared
     uint32_t effects_ = 0;
     uint32_t earlier_effects_ = 0;
     uint32_t end_portal_ = 0; // key of the portal with a bound, not yet executed end of a transaction; 0 if none
@@ -110,6 +123,7 @@ class Traces {
     bool loaded_ = false;
     bool lasting_temporary_ = false;
     bool transaction_lock_ = false;
+    bool runs_several_ = false;
 };
 
 // -- Recording a statement in the Traces, and acting on them at a boundary (traces.cpp).
@@ -287,6 +301,22 @@ bool is_cancelled_unsent(const Session &session);
 void deliver_cancel(Session &session);
 void release_ready(Session &session);
 
+// The statements that may have run a user's code since the last probe.
+class CodeStatements {
+  public:
+    void add(const StatementRef &statement);
+    void add_unknown() { is_complete_ = false; }
+    bool empty() const { return statements_.empty(); }
+    // Whether they can have run only code that the snapshot shows.
+    bool are_known(const CatalogFacts &facts) const;
+
+  private:
+    static constexpr size_t kMaxStatements = 64;
+
+    std::vector<StatementRef> statements_;
+    bool is_complete_ = true;
+};
+
 // Rarely needed state, which the session deals with at the next transaction boundary or later.
 struct PendingWork {
     // Not inlined, so that Lease::reset() stays short enough to be inlined.
@@ -306,6 +336,7 @@ struct PendingWork {
     // later proves that none did, they no longer pin the session.
     std::vector<StatementRef> unproven_sequence_use;
     CodeNames opaque_names;            // names in statements since the last probe that are opaque or run code
+    CodeStatements code_statements;    // these statements, and those that have overlapped another session's DDL
     int64_t code_ended_us = 0;         // when the last transaction with such names has ended
     std::optional<int64_t> awaited_us; // the probe waits for a snapshot that covers the DDL up to this time
     PendingDdl ddl;

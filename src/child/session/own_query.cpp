@@ -45,6 +45,7 @@ uint16_t pins_for_code(Session &session) {
     PendingWork &pending = *session.this_lease.pending;
     pending.needs_snapshot = false;
     pending.awaited_us.reset();
+    pending.code_statements = {};
     const uint32_t effects = std::exchange(pending.opaque_names, {}).effects(session.database().facts);
     return (effects & kPinSession) != 0 ? kPinnedByUnknown : kNotPinned;
 }

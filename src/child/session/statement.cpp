@@ -546,6 +546,7 @@ bool Session::relay(char status) {
     if (may_have_run_new_code(*this)) {
         note_new_code(*this);
     }
+    this_lease.traces.forget_running();
     this_lease.traces.end_batch();
     on_ready_in_block(*this, status);
     this_lease.resume_after_ready = barred && this_lease.own_query.held_ready() == 0;

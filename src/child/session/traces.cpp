@@ -99,13 +99,15 @@ void note_effects_on_others(Session &session, const Classification &what, uint32
 }
 
 // Notes which functions and relations a statement with kOpaque or kRunsCode may run.
-void note_code(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+void note_code(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text) {
+    const Classification &what = statement->what();
     if (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty()) {
         return;
     }
     const Database &known = session.database();
     PendingWork &pending = session.this_lease.make_pending();
     pending.opaque_names.add_statement(what, text);
+    pending.code_statements.add(statement);
     // The effects of a text that was not parsed lack those of its names.
     const bool is_unparsed = (what.effects & kResetsInside) != 0;
     if ((effects & kOpaque) != 0 &&
@@ -117,6 +119,15 @@ void note_code(Session &session, const Classification &what, uint32_t effects, s
     if (has_block && setting_calls_in(text).keeps_state) {
         session.this_lease.traces.add(kPinSession);
     }
+}
+
+// Whether the names in this statement lead to all code that the session's last requests may have run. They do not show
+// the query of a cursor, or the deferred triggers of earlier statements.
+bool shows_all_code(const Traces &traces, const Classification &what, const CatalogFacts &facts) {
+    const bool is_query = what.kind == StatementKind::read || what.kind == StatementKind::write || what.only_queries;
+    const bool may_fetch = what.kind == StatementKind::multiple || what.kind == StatementKind::fetch_or_close;
+    return facts.loaded() && traces.ran_only(what) && !traces.has_sent(sent_kind(StatementKind::declare_cursor)) &&
+           (is_query || !(may_fetch || facts.snapshot().deferrable_triggers));
 }
 
 // Records the changes that the texts show. Returns false if the session must wait, because a probe or a replay follows.
@@ -242,10 +253,24 @@ Traces::Passed Traces::pass_boundary() {
     const uint32_t effects = std::exchange(effects_, 0) & ~gone;
     earlier_effects_ |= effects;
     unknown_ = transaction_lock_ = false;
+    forget_running();
     return {.effects = effects,
             .failed = std::exchange(failed_, false),
             .loaded = std::exchange(loaded_, false),
             .used_temporary = used_temporary};
+}
+
+void CodeStatements::add(const StatementRef &statement) {
+    if (is_complete_ && std::ranges::find(statements_, statement) == statements_.end()) {
+        statements_.push_back(statement);
+        is_complete_ = statements_.size() < kMaxStatements;
+    }
+}
+
+bool CodeStatements::are_known(const CatalogFacts &facts) const {
+    return is_complete_ && std::ranges::all_of(statements_, [&facts](const StatementRef &statement) {
+               return facts.knows_code_of(statement->what());
+           });
 }
 
 // -- Before a statement is sent.
@@ -267,6 +292,7 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     Lease &lease = session.this_lease;
     const Classification &what = statement->what();
     lease.traces.follow(sent_kind(what));
+    lease.traces.note_running(what);
     if ((effects & (kOpaque | kDdl)) == kOpaque && passes_ddl(session, statement, text, bound)) {
         lease.changes.note_hidden_ddl(session);
     }
@@ -297,7 +323,7 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
         known.note_unknown_use();
     }
     if ((effects & (kOpaque | kRunsCode)) != 0) {
-        note_code(session, what, effects, text);
+        note_code(session, statement, effects, text);
     }
     session.server()->meter().note_effects(session, statement, effects);
     if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {
@@ -331,20 +357,29 @@ void note_unknown_statement(Session &session, SentKinds kinds) {
 
 // -- When the transaction has ended.
 
-// Judges the last statement again, because DDL may have replaced its code before it ran.
+// Judges the last statement again, because DDL may have replaced its code before it ran. Called after each statement,
+// until the transaction ends.
 void note_new_code(Session &session) {
     Lease &lease = session.this_lease;
     const CatalogFacts &facts = current_facts(session);
-    lease.seen_definitions = session.database().seen_definitions();
+    if (session.server()->transaction_status() == 'I') { // a later statement can run code that an earlier one has named
+        lease.seen_definitions = session.database().seen_definitions();
+    }
     PendingWork &pending = lease.make_pending();
     lease.traces.add(kOpaque);
-    if (const StatementRef &last = session.last_statement(); last && (last->what().effects & kDdl) == 0) {
+    const StatementRef &last = session.last_statement();
+    if (last && (last->what().effects & kDdl) == 0) {
         pending.opaque_names.add_statement(last->what(), {});
         if (last->what().writes_relations && !last->is_known(facts)) {
             session.sequences.note_hidden_use(session);
         }
     }
-    pending.needs_snapshot |= pending.opaque_names.empty();
+    if (last && shows_all_code(lease.traces, last->what(), facts)) {
+        pending.code_statements.add(last);
+    } else {
+        pending.code_statements.add_unknown();
+        pending.needs_snapshot |= pending.opaque_names.empty();
+    }
     pending.probe_cause = pending.probe_cause.empty() ? "catalog unknown" : pending.probe_cause;
 }
 

@@ -174,6 +174,7 @@ struct CatalogSnapshot {
     bool reads_sequence_values = false;
     bool reaches_other_databases = false; // by a foreign table or dblink
     bool rules = false;                   // some relation has a rule other than the rule that defines a view
+    bool deferrable_triggers = false;     // so a COMMIT may run a user's function
     uint32_t defaults = 0; // index in `uses` for all defaults and checks together; a temporary table may use any
     std::optional<uint32_t> event_triggers; // index in `uses` for all event triggers; nullopt if there are none
     bool login_trigger = false;
@@ -263,6 +264,8 @@ class CatalogFacts {
     bool knows(std::string_view name) const { return loaded() && !unbounded_ && !is_redefined(name); }
     // The same for all that calling a function, or reading and writing a relation, of this name can reach.
     bool knows_all_behind(std::string_view name) const { return knows(any_use_of(name)); }
+    // Whether the statement can run only code that the snapshot shows. Dynamic SQL may also call a new function.
+    bool knows_code_of(const Classification &what) const;
     // Returns when DDL last changed what writing this relation or calling this function does.
     int64_t touched_us(std::string_view name) const;
 

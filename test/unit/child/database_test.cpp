@@ -105,7 +105,8 @@ TEST(ddl_concerns_the_statements_that_can_reach_its_names) {
         {"CREATE OR REPLACE VIEW over_orders AS TABLE other", "...??...."},
         {"CREATE OR REPLACE FUNCTION total() RETURNS int LANGUAGE sql AS 'SELECT 1'", "....?...."},
         {"CREATE FUNCTION later() RETURNS int RETURN 1", "......?.."}, // the trigger's text has named it all along
-        {"CREATE EXTENSION citext", "?????????"},
+        {"CREATE EXTENSION citext", "........."},
+        {"CREATE EXTENSION own", "?????????"},
         {"CREATE RULE r AS ON DELETE TO other DO NOTHING", "?????????"},
     };
     int wrong = 0;
@@ -138,7 +139,7 @@ TEST(ddl_for_one_schema_leaves_the_same_name_in_another_schema_known) {
 
 TEST(after_unbounded_ddl_only_plain_reads_stay_without_a_probe) {
     TwoWorkers workers;
-    workers.run("CREATE EXTENSION citext");
+    workers.run("CREATE EXTENSION own");
     const auto effects = [&workers](const char *sql) { return workers.two.facts.effects_of(classify_text(sql, {})); };
     assert_int_equal(effects("SELECT count(*) FROM orders JOIN over_orders USING (n) WHERE n = 1"), kNodeBound);
     for (const char *sql : {"SELECT total()", "TABLE made", "DELETE FROM orders"}) {
