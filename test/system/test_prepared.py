@@ -88,6 +88,51 @@ def test_same_text_different_meaning_of_its_literals(one_server, same):
     assert first[0] != second[0] and first[1] != second[1] and first[2] != second[2]
 
 
+LITERALS = {
+    "TimeZone = 'Asia/Tokyo'": "timestamptz '2020-07-01 00:00'",
+    "DateStyle = 'ISO, DMY'": "date $$01/02/2020$$",
+    "IntervalStyle = sql_standard": "interval '-1 2:03:04'",
+    "standard_conforming_strings = off": "'a\\b'",
+    "client_encoding = LATIN1": "'é'",
+}
+
+
+@pytest.mark.parametrize("change", LITERALS)
+def test_a_literal_keeps_its_meaning_when_the_session_changes_a_setting(one_server, same, change):
+    """Each DEALLOCATE ALL makes the server connection parse the text again. The session's own setting must survive that."""
+    select = f"SELECT {LITERALS[change]}, current_setting('{change.split()[0]}')"
+    forget = query("DEALLOCATE ALL", who="b")
+    same(
+        one_server,
+        say(fe.parse("s", select), fe.sync()),
+        forget,
+        *[query("BEGIN"), query(f"SET LOCAL {change}"), say(run("s"), fe.sync()), query("COMMIT"), say(run("s"), fe.sync())],
+        forget,
+        say(fe.extended(f"SET {change}"), fe.parse("after", select), run("s"), fe.sync()),
+        forget,
+        say(run("s"), run("after"), fe.sync()),
+        forget,
+        *[say(fe.parse("s", select), run("s"), fe.sync(), who="b"), say(run("s"), fe.sync()), say(run("s"), fe.sync(), who="b")],
+        forget,
+        query("EXECUTE s"),
+        query("SHOW " + change.split()[0]),
+        parameters={"a": {"options": "-c escape_string_warning=off"}},
+    )
+
+
+def test_a_statement_that_fails_under_its_former_settings_leaves_none_of_them(one_server, same):
+    same(
+        one_server,
+        query("CREATE TABLE days (day date)"),
+        say(fe.parse("s", "SELECT FROM days WHERE day = '01/02/2020'"), fe.parse("t", "SELECT date '01/02/2020'"), fe.sync()),
+        query("SET DateStyle = 'SQL, DMY'"),
+        query("DROP TABLE days; DEALLOCATE ALL", who="b"),
+        *[query("BEGIN; SAVEPOINT before"), say(run("s"), fe.sync()), query("ROLLBACK TO before; SHOW DateStyle")],
+        say(run("t"), fe.sync()),
+        query("COMMIT"),
+    )
+
+
 CHANGED = {
     "local": "SET LOCAL TimeZone = 'Asia/Tokyo'",
     "plain": "SET TimeZone = 'Asia/Tokyo'",

@@ -47,6 +47,7 @@ enum class Purpose : uint8_t {
     fail,            // starting a transaction and making it fail on purpose
     prepare,         // preparing a client's statement on first use
     compare,         // like `prepare`, and comparing the result type with the one the client knows
+    literals,        // giving such a Parse the settings of the client's own Parse, and undoing that
     evict,           // closing a statement to make room
     probe,           // looking for session state after an opaque statement
     cleanup,         // ROLLBACK or server_reset_query after the session has ended

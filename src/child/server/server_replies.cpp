@@ -229,7 +229,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
         }
         return accept(end_statement(body)) && for_client;
     case 's': // PortalSuspended
-        if (session_ != nullptr) {
+        if (session_ != nullptr && next_purpose() == Purpose::client) {
             session_->this_lease.waits_in_queue = true; // the queries of an attempt would destroy an unnamed portal
         }
         [[fallthrough]];

@@ -4,6 +4,8 @@
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/connection_log.h"
+#include "child/session/session.h"
+#include "common/text.h"
 #include "sql/statement_text.h"
 
 #include <algorithm>
@@ -46,6 +48,68 @@ void send_close(ServerConnection &server, std::string_view name, Purpose purpose
     MessageWriter(message).begin('C').u8('S').string(name).end();
     server.send_copy(message);
     server.expect(Reply::close, purpose, note);
+}
+
+// Whether a Parse now could give the statement's literals another meaning than the client's own Parse did.
+bool needs_former_settings(const ServerConnection &server, const PreparedStatement &statement) {
+    const Session &session = *server.session();
+    if (statement.literal_settings().empty() || statement.literal_settings() == literal_settings_of(session)) {
+        return false;
+    }
+    // No query can precede these statements: the transaction may have failed, or they must begin their own.
+    const Classification &what = statement.statement()->what();
+    const bool in_block =
+        server.transaction_status() != 'I' || session.this_lease.traces.has_sent(sent_kind(StatementKind::begin));
+    if ((what.effects & kTransactionControl) != 0 || (what.commits_inside && !in_block)) {
+        return false;
+    }
+    return is_analyzed(what) || std::ranges::any_of(statement.text(), [](char c) { return c == '\\' || !is_ascii(c); });
+}
+
+// Returns a query whose first rows give kLiteralSettings these values. Its other rows restore the present values, which
+// the server reads before the first row. The changes are local, so they hide no SET or SET LOCAL of the client.
+std::string literal_settings_query(std::string_view values) {
+    std::string names;
+    std::string former;
+    std::string present;
+    for (const std::string_view name : kLiteralSettings) {
+        const std::string_view comma = names.empty() ? "" : ", ";
+        names += fmt::format("{}'{}'", comma, name);
+        former += quote_literal(take_until(values, '\0')) + ", ";
+        present += fmt::format("{}pg_catalog.current_setting('{}')", comma, name);
+    }
+    return fmt::format("SELECT pg_catalog.set_config(n, v, true) FROM ROWS FROM (pg_catalog.unnest(ARRAY[{0}, {0}]), "
+                       "pg_catalog.unnest(ARRAY[{1}{2}])) s(n, v)",
+                       names, former, present);
+}
+
+// Like send_parse(), for a statement that the client has prepared earlier. If the session has changed its settings
+// since, a portal sets the former values for this Parse only. That needs no round trip, and works inside a batch.
+void send_parse_again(ServerConnection &server, std::string_view name, const ClientStatement &known, Purpose purpose,
+                      uint32_t note) {
+    if (!needs_former_settings(server, *known.statement)) {
+        send_parse(server, name, known.statement, purpose, note, known.shape);
+        return;
+    }
+    constexpr std::string_view kName = "_pgb_literals";
+    std::string before;
+    MessageWriter w(before);
+    w.begin('C').u8('S').string(kName).end(); // an error may have skipped the last Close
+    w.begin('P').string(kName).string(literal_settings_query(known.statement->literal_settings())).u16(0).end();
+    w.begin('B').string(kName).string(kName).u16(0).u16(0).u16(0).end();
+    w.begin('E').string(kName).u32(std::size(kLiteralSettings)).end();
+    server.send_copy(before);
+    for (const Reply reply : {Reply::close, Reply::parse, Reply::bind, Reply::execute}) {
+        server.expect(reply, Purpose::literals);
+    }
+    send_parse(server, name, known.statement, purpose, note, known.shape);
+    std::string after;
+    MessageWriter(after).begin('E').string(kName).u32(0).end();
+    MessageWriter(after).begin('C').u8('P').string(kName).end();
+    server.send_copy(after);
+    server.expect(Reply::execute, Purpose::literals);
+    server.expect(Reply::close, Purpose::literals);
+    send_close(server, kName, Purpose::literals, 0);
 }
 
 ReplyNote note_about(const PreparedStatementRef &statement, std::string_view client_name = {}) {
@@ -309,8 +373,8 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
         }
         note = add_statement(server_, statement, version);
     }
-    send_parse(server_, unnamed ? std::string_view() : statement->server_name(), statement,
-               need == Need::parse ? Purpose::prepare : Purpose::compare, note, known.shape);
+    send_parse_again(server_, unnamed ? std::string_view() : statement->server_name(), known,
+                     need == Need::parse ? Purpose::prepare : Purpose::compare, note);
     if (need == Need::parse) {
         return Ready::yes;
     }
@@ -376,8 +440,7 @@ StatementReplay::Made StatementReplay::materialise(const Classification &what) {
         if (!named.has_client_name && !named.closed) {
             ReplyNote note = note_about({}, named.name);
             note.materialise = true;
-            send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)),
-                       named.shape);
+            send_parse_again(server_, named.name, named, Purpose::prepare, server_.add_note(std::move(note)));
             named.has_client_name = true;
             made.any = true;
             made.pins_session |= !only_deallocates(what); // DEALLOCATE removes it; see settle_traces()

@@ -161,7 +161,7 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     if (text.empty()) {
         return {};
     }
-    ClientStatement other(intern_statement(session, text, asking.types()));
+    ClientStatement other(intern_statement(session, text, asking.types(), &*asking.statement));
     other.shape = asking.shape;
     return other;
 }
@@ -287,15 +287,17 @@ StatementReplay replay_for(Session &session) {
     return {*session.server(), session.statements, session.this_lease.statements};
 }
 
-PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types) {
+PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types,
+                                      const PreparedStatement *original) {
     if (const LocalSettings *local = session.transaction.local_settings()) {
         local->apply_parse_context(session);
     }
     const PreparedStatementTable::Context context{
         .settings = session.this_lease.statements.parse_context(*session.settings.now()),
-        .rules = session.settings.lex_rules(),
+        .rules = original != nullptr ? original->rules() : session.settings.lex_rules(),
         .catalog_generation = session.worker.shared().ddl_generation().load(std::memory_order_acquire),
         .now_ms = session.worker.turn_ms(),
+        .literal_settings = original != nullptr ? original->literal_settings() : literal_settings_of(session),
         .likely = session.statements.last_scanned() ? session.statements.last_scanned()
                                                     : session.statements.unnamed().statement};
     return session.worker.prepared().intern(text, types, context, session.worker.statements());

@@ -69,6 +69,7 @@ class StateWriter {
             text(named.statement->types());
             text(named.types());
             text(named.statement->settings());
+            text(named.statement->literal_settings());
             plain(named.statement->rules());
         }
     }
@@ -111,6 +112,7 @@ class StateReader {
             const std::string_view inferred_types = text();
             PreparedStatementTable::Context context{};
             context.settings = text();
+            context.literal_settings = text();
             context.rules = plain<LexRules>();
             context.catalog_generation = worker.shared().ddl_generation().load(std::memory_order_acquire);
             context.now_ms = worker.now_ms();

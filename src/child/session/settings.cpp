@@ -532,6 +532,13 @@ bool settings_show_path(const Session &session) {
            (session.pins() & ~kPinnedBySequence) == 0;
 }
 
+std::string_view literal_settings_of(const Session &session) {
+    const Lease &lease = session.this_lease;
+    const bool may_change = (lease.statements.has_private_context() || lease.traces.may(kOpaque)) &&
+                            session.server() != nullptr && !session.server()->quiet();
+    return may_change ? std::string_view() : session.settings.reported()->literal_settings();
+}
+
 SearchPath search_path_of(const Session &session) {
     const Pool &pool = *session.pool();
     // A stale connection may have the defaults from before an ALTER ROLE.
@@ -661,6 +668,10 @@ bool note_parameter_status(Session &session, std::string_view name, std::string_
     }
     if (session.server()->expected().owes(Purpose::settings)) {
         return false; // report_settings() follows pgbalancer's own query, and reports the final values in order
+    }
+    if (const ExpectationQueue &owed = session.server()->expected();
+        !owed.empty() && owed.front().purpose == Purpose::literals) {
+        return false; // PostgreSQL 13 reports at once what lasts only for one Parse
     }
     if (lease.traces.may(kOpaque | kRunsCode)) {
         lease.statements.use_private_context(); // a function may have changed a setting that affects parsing

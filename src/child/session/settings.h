@@ -131,6 +131,8 @@ inline bool may_set_indirectly(StatementKind kind) {
 bool settings_show_path(const Session &session);
 // Returns the path under which the session's next statement runs, if that is certain.
 SearchPath search_path_of(const Session &session);
+// Returns ParameterSet::literal_settings() for the next message. Empty if an unanswered statement may change them.
+std::string_view literal_settings_of(const Session &session);
 void replay_settings(Session &session);
 void apply_settings(Session &session, bool deallocate = false);
 bool drop_library_setting(Session &session, const Error &error, std::string_view report_body);

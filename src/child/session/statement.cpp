@@ -407,9 +407,11 @@ void Session::attach(ServerConnection &server) {
     if (this_lease.reads_in_block) {
         transaction.local_settings()->note_query(*this, statement->what(), text);
     }
-    if (first && (effects & kTransactionControl) != 0 && !server_->quiet()) {
+    if (first && !server_->quiet() &&
+        ((effects & kTransactionControl) != 0 || server_->expected().owes(Purpose::literals))) {
         // note_effects() has prepared statements under the client's names, which takes a snapshot. Send Sync, so that
-        // the snapshot does not belong to the transaction that the Query begins.
+        // the snapshot does not belong to the transaction that the Query begins. After an Execute, PostgreSQL 18 also
+        // needs the Sync to end its implicit transaction block.
         server_->send_sync();
         server_->expect(Reply::sync, Purpose::reading);
     }

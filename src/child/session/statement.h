@@ -49,7 +49,9 @@ bool on_close(Session &session, std::string_view message);
 bool on_sync(Session &session, std::string_view message);
 bool on_flush(Session &session, std::string_view message);
 StatementReplay replay_for(Session &session); // call only during a lease
-PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types);
+// If the text was derived from an `original` statement, its literals mean what they mean there.
+PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types,
+                                      const PreparedStatement *original = nullptr);
 void prepare_by_client_names(Session &session, const Classification &what);
 
 // -- Messages that are not buffered (streamed_messages.cpp).

@@ -56,6 +56,18 @@ bool equal(const std::vector<ParameterSet::SharedEntry> &kept, const ParameterSe
                       [](const auto &a, const auto &b) { return a.name == b.name && a.value == b.value; });
 }
 
+std::string literal_settings_in(const ParameterSet &reported) {
+    std::string values;
+    for (const std::string_view name : kLiteralSettings) {
+        const std::string *value = reported.find(name);
+        if (value == nullptr) {
+            return {};
+        }
+        values.append(*value).push_back('\0');
+    }
+    return values;
+}
+
 constexpr std::string_view kSetConfig = "SELECT pg_catalog.set_config(";
 constexpr size_t kLongestIdentifier = 63; // PostgreSQL cuts a longer one
 
@@ -196,6 +208,7 @@ ParameterSetRef ParameterSetTable::intern(ParameterSet::Entries entries) {
             set->default_isolation_ = isolation_named(set->entries_.back().value);
         }
     }
+    set->literal_settings_ = literal_settings_in(*set);
     set->hash_ = hash;
     set->table_ = this;
     sets_.emplace(hash, set);

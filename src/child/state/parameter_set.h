@@ -22,6 +22,10 @@ class ParameterSetTable;
 // Returns an application_name without the client's address that application_name_add_host has appended.
 std::string_view without_host(std::string_view name);
 
+// The reported settings that decide what a literal means. The first two decide how the server reads any text.
+inline constexpr std::string_view kLiteralSettings[] = {"client_encoding", "standard_conforming_strings", "DateStyle",
+                                                        "IntervalStyle", "TimeZone"};
+
 class ParameterSet {
   public:
     struct Entry {
@@ -43,6 +47,8 @@ class ParameterSet {
     // For a set of settings: those that affect how a statement's names and literals are parsed, joined into one string.
     // Sets that agree in these settings have the same string.
     const std::string &parse_context() const { return parse_context_; }
+    // For a set of reported values: those of kLiteralSettings, each followed by a NUL. Empty if one is missing.
+    const std::string &literal_settings() const { return literal_settings_; }
     // For a set of settings: its default_transaction_isolation, or `unspecified` if the set has none.
     TransactionIsolation default_isolation() const { return default_isolation_; }
     // For a set of settings: schemas_set_by() its search_path. Empty if the set has none.
@@ -57,6 +63,7 @@ class ParameterSet {
     friend class ParameterSetRef;
     std::vector<SharedEntry> entries_;
     std::string parse_context_;
+    std::string literal_settings_;
     std::vector<std::string> schemas_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
     uint64_t hash_ = 0;

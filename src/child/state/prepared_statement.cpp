@@ -3,6 +3,7 @@
 #include "child/protocol/wire.h"
 #include "common/clock.h"
 #include "common/passwords.h"
+#include "common/text.h"
 
 #include <algorithm>
 #include <cstdio>
@@ -18,6 +19,13 @@ uint64_t hash_of(std::string_view text, std::string_view types, std::string_view
     uint64_t hash = std::hash<std::string_view>{}(text);
     hash = hash * 0xff51afd7ed558ccd ^ std::hash<std::string_view>{}(types);
     return hash * 0xff51afd7ed558ccd ^ std::hash<std::string_view>{}(settings);
+}
+
+// Whether the text may have a string constant, or a character whose bytes depend on the encoding.
+bool may_have_literals(std::string_view text) {
+    const auto is_dollar_quote = [](char first, char second) { return first == '$' && (second < '0' || second > '9'); };
+    return text.find('\'') != std::string_view::npos || !std::ranges::all_of(text, is_ascii) ||
+           std::ranges::adjacent_find(text, is_dollar_quote) != text.end();
 }
 
 } // namespace
@@ -62,7 +70,8 @@ void PreparedStatementTable::forget(PreparedStatement *statement) {
 bool PreparedStatementTable::is_same(const PreparedStatement &known, std::string_view text, std::string_view types,
                                      const Context &context) {
     return known.text_ == text && known.types_ == types && known.rules_ == context.rules &&
-           known.settings_ == context.settings;
+           known.settings_ == context.settings &&
+           (!known.has_literals_ || known.literal_settings_ == context.literal_settings);
 }
 
 void PreparedStatementTable::renew_version(PreparedStatement &statement, const Context &context) {
@@ -94,6 +103,8 @@ PreparedStatementRef PreparedStatementTable::intern(std::string_view text, std::
     statement->types_ = types;
     statement->settings_ = context.settings;
     statement->rules_ = context.rules;
+    statement->has_literals_ = may_have_literals(text);
+    statement->literal_settings_ = statement->has_literals_ ? context.literal_settings : std::string_view();
     statement->statement_ = cache.classify(text, context.rules);
     statement->hash_ = hash;
     statement->table_ = this;
@@ -120,7 +131,8 @@ PreparedStatementRef PreparedStatementTable::with_types(const PreparedStatement 
                   {.settings = other.settings_,
                    .rules = other.rules_,
                    .catalog_generation = other.catalog_generation_,
-                   .now_ms = other.versioned_ms_},
+                   .now_ms = other.versioned_ms_,
+                   .literal_settings = other.literal_settings_},
                   cache);
 }
 

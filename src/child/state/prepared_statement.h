@@ -35,6 +35,8 @@ class PreparedStatement {
     // The Context::settings and Context::rules with which the statement was parsed.
     const std::string &settings() const { return settings_; }
     const LexRules &rules() const { return rules_; }
+    // The Context::literal_settings. Empty if they were not known, or if the text does not depend on them.
+    const std::string &literal_settings() const { return literal_settings_; }
     const std::string &server_name() const { return server_name_; }
     const StatementRef &statement() const { return statement_; }
     uint64_t id() const { return id_; }
@@ -49,6 +51,8 @@ class PreparedStatement {
     std::string types_;
     std::vector<std::pair<uint64_t, std::string>> inferred_types_; // by shape, oldest first
     std::string settings_;
+    std::string literal_settings_;
+    bool has_literals_ = false;
     LexRules rules_;
     std::string server_name_;
     StatementRef statement_;
@@ -111,7 +115,8 @@ class PreparedStatementTable {
         LexRules rules;
         uint64_t catalog_generation; // grows with DDL seen by any worker
         int64_t now_ms;
-        PreparedStatementRef likely{}; // compared first, because clients repeat statements; may be null
+        std::string_view literal_settings{}; // ParameterSet::literal_settings(); empty if they are not known
+        PreparedStatementRef likely{};       // compared first, because clients repeat statements; may be null
     };
     PreparedStatementRef intern(std::string_view text, std::string_view types, const Context &context,
                                 StatementCache &cache);

@@ -33,8 +33,8 @@ _NAMES_PREPARED = re.compile(r"pg_prepared_statements|(PREPARE|EXECUTE|DEALLOCAT
 _HIDES_PERMANENT = re.compile(r"CREATE TEMP TABLE [abc]_")
 # A documented difference: restoring a search_path from the login takes a snapshot, after which SET TRANSACTION can fail.
 _RESETS_PATH = re.compile(r"RESET (ALL|search_path)|search_path TO DEFAULT")
-# A documented difference: these settings change what such characters mean in a named statement. Conversations of readers have the
-# characters there, and the others change the settings.
+# A documented difference: these settings change what such characters mean in a named statement that was pipelined behind SET or DDL.
+# Conversations of readers have the characters there, and the others change the settings.
 _LEXICAL_SETTINGS = re.compile(r"standard_conforming_strings|client_encoding")
 _DEPENDS_ON_SETTINGS = re.compile(r"\\|[^\x00-\x7f]")
 _NUMBER = re.compile(r"\b(id|n) = (\d+)")
