@@ -60,6 +60,16 @@ def test_one_thread_prepares_for_more_clients_than_there_are_server_connections(
     assert transactions(printed) == 12 * 20
 
 
+@pytest.mark.pooler_only
+def test_one_thread_prepares_a_new_statement_while_its_other_clients_hold_all_connections(make_balancer, filled_once, tmp_path):
+    """The first client's connection goes to a waiting client at COMMIT, before any server has seen the last statement."""
+    script = tmp_path / "after_commit.sql"
+    script.write_text("BEGIN;\nUPDATE pgbench_branches SET bbalance = bbalance;\nCOMMIT;\nSELECT count(*) FROM pgbench_tellers;\n")
+    balancer = make_balancer(num_init_children=1, max_pool=3, query_wait_timeout="10s")
+    printed = pgbench(balancer, filled_once, "-n", "-M", "prepared", "-f", str(script), "-c", "12", "-t", "5")
+    assert transactions(printed) == 12 * 5
+
+
 @pytest.fixture(scope="module")
 def filled_once(cluster):
     with cluster.database("bench") as name:

@@ -123,12 +123,14 @@ void Pools::note_dequeued(Subpool &subpool, size_t count) {
     }
 }
 
-bool Pools::is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const {
+bool Pools::is_full(Pool &pool) const {
     const Subpool &subpool = pool.subpool(primary_);
-    if (!subpool.idle.empty() || subpool.opening > 0 ||
-        (is_below_limits(subpool) && (has_free_slot() || could_take_slot(subpool)))) {
-        return false;
-    }
+    return subpool.idle.empty() && subpool.opening == 0 &&
+           !(is_below_limits(subpool) && (has_free_slot() || could_take_slot(subpool)));
+}
+
+bool Pools::is_prepared_in(Pool &pool, const PreparedStatement &statement) const {
+    const Subpool &subpool = pool.subpool(primary_);
     return std::ranges::any_of(slots_, [&](const auto &server) {
         const bool in_subpool = &subpool_of(*server) == &subpool;
         const auto *there = in_subpool ? server->statements().touch(statement) : nullptr;

@@ -86,9 +86,10 @@ class Pools {
     // Whether a read may go to this standby. It may not if connecting has just failed, if a login check bars reads
     // there, or if the standby gets no place. May open or close a connection.
     bool accepts_read(Pool &pool, int node, bool is_hinted);
-    // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
-    // pool's connections to the primary has the statement prepared.
-    bool is_prepared_in_busy_pool(Pool &pool, const PreparedStatement &statement) const;
+    // Whether a session would have to wait for a connection to the primary because all are in use.
+    bool is_full(Pool &pool) const;
+    // Whether one of the pool's connections to the primary has the statement prepared.
+    bool is_prepared_in(Pool &pool, const PreparedStatement &statement) const;
     // The ShapeHash that the primary has given to the last Parse after this time, or 0 if no connection of the pool has
     // one.
     uint64_t shape_since(Pool &pool, const PreparedStatement &statement, int64_t time_us) const;

@@ -95,16 +95,26 @@ uint16_t ddl_mark(const Session &session) {
     return static_cast<uint16_t>(session.worker.shared().ddl_generation().load() % UINT16_MAX + 1);
 }
 
-// Answers a lone Parse and Sync without a server, if all server connections are taken and a server has accepted the
-// statement before. Otherwise a program like pgbench would deadlock: its one thread waits for this answer while its
-// other clients' transactions hold all connections.
+// Answers a lone Parse and Sync without a server, if all server connections are taken. Otherwise a program like pgbench
+// would deadlock: its one thread waits for this answer while its other clients' transactions hold all connections.
+// The less is known about the statement, the longer the Parse first waits for a connection.
 bool on_local_parse(Session &session, std::string_view name, const PreparedStatementRef &statement,
                     std::string_view next) {
-    const bool has_waited = std::exchange(session.this_lease.parse_lacks_types, false);
+    constexpr uint16_t kWaitForTypesMs = 200;
+    constexpr uint16_t kWaitForErrorsMs = 1000;
+    uint16_t &wait_ms = session.this_lease.parse_wait_ms;
+    const int64_t waited_ms = std::exchange(wait_ms, 0) != 0 ? session.worker.now_ms() - session.waiting_since_ms() : 0;
     if (session.server() != nullptr || session.transaction.failed() || name.empty() ||
         name.starts_with(kServerStatementPrefix) || !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) ||
-        session.statements.find_named(name) != nullptr ||
-        !session.worker.pools().is_prepared_in_busy_pool(*session.pool(), *statement)) {
+        session.statements.find_named(name) != nullptr) {
+        return false;
+    }
+    if (!session.worker.pools().is_full(*session.pool())) {
+        wait_ms = kWaitForTypesMs; // the connection that is being opened may go to another session
+        return false;
+    }
+    if (waited_ms < kWaitForErrorsMs && !session.worker.pools().is_prepared_in(*session.pool(), *statement)) {
+        wait_ms = kWaitForErrorsMs; // after that, the first use reports the statement's errors
         return false;
     }
     // PostgreSQL fixes the statement's types now, so they must be known from after the last DDL that concerns it.
@@ -116,8 +126,8 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
             facts.loaded() ? statement->statement()->tables(facts).defined_us : version.changed_us.load();
         named.shape = session.worker.pools().shape_since(*session.pool(), *statement,
                                                          std::max(defined_us, version.any_table_us.load()));
-        if (named.shape == 0 && !has_waited) { // after a short wait, the first use fixes the types instead
-            session.this_lease.parse_lacks_types = true;
+        if (named.shape == 0 && waited_ms < kWaitForTypesMs) {
+            wait_ms = kWaitForTypesMs; // after that, the first use fixes the types instead
             return false;
         }
         named.borrowed_at = ddl_mark(session);

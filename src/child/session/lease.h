@@ -348,10 +348,10 @@ struct Lease {
     LeaseStatements statements;
     TableChanges changes;
     uint64_t seen_definitions = 0;   // Database::seen_definitions() before the transaction's first statement
+    uint16_t parse_wait_ms = 0;      // unless 0, how long the Parse waits at a full pool; see on_local_parse()
     bool used_sequence = false;      // a sequence may have been used since the last transaction boundary
     bool discards_sequences = false; // a DISCARD was sent that may still drop the session's sequence values
     bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
-    bool parse_lacks_types = false;  // the waiting Parse gets pgbalancer's own answer, unless a connection is free soon
     bool waits_in_queue = false;     // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.

@@ -356,6 +356,7 @@ void LocalErrors::fail_waiting(Session &session, const ClientError &error) {
     session.worker.counters().count_error(error.sqlstate);
     session.buffer.forget_classified();
     session.interception.reset();
+    session.this_lease.parse_wait_ms = 0;
     session.worker.schema_changes().forget(session);
     session.node_choice.end();
     if (session.transaction.deferred()) {

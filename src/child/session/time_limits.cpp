@@ -18,7 +18,6 @@ constexpr std::chrono::milliseconds kPartialBatchTimeout{100};
 constexpr std::chrono::milliseconds kCheckClientAfter{500};
 // A closing session gives up if the client reads none of the remaining output for this long.
 constexpr std::chrono::milliseconds kClosingTimeout{10000};
-constexpr std::chrono::milliseconds kParseWait{200}; // see Lease::parse_lacks_types
 
 // Whether `limit` has passed since `since_ms`. A limit of 0 means no limit.
 bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) {
@@ -86,8 +85,9 @@ void limit_waiting(Session &session, int64_t now_ms) {
         session.close(); // the client has disconnected, so free its place in the queue
         return;
     }
-    if (session.this_lease.parse_lacks_types && session.waiting() &&
-        is_over(now_ms, session.waiting_since_ms(), kParseWait)) {
+    if (session.waiting() &&
+        is_over(now_ms, session.waiting_since_ms(), std::chrono::milliseconds(session.this_lease.parse_wait_ms)) &&
+        session.worker.pools().is_full(*session.pool())) {
         session.stop_waiting();
         session.repeat_server_request(true);
         return;
