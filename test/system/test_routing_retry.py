@@ -27,6 +27,7 @@ INSERT INTO items SELECT n, 'item ' || n FROM generate_series(1, 100) n;
 CREATE FUNCTION notifies() RETURNS bigint LANGUAGE plpgsql STABLE AS $$BEGIN PERFORM hidden_notify('a', ''); RETURN 1; END$$;
 CREATE FUNCTION counted() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT notifies()';
 CREATE FUNCTION numbered(int) RETURNS bigint LANGUAGE sql IMMUTABLE AS 'SELECT notifies() + $1';
+CREATE FUNCTION hidden(q text) RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN EXECUTE q; RETURN 1; END';
 CREATE FUNCTION noted() RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RAISE NOTICE ''so''; RETURN 1; END';
 """
 
@@ -159,6 +160,15 @@ def test_once_rows_have_been_shown_it_fails(client):
     wide = f"SELECT repeat('x', 1000), {sql[7:]}"  # more than the server keeps to itself
     reply = client.query(wide)
     assert errors(reply) == ["25006"] and len(rows(reply)) == 99 and reply[-1].status == "I"
+
+
+def test_a_reported_setting_that_a_read_changes_on_the_standby_stays_with_its_session(balanced, client, routes):
+    word, zone = tag(), "SELECT timestamptz '2020-01-01 00:00+00'"
+    default = client.value(zone)
+    client.rows(f"SELECT hidden('SELECT set_' || 'config(''TimeZone'', ''Asia/Tokyo'', false)') /* {word} */")
+    assert routes.nodes(word) == STANDBY
+    with connected(balanced, "routing") as other:
+        assert (other.value(zone), client.value(zone)) == (default, "2020-01-01 09:00:00+09")
 
 
 def test_an_error_of_the_statements_own_is_told_once(client, routes):

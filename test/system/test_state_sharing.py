@@ -246,6 +246,38 @@ def test_with_share_reported_settings_stay_with_their_session(make_balancer, raw
         assert not looks or pooled.rows(shown) == direct.rows(shown), history[-8:]
 
 
+HIDDEN = "CREATE FUNCTION hidden(q text) RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN EXECUTE q; RETURN 1; END'"
+HIDDEN_CHANGE = "SELECT hidden('SELECT set_' || 'config(''TimeZone'', ''Asia/Tokyo'', false)')"
+
+
+@pytest.mark.parametrize("state", ["share", "keep"])
+@pytest.mark.parametrize("statements", [["{}"], ["BEGIN", "{}", "COMMIT"], ["SET work_mem = 7000; {}"], ["{}; RESET work_mem"]], ids=str)
+def test_a_reported_setting_that_no_analysis_shows_stays_with_its_session(make_balancer, raw, cluster, dbname, state, statements):
+    cluster.primary.query(HIDDEN, dbname=dbname)
+    balancer = make_balancer(num_init_children=1, max_pool=1, session_state=state)
+    client, other = raw(balancer), raw(balancer)
+    default = other.value("SHOW TimeZone")
+    await_condition(lambda: other.rows("SELECT 1") and other.rows("EXPLAIN ROUTE SELECT hidden('')")[0][5] is None, 30, "the catalog")
+    for sql in statements:
+        client.rows(sql.format(HIDDEN_CHANGE))
+    assert (other.value("SHOW TimeZone"), client.value("SHOW TimeZone")) == (default, "Asia/Tokyo")
+
+
+@pytest.mark.parametrize("state", ["share", "keep"])
+def test_a_reloaded_default_does_not_become_a_setting_of_the_session_that_is_told(make_balancer, raw, cluster, state):
+    client = raw(make_balancer(num_init_children=1, max_pool=1, session_state=state))
+
+    def change_default(command, value):
+        cluster.primary.query(f"ALTER SYSTEM {command}")
+        cluster.primary.reload()
+        await_condition(lambda: client.value("SHOW IntervalStyle") == value, 10, "the session has the new default")
+
+    try:
+        change_default("SET IntervalStyle = iso_8601", "iso_8601")
+    finally:
+        change_default("RESET IntervalStyle", "postgres")
+
+
 def test_with_share_a_default_that_another_session_has_seen_stays_a_default(make_balancer, raw, cluster):
     balancer = make_balancer(num_init_children=1, max_pool=1, session_state="share")
     client, other = raw(balancer), raw(balancer)

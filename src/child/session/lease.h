@@ -295,6 +295,7 @@ struct PendingWork {
     std::unique_ptr<PendingSetting> setting;
     NamedSettings named;
     ParameterSetRef reported_before; // what the client was told before this transaction; see note_reported_change()
+    bool may_hide_setting = false;   // a change was reported after a statement that may run unreadable code
     ProbeParts probe_parts;
     bool is_released = false;            // the session gives up the connection, whatever has pinned it
     bool keeps_channels = false;         // they cannot move to the listeners' shared connection
@@ -334,6 +335,9 @@ struct Lease {
     bool may_leave_state() const { return traces.effects() != 0; }
     // Whether the lease has run a statement that is not known to be a read.
     bool changes_data() const { return changes.any(); }
+
+    // Whether the server has reported a changed setting since the last boundary.
+    bool has_reported_change() const { return pending && pending->reported_before; }
 
     // Returns the SET or RESET in progress, or null if there is none.
     PendingSetting *setting() const { return pending ? pending->setting.get() : nullptr; }

@@ -44,7 +44,7 @@ void LocalSettings::end_read(size_t completed) {
 void LocalSettings::repeat(Session &session) {
     ServerConnection &server = *session.server();
     sent_.clear();
-    if (session.pool()->shares_state() && !session.node_choice.is_read()) {
+    if (session.settings.reported() != reported_before_) {
         session.this_lease.make_pending().reported_before = reported_before_; // a SET may make a local value last
     }
     server.send_copy(messages_);

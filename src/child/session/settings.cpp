@@ -192,14 +192,14 @@ bool is_followed_by_report(std::string_view name) {
     return std::ranges::find(kNames, name) != std::end(kNames);
 }
 
-// Called before the client is told of a changed setting. A pool that shares state learns the session's settings from
-// these reports, when the transaction has ended. For resets, see adopt_reported_settings().
+// Called before the client is told of a changed setting; see settle_reported_changes().
 void note_reported_change(Session &session) {
-    Lease &lease = session.this_lease;
-    if (session.pool()->shares_state() && session.pins() == kNotPinned && !lease.traces.may(kResets) &&
-        !lease.make_pending().reported_before) {
-        lease.pending->reported_before = session.settings.reported();
+    PendingWork &pending = session.this_lease.make_pending();
+    if (!pending.reported_before) {
+        pending.reported_before = session.settings.reported();
     }
+    const StatementRef &last = session.last_statement();
+    pending.may_hide_setting |= last && last->tables(current_facts(session)).read.unknown();
 }
 
 // Whether an ordinary user has taken the role of a superuser.
@@ -584,17 +584,32 @@ void adopt_setting(Session &session, std::string_view name, std::string_view sta
                                  : session.worker.parameters().with(*server.settings(), name, statement));
 }
 
-// Adds to the session's settings each value that the server reports differently than before the transaction.
-void adopt_reported_changes(Session &session) {
-    const ParameterSetRef before = std::exchange(session.this_lease.pending->reported_before, {});
-    if (!session.this_lease.traces.may(kProbedEffects)) {
-        return; // the server's configuration has changed
+// Deals with each value that the server reports differently than before the transaction, whatever the analysis of the
+// statements has said. The cause is a statement, code that pgbalancer cannot read, or a reload of the server's
+// defaults. A probe can tell these apart. But none runs after a read on a standby, or in a pool that shares state.
+void settle_reported_changes(Session &session, bool on_standby) {
+    Lease &lease = session.this_lease;
+    ServerConnection &server = *session.server();
+    const ParameterSetRef told = lease.pending ? std::exchange(lease.pending->reported_before, {}) : ParameterSetRef();
+    const bool may_be_hidden = lease.pending && std::exchange(lease.pending->may_hide_setting, false);
+    const ParameterSetRef &before = told ? told : session.settings.reported(); // a reset holds the reports back
+    if (before == server.reported()) {
+        return;
     }
-    for (const auto &entry : session.server()->reported()->entries()) {
+    const bool has_only_reports = on_standby || (told && session.pool()->shares_state() &&
+                                                 session.pins() == kNotPinned && !lease.traces.may(kResets));
+    for (const auto &entry : server.reported()->entries()) {
         const std::string *old = before->find(entry.name);
-        const std::string name = lower_case(entry.name);
-        if (old != nullptr && *old != entry.value && is_followed_by_report(name)) {
+        const std::string name = old != nullptr && *old != entry.value ? lower_case(entry.name) : std::string();
+        if (!is_followed_by_report(name)) {
+            continue;
+        }
+        if (!has_only_reports) {
+            lease.traces.add(lease.pending && lease.pending->named.covers(name) ? kNoEffect : kOpaque);
+        } else if (lease.traces.may(kProbedEffects) || may_be_hidden || session.settings.now()->find(name) != nullptr) {
             adopt_setting(session, name, setting_statement(entry.name, entry.value));
+        } else {
+            server.reset_before_next_lease(); // the value is probably a new default, which survives that
         }
     }
 }
@@ -687,6 +702,9 @@ bool note_parameter_status(Session &session, std::string_view name, std::string_
         return false; // report_settings() reports the final value here, too
     }
     note_reported_change(session);
+    if (lease.pending->may_hide_setting) {
+        lease.statements.use_private_context();
+    }
     session.settings.note_reported(name, value);
     return true;
 }

@@ -140,7 +140,7 @@ void note_session_state(Session &session, const Classification &what, uint32_t e
                         std::string_view bound);
 bool is_replayable(const Session &session, const NamedSettings::Changes &changes);
 void adopt_setting(Session &session, std::string_view name, std::string_view statement);
-void adopt_reported_changes(Session &session);
+void settle_reported_changes(Session &session, bool on_standby);
 void adopt_reported_settings(Session &session);
 void note_settings_in_large(Session &session, std::string_view text, bool more);
 void on_ready_in_pipeline(Session &session, char status);

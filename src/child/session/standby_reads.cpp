@@ -185,6 +185,9 @@ bool end_read(Session &session) {
     session.node_choice.end();
     note_standby_read(session, *session.server());
     session.buffer.statement_ended(); // the next message is handled when the lease has ended
+    if (lease.has_reported_change() && session.server()->transaction_status() == 'I') {
+        settle_reported_changes(session, true);
+    }
     const uint32_t effects = lease.traces.forget_effects();
     if ((effects & ~kLeavesNoState) != 0 || ((effects & kRunsCode) != 0 && may_have_run_new_code(session))) {
         session.server()

@@ -560,7 +560,8 @@ bool Session::relay(char status) {
 // Returns whether ReadyForQuery may be passed on at once.
 inline bool Session::settle() {
     bump(pool_->counters().transactions);
-    if (this_lease.traces.effects() != 0 || pins_ != kNotPinned || may_have_run_new_code(*this)) {
+    if (this_lease.traces.effects() != 0 || this_lease.has_reported_change() || pins_ != kNotPinned ||
+        may_have_run_new_code(*this)) {
         return settle_traces(*this);
     }
     this_lease.traces.end_batch();

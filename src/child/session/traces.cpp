@@ -359,9 +359,7 @@ bool settle_traces(Session &session) {
     if (may_have_run_new_code(session)) {
         note_new_code(session);
     }
-    if (lease.pending && lease.pending->reported_before) {
-        adopt_reported_changes(session);
-    }
+    settle_reported_changes(session, false);
     const uint32_t earlier_effects = lease.traces.earlier_effects();
     const Traces::Passed passed = lease.traces.pass_boundary();
     const uint32_t effects =

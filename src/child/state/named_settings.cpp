@@ -44,6 +44,12 @@ bool is_user_setting(std::string_view name) {
            std::ranges::find(kUserSettings, name) != std::end(kUserSettings);
 }
 
+bool NamedSettings::covers(std::string_view name) const {
+    const auto is_reset = [name](const std::string &reset) { return reset == name || reset == "all"; };
+    return has_unnamed_ || std::ranges::count(changes_.sets, name) != 0 ||
+           std::ranges::any_of(changes_.resets, is_reset);
+}
+
 void NamedSettings::add(const SettingChange &change, std::string statement) {
     any_ = true;
     has_unnamed_ |= unexecuted_portal_ || changes_.sets.size() + changes_.resets.size() >= kMaxNamedSettings;

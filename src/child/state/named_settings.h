@@ -21,6 +21,8 @@ bool is_user_setting(std::string_view name);
 class NamedSettings {
   public:
     bool any() const { return any_; }
+    // Whether the boundary will deal with this setting, because a text may have changed it.
+    bool covers(std::string_view name) const;
 
     // -- When a statement is sent.
     // `statement` gives the same value on any connection; it is empty if the text does not show the value.
