@@ -138,12 +138,22 @@ class FaultyServer(_Server):
         self.cut_after: int | None = None
         self.with_reset = False
         self.bytes_from_server = 0
+        self._served: list[socket.socket] = []
         super().__init__(upstream, passed)
 
     def _count(self, data: bytes) -> None:
         self.bytes_from_server += len(data)
 
+    def cut(self) -> None:
+        """Ends the present connections at once, except those of the users in `passed`."""
+        for connection in self._served:
+            try:
+                connection.shutdown(socket.SHUT_RDWR)
+            except OSError:  # closed by now
+                pass
+
     def serve(self, connection, packet, parameters):
+        self._served.append(connection)
         self._pass_through(connection, packet, self.cut_after, with_reset=self.with_reset, observe=self._count)
 
 

@@ -620,6 +620,29 @@ def test_a_standby_that_never_answers(scripted, pair):
         standby.start()
 
 
+@pytest.mark.parametrize("call", ["counted()", "noted()"], ids=["refused by the standby", "in write_function_list"])
+def test_a_read_that_is_known_to_write_has_an_unknown_outcome_if_the_primary_is_lost(pair, routes, session_directory, call):
+    sql = f"SELECT {call} FROM items LIMIT 1"
+    with FaultyServer(pair.primary) as server, connected(pair.primary, "routing") as locker:
+        backends = [(s.host, s.port) for s in (server, pair.standbys[0])]
+        balancer = PgBalancer(session_directory, pair, backends=backends, num_init_children=1, backend_weight0=0,
+                              sr_check_period="50ms", read_your_writes="session", write_function_list="noted")  # fmt: skip
+        try:
+            routes.await_standby_reads(balancer, "SELECT count(*) FROM items", dbname="routing")
+            with connected(balancer, "routing") as client:
+                client.rows(sql)
+                locker.query("BEGIN; LOCK TABLE items")
+                client.send(fe.query(sql))
+                await_condition(lambda: pair.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"))
+                server.cut()
+                assert errors(client.receive_ready()) == ["08007"]
+        finally:
+            locker.query("ROLLBACK")
+            balancer.stop()
+    pair.primary.query("CHECKPOINT")  # flushes the WAL record that releases the lock
+    pair.await_replay()
+
+
 def test_cut_at_every_byte(pair, before, routes):
     """Whatever is lost with the connection: either the whole right answer, or an error, or the end of the session."""
     with FaultyServer(pair.standbys[0]) as server:

@@ -91,6 +91,10 @@ void TableChanges::note_statement(Session &session, const StatementRef &statemen
             (has_temporary_code(session) && !what.relations.empty())) {
             note_unknown_tables(session);
         }
+        // The text shows no write, but decide_loss() must not promise that nothing was committed.
+        if (need.why == RouteReason::refused || need.why == RouteReason::function_list) {
+            session.this_lease.traces.follow(sent_kind(StatementKind::write));
+        }
     }
     note_sent(session);
 }
