@@ -129,6 +129,8 @@ class SettingCallReader {
     const LooseToken &at(size_t i) const { return i < tokens_.size() ? tokens_[i] : end_; }
     std::string_view bare(size_t i) const { return name_without_schema(at(i).text); }
 
+    bool has(std::string_view word) const { return std::ranges::count(tokens_, word, &LooseToken::text) != 0; }
+
     // Whether the name at `i` is written out, and is not only the start of a name that format() or || completes.
     bool is_whole_name(size_t i) const {
         const LooseToken &next = at(i + 1);
@@ -174,7 +176,9 @@ class SettingCallReader {
             note_set(at(name).text);
         }
         // EXECUTE 'SET app.' || name, or EXECUTE format('SET %I …')
-        const bool executed = at(i - 1).is({"'"}) && (at(i - 2).is({"execute"}) || at(i - 3).is({"format"}));
+        const bool assigned = executes_no_update_ && at(i - 2).is({"=", "default"}); // v := 'SET ' || …; EXECUTE v
+        const bool executed =
+            at(i - 1).is({"'"}) && (at(i - 2).is({"execute"}) || at(i - 3).is({"format"}) || assigned);
         found_.keeps_state |= executed && !whole && !local;
         if (!at(i).begins) {
             return; // UPDATE … SET a = DEFAULT resets nothing
@@ -210,6 +214,8 @@ class SettingCallReader {
 
     const std::vector<LooseToken> tokens_;
     const LooseToken end_{.text = ";"};
+    // In a text with UPDATE, a variable that begins with SET is probably a part of that statement.
+    const bool executes_no_update_ = has("execute") && !has("update");
     SettingCalls found_;
 };
 

@@ -138,6 +138,7 @@ void apply_settings(Session &session, bool deallocate = false);
 bool drop_library_setting(Session &session, const Error &error, std::string_view report_body);
 void note_session_state(Session &session, const Classification &what, uint32_t effects, std::string_view text,
                         std::string_view bound);
+void note_settings_in_arguments(Session &session, std::string_view text, std::string_view bound);
 bool is_replayable(const Session &session, const NamedSettings::Changes &changes);
 void adopt_setting(Session &session, std::string_view name, std::string_view statement);
 void settle_reported_changes(Session &session, bool on_standby);

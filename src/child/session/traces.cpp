@@ -299,6 +299,10 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     if ((effects & (kOpaque | kRunsCode)) != 0) {
         note_code(session, what, effects, text);
     }
+    if ((effects & kOpaque) != 0 && !what.functions.empty() &&
+        (what.only_queries || what.kind == StatementKind::call)) {
+        note_settings_in_arguments(session, text, bound);
+    }
     session.server()->meter().note_effects(session, statement, effects);
     if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {
         lease.pending->probe_cause = probe_cause(what, effects, known.facts);

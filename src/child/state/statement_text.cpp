@@ -228,6 +228,34 @@ std::vector<std::string> custom_settings_in(const Classification &what, std::str
     return names;
 }
 
+std::vector<std::string> custom_settings_in_arguments(std::string_view text, std::string_view bound) {
+    std::vector<std::string> names;
+    // Arguments are mostly data, and the number of names is limited. So a value must begin like a complete SET.
+    const auto read = [&names](std::string_view value) {
+        if (!take_words(value, {"set "})) {
+            return;
+        }
+        (void)take_words(value, {"session "});
+        size_t end = 0;
+        std::string name = identifier(value, end);
+        while (value.substr(end).starts_with('.')) {
+            name += "." + identifier(value, ++end);
+        }
+        value.remove_prefix(end);
+        if (name.find('.') != std::string::npos && (take_words(value, {"="}) || take_words(value, {"to "}))) {
+            names.push_back(std::move(name));
+        }
+    };
+    for (size_t at = text.find_first_of("'$"); at != std::string_view::npos; at = text.find_first_of("'$", at + 1)) {
+        read(text.substr(at + 1));
+    }
+    constexpr size_t kMaxParameters = 16;
+    for (size_t number = 1; number <= kMaxParameters; number++) {
+        read(bound_value(bound, number).value_or(""));
+    }
+    return names;
+}
+
 std::vector<SetConfigCall> set_config_calls(std::string_view text, std::string_view bound) {
     std::vector<SetConfigCall> calls;
     each_set_config(text, [&](std::string_view arguments) {

@@ -61,6 +61,8 @@ std::vector<SetConfigCall> set_config_calls(std::string_view text, std::string_v
 // Names of custom settings (with a dot) that a statement's SET commands set, as far as its text says. pg_settings does
 // not list them, so the probe must ask by name.
 std::vector<std::string> custom_settings_in(const Classification &what, std::string_view text);
+// Names of the custom settings in arguments that are a SET statement, as in SELECT run('SET app.tenant = 1').
+std::vector<std::string> custom_settings_in_arguments(std::string_view text, std::string_view bound);
 // Whether a DDL statement may create or replace a function or a trigger. May also return true for other statements.
 bool may_define_function(std::string_view text);
 
