@@ -417,6 +417,18 @@ def test_a_cursor_reads_the_value_when_it_is_fetched(one_server, cluster, tables
         assert told(a, fe.query("FETCH later")) == "3"
 
 
+@pytest.mark.parametrize("question", ["lastval()", "currval('serials_id_seq')"])
+def test_a_portal_reads_the_value_when_it_is_executed(one_server, tables, question):
+    with two(one_server, tables) as (a, b):
+        a.query("INSERT INTO serials (a) VALUES (1)")
+        b.query("INSERT INTO serials (a) VALUES (2)")
+        a.query("BEGIN")
+        a.ask(fe.parse("s", f"SELECT {question}"), fe.bind("former", "s"), fe.bind("later", "s"), fe.sync())
+        assert told(a, fe.execute("former"), fe.sync()) == "1"
+        a.query("INSERT INTO serials (a) VALUES (3)")
+        assert told(a, fe.execute("later"), fe.sync()) == "3"
+
+
 def test_currval_and_lastval_as_function_call_messages(one_server, cluster, tables):
     sequence = cluster.primary.query("SELECT 'serials_id_seq'::regclass::oid", dbname=tables)[0][0].to_bytes(4, "big")
     with two(one_server, tables) as clients:

@@ -164,10 +164,22 @@ size_t bind_unknown(Session &session, const BindMessage &bind) {
     return send_bind(session, bind);
 }
 
+// Returns CallTime::at_once if the messages after the Bind show that its portal runs before any other statement.
+CallTime run_time_of(const BindMessage &bind) {
+    BatchReader reader(bind.data.substr(std::min(bind.data.size(), bind.header.total())));
+    while (reader.next() == BatchReader::Step::message) {
+        if (reader.type() != 'D') {
+            return reader.type() == 'E' && until_nul(reader.body()) == bind.portal ? CallTime::at_once
+                                                                                   : CallTime::later;
+        }
+    }
+    return CallTime::later;
+}
+
 // Returns the statement with saved sequence values in place of currval() and lastval(), or nullopt if nothing changes.
-std::optional<ClientStatement> with_sequence_values(Session &session, const ClientStatement &asking) {
+std::optional<ClientStatement> with_sequence_values(Session &session, const ClientStatement &asking, CallTime runs) {
     const std::string text =
-        session.sequences.substitute(session, asking.statement->statement(), asking.statement->text());
+        session.sequences.substitute(session, asking.statement->statement(), asking.statement->text(), runs);
     if (text.empty()) {
         return {};
     }
@@ -201,8 +213,9 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     if (replay_for(session).refuse_parameters(bind.name, *named.statement, bind.values, session.settings.lex_rules())) {
         return start_streaming(session, bind.header, bind.data, false);
     }
-    std::optional<ClientStatement> answer =
-        session.sequences.can_substitute(next.effects) ? with_sequence_values(session, named) : std::nullopt;
+    std::optional<ClientStatement> answer = session.sequences.can_substitute(next.effects)
+                                                ? with_sequence_values(session, named, run_time_of(bind))
+                                                : std::nullopt;
     ClientStatement &used = answer ? *answer : named;
     switch (replay_for(session).prepare(answer ? "numbers" : bind.name, used)) {
     case StatementReplay::Ready::yes: break;

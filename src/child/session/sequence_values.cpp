@@ -321,8 +321,8 @@ SequenceValueSet SessionSequences::still_valid(const Session &session) const {
 }
 
 // Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
-std::string SessionSequences::substitute(const Session &session, const StatementRef &statement,
-                                         std::string_view text) const {
+std::string SessionSequences::substitute(const Session &session, const StatementRef &statement, std::string_view text,
+                                         CallTime runs) const {
     if (values_->saved.empty() || session.this_lease.discards_sequences ||
         session.server()->sequence_state().has_all_values()) {
         return {};
@@ -330,7 +330,7 @@ std::string SessionSequences::substitute(const Session &session, const Statement
     SequenceValueSet known = values_->saved;
     const auto answer = [&](const StatementRef &one, std::string_view its) {
         drop_outdated(session, known, one, its);
-        const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : CallTime::at_once;
+        const CallTime when = one->what().kind == StatementKind::declare_cursor ? CallTime::later : runs;
         return one->what().runs_query ? with_sequence_values(its, session.settings.lex_rules(), known, when)
                                       : std::string();
     };

@@ -48,8 +48,8 @@ class SessionSequences {
     }
     bool restore_for_batch(Session &session, SequenceAccess sequences, std::string_view rest);
     bool can_substitute(uint32_t effects) const { return (effects & kReadsSequenceState) != 0 && values_ != nullptr; }
-    [[gnu::cold]] std::string substitute(const Session &session, const StatementRef &statement,
-                                         std::string_view text) const;
+    [[gnu::cold]] std::string substitute(const Session &session, const StatementRef &statement, std::string_view text,
+                                         CallTime runs = CallTime::at_once) const;
     std::string substitute_call(const Session &session, std::string_view body) const;
     void note_statement(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
     void note_hidden_use(Session &session);
