@@ -10,6 +10,7 @@ import pytest
 
 from support import frontend as fe
 from support.comparison import hold, kinds, query, say
+from support.paths import postgres_major
 from support.raw_client import RawClient, connected
 
 STARTED = {
@@ -236,6 +237,12 @@ def test_pipelined(agrees):
         say(until="Z"),
         *everybody(),
     )
+
+
+@pytest.mark.skipif(postgres_major() < 14, reason="PostgreSQL 13 reports a reset before its command tag")
+@pytest.mark.parametrize("reset", [fe.query("RESET ALL"), fe.extended("RESET ALL") + fe.sync()], ids=["simple", "extended"])
+def test_a_set_is_reported_although_a_reset_is_pipelined_behind_it(agrees, reset):
+    agrees(query("SELECT 1"), say(fe.query("SET IntervalStyle = iso_8601"), reset), say(until="Z"), *everybody())
 
 
 def test_reported(agrees):

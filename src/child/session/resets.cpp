@@ -269,6 +269,12 @@ bool resets_startup(const Session &session, const Classification &what, std::str
 
 // Checks whether a statement needs a connection opened with the session's startup settings. Call before leasing one.
 ResetCheck check_reset(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text) {
+    // Once a reset is sent, the server's reports are held back. Those for earlier requests must reach the client first.
+    if ((effects & kResets) != 0 && session.this_lease.traces.may(kSetsSetting | kOpaque) &&
+        session.server() != nullptr && session.server()->ends_by_itself() && !server_has_startup_settings(session)) {
+        session.buffer.await(Wait::ready);
+        return ResetCheck::wait;
+    }
     if ((effects & kResetsInside) == 0 || session.settings.at_start()->empty() || session.pool()->shares_state() ||
         (session.server() != nullptr && server_has_startup_settings(session)) ||
         !resets_startup(session, statement->what(), text)) {

@@ -32,7 +32,7 @@ bool must_yield(const Session &session, char type) {
            session.worker.pools().is_wanted(*session.server());
 }
 
-// Handles a Query that names prepared statements, is about other clients, or resets settings amid other statements.
+// Handles a Query that names prepared statements, is about other clients, or resets settings.
 [[gnu::cold]] Step on_rare_query(Session &session, const StatementRef &statement, uint32_t effects,
                                  std::string_view text) {
     if ((effects & kNamesPrepared) != 0 && awaits_answers(session)) {
@@ -262,7 +262,7 @@ bool Session::on_query(std::string_view message) {
                                                           std::string_view message) {
     const uint32_t effects = effects_of(*this, statement);
     sequences.note_reading(effects);
-    if ((effects & (kNamesPrepared | kAboutClients | kResetsInside)) != 0) {
+    if ((effects & (kNamesPrepared | kAboutClients | kResets | kResetsInside)) != 0) {
         if (const Step step = on_rare_query(*this, statement, effects, text); step != Step::next) {
             return step;
         }
