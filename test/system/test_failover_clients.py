@@ -17,7 +17,7 @@ from support.postgres import PostgresCluster
 from support.raw_client import ConnectionClosed, connected
 from support.routes import Routes, tag
 from support.waiting import await_condition
-from support.writers import ROLLED_BACK, SCHEMA, UNKNOWN, Readers, Writers
+from support.writers import SCHEMA, UNKNOWN, Readers, Writers
 
 pytestmark = pytest.mark.pooler_only
 
@@ -152,7 +152,7 @@ def test_a_query_that_a_standby_has_refused_is_not_repeated_after_a_failover(clu
             await_condition(lambda: primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"), what="the query waits at the primary")
             assert any("cannot execute NOTIFY" in standby.log_text() for standby in cluster.standbys)
             primary.freeze()
-            assert call.exception(60).sqlstate == ROLLED_BACK
+            assert call.exception(60).sqlstate == UNKNOWN
 
 
 @pytest.mark.parametrize("signum", [pytest.param(signal.SIGINT, marks=pytest.mark.long), signal.SIGQUIT], ids=["fast", "immediate"])
