@@ -27,6 +27,7 @@ INSERT INTO items SELECT n, 'item ' || n FROM generate_series(1, 100) n;
 CREATE FUNCTION notifies() RETURNS bigint LANGUAGE plpgsql STABLE AS $$BEGIN PERFORM hidden_notify('a', ''); RETURN 1; END$$;
 CREATE FUNCTION counted() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT notifies()';
 CREATE FUNCTION numbered(int) RETURNS bigint LANGUAGE sql IMMUTABLE AS 'SELECT notifies() + $1';
+CREATE FUNCTION hidden(q text) RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN EXECUTE q; RETURN 1; END';
 CREATE FUNCTION noted() RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RAISE NOTICE ''so''; RETURN 1; END';
 """
 
@@ -159,6 +160,15 @@ def test_once_rows_have_been_shown_it_fails(client):
     wide = f"SELECT repeat('x', 1000), {sql[7:]}"  # more than the server keeps to itself
     reply = client.query(wide)
     assert errors(reply) == ["25006"] and len(rows(reply)) == 99 and reply[-1].status == "I"
+
+
+def test_a_reported_setting_that_a_read_changes_on_the_standby_stays_with_its_session(balanced, client, routes):
+    word, zone = tag(), "SELECT timestamptz '2020-01-01 00:00+00'"
+    default = client.value(zone)
+    client.rows(f"SELECT hidden('SELECT set_' || 'config(''TimeZone'', ''Asia/Tokyo'', false)') /* {word} */")
+    assert routes.nodes(word) == STANDBY
+    with connected(balanced, "routing") as other:
+        assert (other.value(zone), client.value(zone)) == (default, "2020-01-01 09:00:00+09")
 
 
 def test_an_error_of_the_statements_own_is_told_once(client, routes):
@@ -608,6 +618,29 @@ def test_a_standby_that_never_answers(scripted, pair):
         assert rows(client.receive_ready()) == [[b"of the primary", b"unanswered"]]
     finally:
         standby.start()
+
+
+@pytest.mark.parametrize("call", ["counted()", "noted()"], ids=["refused by the standby", "in write_function_list"])
+def test_a_read_that_is_known_to_write_has_an_unknown_outcome_if_the_primary_is_lost(pair, routes, session_directory, call):
+    sql = f"SELECT {call} FROM items LIMIT 1"
+    with FaultyServer(pair.primary) as server, connected(pair.primary, "routing") as locker:
+        backends = [(s.host, s.port) for s in (server, pair.standbys[0])]
+        balancer = PgBalancer(session_directory, pair, backends=backends, num_init_children=1, backend_weight0=0,
+                              sr_check_period="50ms", read_your_writes="session", write_function_list="noted")  # fmt: skip
+        try:
+            routes.await_standby_reads(balancer, "SELECT count(*) FROM items", dbname="routing")
+            with connected(balancer, "routing") as client:
+                client.rows(sql)
+                locker.query("BEGIN; LOCK TABLE items")
+                client.send(fe.query(sql))
+                await_condition(lambda: pair.primary.query("SELECT 1 FROM pg_locks WHERE NOT granted"))
+                server.cut()
+                assert errors(client.receive_ready()) == ["08007"]
+        finally:
+            locker.query("ROLLBACK")
+            balancer.stop()
+    pair.primary.query("CHECKPOINT")  # flushes the WAL record that releases the lock
+    pair.await_replay()
 
 
 def test_cut_at_every_byte(pair, before, routes):

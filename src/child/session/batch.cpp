@@ -95,16 +95,26 @@ uint16_t ddl_mark(const Session &session) {
     return static_cast<uint16_t>(session.worker.shared().ddl_generation().load() % UINT16_MAX + 1);
 }
 
-// Answers a lone Parse and Sync without a server, if all server connections are taken and a server has accepted the
-// statement before. Otherwise a program like pgbench would deadlock: its one thread waits for this answer while its
-// other clients' transactions hold all connections.
+// Answers a lone Parse and Sync without a server, if all server connections are taken. Otherwise a program like pgbench
+// would deadlock: its one thread waits for this answer while its other clients' transactions hold all connections.
+// The less is known about the statement, the longer the Parse first waits for a connection.
 bool on_local_parse(Session &session, std::string_view name, const PreparedStatementRef &statement,
                     std::string_view next) {
-    const bool has_waited = std::exchange(session.this_lease.parse_lacks_types, false);
+    constexpr uint16_t kWaitForTypesMs = 200;
+    constexpr uint16_t kWaitForErrorsMs = 1000;
+    uint16_t &wait_ms = session.this_lease.parse_wait_ms;
+    const int64_t waited_ms = std::exchange(wait_ms, 0) != 0 ? session.worker.now_ms() - session.waiting_since_ms() : 0;
     if (session.server() != nullptr || session.transaction.failed() || name.empty() ||
         name.starts_with(kServerStatementPrefix) || !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) ||
-        session.statements.find_named(name) != nullptr ||
-        !session.worker.pools().is_prepared_in_busy_pool(*session.pool(), *statement)) {
+        session.statements.find_named(name) != nullptr) {
+        return false;
+    }
+    if (!session.worker.pools().is_full(*session.pool())) {
+        wait_ms = kWaitForTypesMs; // the connection that is being opened may go to another session
+        return false;
+    }
+    if (waited_ms < kWaitForErrorsMs && !session.worker.pools().is_prepared_in(*session.pool(), *statement)) {
+        wait_ms = kWaitForErrorsMs; // after that, the first use reports the statement's errors
         return false;
     }
     // PostgreSQL fixes the statement's types now, so they must be known from after the last DDL that concerns it.
@@ -116,8 +126,8 @@ bool on_local_parse(Session &session, std::string_view name, const PreparedState
             facts.loaded() ? statement->statement()->tables(facts).defined_us : version.changed_us.load();
         named.shape = session.worker.pools().shape_since(*session.pool(), *statement,
                                                          std::max(defined_us, version.any_table_us.load()));
-        if (named.shape == 0 && !has_waited) { // after a short wait, the first use fixes the types instead
-            session.this_lease.parse_lacks_types = true;
+        if (named.shape == 0 && waited_ms < kWaitForTypesMs) {
+            wait_ms = kWaitForTypesMs; // after that, the first use fixes the types instead
             return false;
         }
         named.borrowed_at = ddl_mark(session);
@@ -154,14 +164,26 @@ size_t bind_unknown(Session &session, const BindMessage &bind) {
     return send_bind(session, bind);
 }
 
+// Returns CallTime::at_once if the messages after the Bind show that its portal runs before any other statement.
+CallTime run_time_of(const BindMessage &bind) {
+    BatchReader reader(bind.data.substr(std::min(bind.data.size(), bind.header.total())));
+    while (reader.next() == BatchReader::Step::message) {
+        if (reader.type() != 'D') {
+            return reader.type() == 'E' && until_nul(reader.body()) == bind.portal ? CallTime::at_once
+                                                                                   : CallTime::later;
+        }
+    }
+    return CallTime::later;
+}
+
 // Returns the statement with saved sequence values in place of currval() and lastval(), or nullopt if nothing changes.
-std::optional<ClientStatement> with_sequence_values(Session &session, const ClientStatement &asking) {
+std::optional<ClientStatement> with_sequence_values(Session &session, const ClientStatement &asking, CallTime runs) {
     const std::string text =
-        session.sequences.substitute(session, asking.statement->statement(), asking.statement->text());
+        session.sequences.substitute(session, asking.statement->statement(), asking.statement->text(), runs);
     if (text.empty()) {
         return {};
     }
-    ClientStatement other(intern_statement(session, text, asking.types()));
+    ClientStatement other(intern_statement(session, text, asking.types(), &*asking.statement));
     other.shape = asking.shape;
     return other;
 }
@@ -191,8 +213,9 @@ std::optional<ClientStatement> with_sequence_values(Session &session, const Clie
     if (replay_for(session).refuse_parameters(bind.name, *named.statement, bind.values, session.settings.lex_rules())) {
         return start_streaming(session, bind.header, bind.data, false);
     }
-    std::optional<ClientStatement> answer =
-        session.sequences.can_substitute(next.effects) ? with_sequence_values(session, named) : std::nullopt;
+    std::optional<ClientStatement> answer = session.sequences.can_substitute(next.effects)
+                                                ? with_sequence_values(session, named, run_time_of(bind))
+                                                : std::nullopt;
     ClientStatement &used = answer ? *answer : named;
     switch (replay_for(session).prepare(answer ? "numbers" : bind.name, used)) {
     case StatementReplay::Ready::yes: break;
@@ -287,15 +310,17 @@ StatementReplay replay_for(Session &session) {
     return {*session.server(), session.statements, session.this_lease.statements};
 }
 
-PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types) {
+PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types,
+                                      const PreparedStatement *original) {
     if (const LocalSettings *local = session.transaction.local_settings()) {
         local->apply_parse_context(session);
     }
     const PreparedStatementTable::Context context{
         .settings = session.this_lease.statements.parse_context(*session.settings.now()),
-        .rules = session.settings.lex_rules(),
+        .rules = original != nullptr ? original->rules() : session.settings.lex_rules(),
         .catalog_generation = session.worker.shared().ddl_generation().load(std::memory_order_acquire),
         .now_ms = session.worker.turn_ms(),
+        .literal_settings = original != nullptr ? original->literal_settings() : literal_settings_of(session),
         .likely = session.statements.last_scanned() ? session.statements.last_scanned()
                                                     : session.statements.unnamed().statement};
     return session.worker.prepared().intern(text, types, context, session.worker.statements());

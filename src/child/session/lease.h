@@ -325,6 +325,7 @@ struct PendingWork {
     std::unique_ptr<PendingSetting> setting;
     NamedSettings named;
     ParameterSetRef reported_before; // what the client was told before this transaction; see note_reported_change()
+    bool may_hide_setting = false;   // a change was reported after a statement that may run unreadable code
     ProbeParts probe_parts;
     bool is_released = false;            // the session gives up the connection, whatever has pinned it
     bool keeps_channels = false;         // they cannot move to the listeners' shared connection
@@ -366,6 +367,9 @@ struct Lease {
     // Whether the lease has run a statement that is not known to be a read.
     bool changes_data() const { return changes.any(); }
 
+    // Whether the server has reported a changed setting since the last boundary.
+    bool has_reported_change() const { return pending && pending->reported_before; }
+
     // Returns the SET or RESET in progress, or null if there is none.
     PendingSetting *setting() const { return pending ? pending->setting.get() : nullptr; }
     PendingWork &make_pending() {
@@ -379,10 +383,10 @@ struct Lease {
     LeaseStatements statements;
     TableChanges changes;
     uint64_t seen_definitions = 0;   // Database::seen_definitions() before the transaction's first statement
+    uint16_t parse_wait_ms = 0;      // unless 0, how long the Parse waits at a full pool; see on_local_parse()
     bool used_sequence = false;      // a sequence may have been used since the last transaction boundary
     bool discards_sequences = false; // a DISCARD was sent that may still drop the session's sequence values
     bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
-    bool parse_lacks_types = false;  // the waiting Parse gets pgbalancer's own answer, unless a connection is free soon
     bool waits_in_queue = false;     // the transaction's schema changes make no attempts (schema_change.h)
 
     // -- What the session does next.

@@ -131,14 +131,17 @@ inline bool may_set_indirectly(StatementKind kind) {
 bool settings_show_path(const Session &session);
 // Returns the path under which the session's next statement runs, if that is certain.
 SearchPath search_path_of(const Session &session);
+// Returns ParameterSet::literal_settings() for the next message. Empty if an unanswered statement may change them.
+std::string_view literal_settings_of(const Session &session);
 void replay_settings(Session &session);
 void apply_settings(Session &session, bool deallocate = false);
 bool drop_library_setting(Session &session, const Error &error, std::string_view report_body);
 void note_session_state(Session &session, const Classification &what, uint32_t effects, std::string_view text,
                         std::string_view bound);
+void note_settings_in_arguments(Session &session, std::string_view text, std::string_view bound);
 bool is_replayable(const Session &session, const NamedSettings::Changes &changes);
 void adopt_setting(Session &session, std::string_view name, std::string_view statement);
-void adopt_reported_changes(Session &session);
+void settle_reported_changes(Session &session, bool on_standby);
 void adopt_reported_settings(Session &session);
 void note_settings_in_large(Session &session, std::string_view text, bool more);
 void on_ready_in_pipeline(Session &session, char status);

@@ -32,7 +32,7 @@ bool must_yield(const Session &session, char type) {
            session.worker.pools().is_wanted(*session.server());
 }
 
-// Handles a Query that names prepared statements, is about other clients, or resets settings amid other statements.
+// Handles a Query that names prepared statements, is about other clients, or resets settings.
 [[gnu::cold]] Step on_rare_query(Session &session, const StatementRef &statement, uint32_t effects,
                                  std::string_view text) {
     if ((effects & kNamesPrepared) != 0 && awaits_answers(session)) {
@@ -262,7 +262,7 @@ bool Session::on_query(std::string_view message) {
                                                           std::string_view message) {
     const uint32_t effects = effects_of(*this, statement);
     sequences.note_reading(effects);
-    if ((effects & (kNamesPrepared | kAboutClients | kResetsInside)) != 0) {
+    if ((effects & (kNamesPrepared | kAboutClients | kResets | kResetsInside)) != 0) {
         if (const Step step = on_rare_query(*this, statement, effects, text); step != Step::next) {
             return step;
         }
@@ -407,9 +407,11 @@ void Session::attach(ServerConnection &server) {
     if (this_lease.reads_in_block) {
         transaction.local_settings()->note_query(*this, statement->what(), text);
     }
-    if (first && (effects & kTransactionControl) != 0 && !server_->quiet()) {
+    if (first && !server_->quiet() &&
+        ((effects & kTransactionControl) != 0 || server_->expected().owes(Purpose::literals))) {
         // note_effects() has prepared statements under the client's names, which takes a snapshot. Send Sync, so that
-        // the snapshot does not belong to the transaction that the Query begins.
+        // the snapshot does not belong to the transaction that the Query begins. After an Execute, PostgreSQL 18 also
+        // needs the Sync to end its implicit transaction block.
         server_->send_sync();
         server_->expect(Reply::sync, Purpose::reading);
     }
@@ -559,7 +561,8 @@ bool Session::relay(char status) {
 // Returns whether ReadyForQuery may be passed on at once.
 inline bool Session::settle() {
     bump(pool_->counters().transactions);
-    if (this_lease.traces.effects() != 0 || pins_ != kNotPinned || may_have_run_new_code(*this)) {
+    if (this_lease.traces.effects() != 0 || this_lease.has_reported_change() || pins_ != kNotPinned ||
+        may_have_run_new_code(*this)) {
         return settle_traces(*this);
     }
     this_lease.traces.end_batch();

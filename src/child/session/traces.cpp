@@ -325,6 +325,10 @@ void note_effects(Session &session, const StatementRef &statement, uint32_t effe
     if ((effects & (kOpaque | kRunsCode)) != 0) {
         note_code(session, statement, effects, text);
     }
+    if ((effects & kOpaque) != 0 && !what.functions.empty() &&
+        (what.only_queries || what.kind == StatementKind::call)) {
+        note_settings_in_arguments(session, text, bound);
+    }
     session.server()->meter().note_effects(session, statement, effects);
     if ((effects & kProbedEffects) != 0 && lease.make_pending().probe_cause.empty()) {
         lease.pending->probe_cause = probe_cause(what, effects, known.facts);
@@ -394,9 +398,7 @@ bool settle_traces(Session &session) {
     if (may_have_run_new_code(session)) {
         note_new_code(session);
     }
-    if (lease.pending && lease.pending->reported_before) {
-        adopt_reported_changes(session);
-    }
+    settle_reported_changes(session, false);
     const uint32_t earlier_effects = lease.traces.earlier_effects();
     const Traces::Passed passed = lease.traces.pass_boundary();
     const uint32_t effects =
