@@ -16,6 +16,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr std::chrono::milliseconds kShortestPeriod = 10ms;
+constexpr std::chrono::milliseconds kSampleDelay = 1s; // a sample that is later than this leaves a gap
 
 std::vector<std::string> application_names(const Config &config) {
     std::vector<std::string> names;
@@ -57,6 +58,7 @@ PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const Add
 void PositionSampler::configure(const Config &config) {
     table_.rename(application_names(config));
     promotes_standbys_ = promotes_standbys(config);
+    longest_spacing_ = config.sr_check_period + kSampleDelay;
     commits_.configure(config.read_your_writes == ReadYourWrites::strict);
     nosync_.clear();
     for (const BackendConfig &backend : config.backends) {
@@ -89,6 +91,22 @@ void PositionSampler::note_gap() {
     }
 }
 
+// A primary that is lost leaves no gap. So the primary must have answered a client or a health check meanwhile.
+void PositionSampler::find_gap() {
+    NodeObservation seen;
+    const int primary = shared_.primary_node();
+    if (primary < 0 || !shared_.read_observation(primary, seen)) {
+        return;
+    }
+    const uint64_t answers = shared_.answers(primary);
+    const std::chrono::nanoseconds alive_at = std::exchange(primary_answers_, answers) != answers
+                                                  ? monotonic_now()
+                                                  : std::chrono::microseconds(seen.asked_monotonic_us);
+    if (alive_at - synchronous_sampled_at_ > longest_spacing_ && !shared_.synchronous_unknown()) {
+        note_gap();
+    }
+}
+
 void PositionSampler::retry_refused_functions() {
     for (const auto &servers : servers_) {
         servers->retry_refused_functions();
@@ -97,6 +115,7 @@ void PositionSampler::retry_refused_functions() {
 
 void PositionSampler::on_period() {
     note_primary();
+    find_gap();
     for (const auto &servers : servers_) {
         servers->sample_positions();
     }
@@ -146,6 +165,7 @@ void PositionSampler::note_synchronous(PositionSample sample) {
         }
         sample.senders.push_back(std::move(sender));
     }
+    synchronous_sampled_at_ = std::chrono::microseconds(sample.queried_us);
     const bool was_unknown = shared_.synchronous_unknown();
     if (was_unknown) {
         synchronous_.note_gap();

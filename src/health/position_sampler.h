@@ -43,6 +43,7 @@ class PositionSampler final : private PositionConnection::Owner {
     void on_settings(int node, ServerSettings settings, int64_t queried_us) override;
     void note_primary();
     void note_gap();
+    void find_gap();
     void note_synchronous(PositionSample sample);
     void publish();
 
@@ -53,6 +54,9 @@ class PositionSampler final : private PositionConnection::Owner {
     uint64_t nodes_generation_ = 0;
     PositionTable table_;
     SynchronousSet synchronous_;
+    std::chrono::nanoseconds synchronous_sampled_at_{0};
+    std::chrono::nanoseconds longest_spacing_{0}; // between two samples of the primary, without a gap
+    uint64_t primary_answers_ = 0;                // SharedState::answers() at the last period
     SettingsComparison settings_;
     SynchronousWarning logged_doubt_ = SynchronousWarning::none; // the last warning logged about the synchronous set
     bool promotes_standbys_ = false;                             // if not, no warning about a failover is given

@@ -260,17 +260,22 @@ def test_no_acknowledged_commit_is_lost_if_its_standby_is_gone_at_the_first_repl
     check_that_the_failover_waits_for_node_1(moving, balancer)
 
 
-def test_no_acknowledged_commit_is_lost_while_the_health_process_restarts(moving, guard):
-    """The new health process may not read the positions, so it never learns that node 1 has become synchronous."""
+@pytest.mark.parametrize("ended", ["health process", "connection"])
+def test_no_acknowledged_commit_is_lost_while_the_replication_checks_fail(moving, guard, ended):
+    """The health process may not log in again to read the positions, so it never learns that node 1 has become synchronous."""
     moving.primary.query("CREATE ROLE sampler LOGIN SUPERUSER")
     configure([moving.primary], synchronous_standby_names="server2")
     balancer = guard(sr_check_user="sampler", sr_check_period="50ms")
     state = balancer.directory / "pgbalancer.state"
     await_condition(lambda: '"num_sync": 1' in state.read_text(), what="node 2 is known to be the synchronous standby")
     moving.primary.query("ALTER ROLE sampler NOLOGIN")
-    [health] = [pid for pid in processes.children(balancer.pid) if "health" in processes.command_line(pid)]
-    processes.send_signal(health, signal.SIGKILL)
-    await_condition(lambda: "could not read the replication position" in balancer.log_text(), 20, "a new health process runs")
+    if ended == "connection":
+        moving.primary.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'sampler'")
+        await_condition(lambda: "synchronous_unknown" in state.read_text(), what="the replication check is overdue")
+    else:
+        [health] = [pid for pid in processes.children(balancer.pid) if "health" in processes.command_line(pid)]
+        processes.send_signal(health, signal.SIGKILL)
+    await_condition(lambda: "could not read the replication position" in balancer.log_text(), 20, "the login is refused")
     configure([moving.primary], synchronous_standby_names="server1")
     leave_a_commit_only_on_node_1(moving, balancer)
     end(moving.primary)
