@@ -1,5 +1,7 @@
 #include "health/position_table.h"
 
+#include "failover/history.h"
+
 #include <algorithm>
 
 namespace pgbalancer {
@@ -159,6 +161,8 @@ void PositionTable::forget(int node) {
     } else {
         position(node).replication_state = before.replication_state;
         position(node).replication_sync_state = before.replication_sync_state;
+        position(node).stored_lsn = before.stored_lsn;
+        position(node).stored_timeline = before.stored_timeline;
     }
 }
 
@@ -173,6 +177,11 @@ void PositionTable::note_senders(const std::vector<WalSenderRow> &senders) {
         }
         positions_[node].replication_state.set(found != nullptr ? found->state : std::string());
         positions_[node].replication_sync_state.set(found != nullptr ? found->sync_state : std::string());
+        // A standby that pgbalancer cannot reach may still confirm commits.
+        if (found != nullptr && positions_[node].lsn == 0 && !may_split_record(found->flushed_lsn)) {
+            positions_[node].stored_lsn = found->flushed_lsn;
+            positions_[node].stored_timeline = timeline_;
+        }
     }
 }
 
@@ -200,7 +209,9 @@ void PositionTable::compare() {
         const uint64_t replayed = awaits_rest ? end : standby.lsn;
         if (follows_primary(more)) {
             more.caught_up_until_us = std::max(more.caught_up_until_us, flushes_.time_of(replayed));
-            standby.timeline = timeline_;
+            standby.timeline = standby.stored_timeline = timeline_;
+            standby.stored_lsn =
+                std::max(more.replayed_lsn, may_split_record(standby.received_lsn) ? 0 : standby.received_lsn);
             standby.fresh_until_us = std::max(standby.fresh_until_us, history_.time_of(more.replayed_lsn));
             standby.confirmed_until_us = std::max(standby.confirmed_until_us, flushes_.time_of(more.replayed_lsn));
             standby.replayed_lsn = more.replayed_lsn;

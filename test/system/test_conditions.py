@@ -2,10 +2,8 @@
 the operations act on them."""
 
 import os
-import re
 import shutil
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -105,36 +103,34 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     await_writes(balancer)
 
 
-def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard):
+@pytest.mark.parametrize("meanwhile", ["nothing", "restart"])
+def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard, meanwhile):
     primary, confirming, lagging = moving.nodes
     backup = confirming.directory / "backup"
     confirming.stop()
     processes.run_as_server_user(["cp", "-a", confirming.data, backup])
     confirming.start()
     configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
-    balancer = guard()
+    balancer = guard(startup_grace="1s")
     await_successor(balancer, 1)
     receiver = worker_process(lagging, "walreceiver")
     os.kill(receiver, signal.SIGSTOP)
-    state = Path(balancer.settings["work_dir"]) / "pgbalancer.state"
-
-    def commit_and_await_saving():
-        balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
-        written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
-        await_condition(lambda: any(int(lsn) >= written for lsn in re.findall(r'"lsn": ?(\d+)', state.read_text())), 20)
-        return written
 
     def position_of_standby():
         high, low = (RestClient(balancer.rest_port).get("/api/v1/nodes/1").json["lsn"] or "0/0").split("/")
         return int(high, 16) << 32 | int(low, 16)
 
-    written = commit_and_await_saving()
+    balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
+    written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
     await_condition(lambda: position_of_standby() >= written, 20, "the standby is seen beyond its backup")
-    commit_and_await_saving()  # the supervisor has now read that position
     for server in confirming, primary:
         end(server, signal.SIGKILL)
     os.kill(receiver, signal.SIGTERM)
     os.kill(receiver, signal.SIGCONT)
+    if meanwhile == "restart":
+        await_outcome(balancer, "failover")
+        balancer.stop()
+        balancer.launch()
     shutil.rmtree(confirming.data)
     backup.rename(confirming.data)
     confirming.start()

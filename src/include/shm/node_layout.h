@@ -91,7 +91,7 @@ struct NodeSnapshot {
     bool missed_wal = false;   // the node was down while the primary ran, and has not caught up since
     bool many_servers = false; // for this field and the next, see NodeObservation
     bool name_has_moved = false;
-    // What the standby had replayed before it was lost; 0 once it is seen to have that again. A standby that returns
+    // The WAL that the standby had before it was lost; 0 once it is seen to have that again. A standby that returns
     // with less WAL was restored from a backup.
     uint64_t former_lsn = 0;
     // Identifies the running server: its id (NodeObservation::server), or else a hash of its address. 0 = not known.
@@ -276,6 +276,10 @@ struct NodePosition {
     int64_t fresh_until_us = 0;
     // The standby has on disk all that the primary had flushed by this time. Otherwise like `fresh_until_us`.
     int64_t received_until_us = 0;
+    // The end of the last record that the standby was seen to have on disk, and the primary's timeline at that time.
+    // Unlike the other positions, these two stay when the standby is lost.
+    uint64_t stored_lsn = 0;
+    uint32_t stored_timeline = 0;
     uint64_t lag_bytes = 0; // standby: bytes behind the primary's flushed_lsn; valid if both have an lsn
     int64_t delay_us = -1;  // standby: age of the data that its queries see; -1 = not known
     // From the standby's row in the primary's pg_stat_replication; empty = there is no row, or no privilege to read it.

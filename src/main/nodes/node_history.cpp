@@ -47,8 +47,7 @@ int64_t NodeTable::given_up_us(int index) const {
     return tail == nullptr ? 0 : tail->time_us;
 }
 
-// Remembers the position that a node which is down must reach before a failover may choose it without a request, and
-// the position that each standby has had.
+// Remembers the position that a node which is down must reach before a failover may choose it without a request.
 void NodeTable::note_missed_wal() {
     for (int i = 0; i < size(); i++) {
         Node &node = at(i);
@@ -60,10 +59,27 @@ void NodeTable::note_missed_wal() {
                    (shared_.read_position(i, position) && position.received_lsn >= node.missed_lsn)) {
             node.missed_lsn = 0;
         }
-        node.has_replayed = node.server.status == NodeStatus::up && shared_.read_position(i, position) &&
-                            position.timeline == lineage_.history.timeline && position.lsn >= node.replayed_lsn;
-        node.replayed_lsn =
-            i == primary_ ? 0 : std::min(node.has_replayed ? position.lsn : node.replayed_lsn, lineage_.history.lsn);
+    }
+}
+
+// Remembers how much WAL each standby has had. An earlier value may be from an older timeline, so the accepted position
+// limits it.
+void NodeTable::note_stored_wal() {
+    const AcceptedHistory &accepted = lineage_.history;
+    for (int i = 0; i < size(); i++) {
+        Node &node = at(i);
+        NodePosition position;
+        if (!shared_.read_position(i, position)) {
+            continue;
+        }
+        const bool is_up = node.server.status == NodeStatus::up;
+        // While the standby is up, only its own answers count: the forecast compares the value with those.
+        const bool counts =
+            accepted.lsn != 0 && position.stored_timeline == accepted.timeline && (!is_up || position.lsn != 0);
+        const uint64_t stored_lsn =
+            i == primary_ ? 0 : std::max(std::min(node.stored_lsn, accepted.lsn), counts ? position.stored_lsn : 0);
+        has_unsaved_position_ = std::exchange(node.stored_lsn, stored_lsn) != stored_lsn || has_unsaved_position_;
+        node.has_stored_wal = is_up && position.timeline == accepted.timeline && position.stored_lsn >= stored_lsn;
     }
 }
 
@@ -281,7 +297,8 @@ void NodeTable::adopt_history(const SavedNodes &agreed) {
 void NodeTable::note_unsaved(bool is_new_primary) {
     const bool may_wait = has_only_advanced(saved_history_, lineage_.history) && !is_new_primary && primary_ >= 0 &&
                           clock_() - history_saved_at_ < kPositionSaveInterval;
-    if (saved_history_ != lineage_.history && !may_wait) {
+    if ((saved_history_ != lineage_.history || has_unsaved_position_) && !may_wait) {
+        has_unsaved_position_ = false;
         saved_history_ = lineage_.history;
         history_saved_at_ = clock_();
         urgency_ = std::max(urgency_, Urgency::soon);

@@ -135,6 +135,7 @@ void NodeTable::restore(int index, const SavedNode &then) {
     node.diverged = then.diverged;
     node.own_wal = then.own_wal;
     node.missed_lsn = then.missed_wal ? lineage_.history.lsn : 0;
+    node.stored_lsn = then.stored_lsn;
     shared_.note_synchronous(index, then.synchronous);
     node.weight = then.weight;
     node.configured_weight = then.configured_weight;
@@ -163,6 +164,7 @@ SavedNodes NodeTable::saved_nodes() const {
                                 .own_wal = node.own_wal,
                                 .missed_wal = node.missed_lsn != 0,
                                 .synchronous = shared_.is_synchronous(i),
+                                .stored_lsn = node.stored_lsn,
                                 .weight = node.weight,
                                 .configured_weight = node.configured_weight});
     }
@@ -423,6 +425,7 @@ bool NodeTable::update_status() {
     take_position();
     forget_what_is_hidden();
     note_missed_wal();
+    note_stored_wal();
     std::vector<ClusterNode> all = members();
     const bool is_managed_elsewhere = !promotes_ && named_primary() < 0;
     if (const uint64_t other = decides() ? find_replacement_cluster(all, lineage_, is_managed_elsewhere) : 0) {
@@ -472,7 +475,7 @@ bool NodeTable::update_status() {
         touched = std::exchange(node.published.unconfirmed, unconfirmed) != unconfirmed || touched;
         const bool missed_wal = node.missed_lsn != 0;
         touched = std::exchange(node.published.missed_wal, missed_wal) != missed_wal || touched;
-        const uint64_t former_lsn = node.has_replayed ? 0 : node.replayed_lsn;
+        const uint64_t former_lsn = node.has_stored_wal ? 0 : node.stored_lsn;
         touched = std::exchange(node.published.former_lsn, former_lsn) != former_lsn || touched;
         touched = update_snapshot(i, status, reason, refuses) || touched;
         changed = changed || before.status != node.published.status || before.role != node.published.role ||

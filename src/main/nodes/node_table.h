@@ -44,6 +44,7 @@ struct SavedNode {
     bool own_wal = false;              // see has_own_wal() in failover/history.h
     bool missed_wal = false;           // see NodeSnapshot
     bool synchronous = false;          // see NodeShm
+    uint64_t stored_lsn = 0;           // see NodePosition; each pgbalancer saves its own, and none is agreed
     std::optional<double> weight = {}; // set by an operator
     double configured_weight = 0;      // the configured weight that `weight` overrides
 };
@@ -197,8 +198,8 @@ class NodeTable {
         // See ClusterNode::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
         bool own_wal = false;           // see has_own_wal() in failover/history.h
-        uint64_t replayed_lsn = 0;      // the highest accepted position that the node has replayed as a standby
-        bool has_replayed = false;      // the node is seen to have that position now
+        uint64_t stored_lsn = 0;        // the highest NodePosition::stored_lsn of the node as a standby
+        bool has_stored_wal = false;    // the node is seen to have that position now
         uint64_t missed_lsn = 0;        // the accepted position when the node was last down; 0 = it has caught up since
         uint32_t diverged_timeline = 0; // the timeline on which the node was a second primary; 0 = not known
         int64_t second_primary_since_us = 0; // when the node was first seen as a second primary; 0 = it is not one
@@ -256,6 +257,7 @@ class NodeTable {
     void take_history_of_peers(const AcceptedHistory &history);
     void forget_what_is_hidden();
     void note_missed_wal();
+    void note_stored_wal();
     void advance_history();
     void note_unproven(std::span<const ClusterNode> members);
     void note_unsaved(bool is_new_primary);
@@ -270,6 +272,7 @@ class NodeTable {
     int64_t position_monotonic_us_ = 0; // by this time, the primary had flushed the position in lineage_
     AcceptedHistory saved_history_;     // see saved_nodes()
     std::chrono::nanoseconds history_saved_at_{0};
+    bool has_unsaved_position_ = false; // a Node::stored_lsn has changed since then
     Urgency urgency_ = Urgency::none;
     bool promotes_ = false; // pgbalancer promotes standbys; otherwise another manager answers for the positions
     std::chrono::milliseconds startup_grace_{0};

@@ -220,6 +220,9 @@ void map_fields(JsonFields &fields, SavedNode &node) {
     fields.rare_flag("own_wal", node.own_wal);
     fields.rare_flag("missed_wal", node.missed_wal);
     fields.flag("synchronous", node.synchronous);
+    if (!fields.writing() || node.stored_lsn != 0) {
+        fields.number("stored_lsn", node.stored_lsn);
+    }
     fields.weight("weight", node.weight);
     std::optional configured = node.configured_weight;
     fields.weight("configured_weight", configured);
@@ -452,8 +455,9 @@ bool StateFile::looks_writable() const {
 
 namespace {
 
-// The agreed state has two more fields for each node than the state file.
+// The agreed state has two more fields for each node than the state file. It has no position, which changes too often.
 void map_agreed_node(JsonFields &fields, SavedNode &node) {
+    node.stored_lsn = 0;
     map_fields(fields, node);
     fields.flag("at_once", node.at_once);
     int64_t seconds = node.drain_timeout.count();

@@ -316,6 +316,28 @@ TEST(a_restarted_server_may_be_at_an_earlier_position) {
     assert_int_equal(c.fresh(2), 0);
 }
 
+TEST(the_stored_position_of_a_standby_outlasts_its_loss) {
+    PositionTable table({"server0", "server1"});
+    table.restart(0, 1);
+    PositionSample primary{.queried_us = 1, .lsn = 9000, .timeline = 1, .flushed_lsn = 9000};
+    PositionSample standby{
+        .queried_us = 1, .in_recovery = true, .lsn = 100, .timeline = 1, .received_lsn = 8192, .receiver_pid = 1};
+    const NodePosition &position = table.positions()[1];
+    table.take(0, primary);
+    table.take(1, standby);
+    const uint64_t within_record = position.stored_lsn;
+    standby.received_lsn = 8200;
+    table.take(1, standby);
+    table.forget(1);
+    const uint64_t lost = position.stored_lsn;
+    primary.senders = {
+        {.application_name = "server1", .state = "streaming", .sync_state = "sync", .flushed_lsn = 9000}};
+    table.take(0, primary);
+    table.forget(0);
+    table.take(1, {.queried_us = 2, .in_recovery = true, .lsn = 50}); // restored from a backup
+    assert_true(within_record == 100 && lost == 8200 && position.stored_lsn == 9000 && position.stored_timeline == 1);
+}
+
 TEST(states_are_found_by_application_name) {
     Cluster c;
     PositionSample sample = primary_at(1000, 10);

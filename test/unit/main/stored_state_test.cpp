@@ -195,6 +195,17 @@ TEST(the_accepted_history_is_saved_and_agreed) {
     assert_true(agreed && agreed->state.nodes.history == kHistory && differences(cluster, *agreed).empty());
 }
 
+TEST(the_position_of_a_standby_is_saved_but_not_agreed) {
+    SavedState state = example();
+    ClusterState cluster;
+    cluster.nodes = state.nodes;
+    const StateParts before = differences(cluster, {});
+    state.nodes.nodes[0].stored_lsn = cluster.nodes.nodes[0].stored_lsn = 0x1600000008;
+    const auto read = read_state(write_state(state));
+    assert_true(read && read->nodes.nodes[0].stored_lsn == 0x1600000008 && read->nodes.nodes[1].stored_lsn == 0);
+    assert_true(differences(cluster, {}) == before);
+}
+
 TEST(the_state_of_an_earlier_release_starts_a_history_without_a_position) {
     const std::string cluster = R"("epoch": 4, "system_identifier": "7", "timeline": 4, "primary": 2, "num_sync": 0)";
     const AcceptedHistory expected{.system_identifier = 7, .timeline = 4, .writer = 2};
