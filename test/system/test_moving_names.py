@@ -240,6 +240,29 @@ def test_a_former_primary_that_still_runs_gets_no_commit(provider):
     assert servers.first.query("SELECT n FROM written") == []
 
 
+def test_an_address_that_switches_to_a_writable_copy_does_not_get_writes_on_both_servers(provider):
+    """The copy has the same system identifier and timeline, and the next regular check is an hour away."""
+    servers = provider("proxies")
+    original, copy = servers.first, servers.second
+    original.query("ALTER SYSTEM RESET synchronous_standby_names")
+    original.reload()
+    await_condition(lambda: copy.scalar("SELECT to_regclass('written')"))
+    copy.stop()
+    (copy.data / "standby.signal").unlink()
+    copy.start()
+    balancer = servers.start_balancer(health_check_period="1h", backend_hostname1=None, backend_port1=None, backend_flag1=None)
+    with balancer.connect(dbname="postgres") as earlier, balancer.connect(dbname="postgres") as later:
+        earlier.execute("BEGIN; INSERT INTO written VALUES (1)")
+        servers.lead(copy, copy)
+        with balancer.connect(dbname="postgres", user="postgres") as other_pool:
+            other_pool.execute("INSERT INTO written VALUES (2)")
+        await_condition(lambda: not original.query("SELECT 1 FROM pg_stat_activity WHERE usename = 'app'"), 5)
+        with pytest.raises(psycopg.errors.SerializationFailure):
+            earlier.execute("COMMIT")
+        later.execute("INSERT INTO written VALUES (3)")
+    assert original.query("SELECT n FROM written") == [] and copy.query("SELECT n FROM written ORDER BY n") == [(2,), (3,)]
+
+
 def test_error_25006_causes_a_check_at_once(provider):
     """The former primary stays up but refuses writes, and the next regular check is an hour away."""
     servers = provider("proxies")

@@ -264,6 +264,8 @@ void Pools::on_closed(ServerConnection &server) {
     sequences_.on_closed(server);
     if (subpool.node != primary_ && server.expected().owes(Purpose::server_id)) {
         avoid_standby(subpool);
+    } else if (server.expected().owes(Purpose::server_id)) {
+        retry_primary(subpool, "the connection was closed right after the login");
     }
 }
 

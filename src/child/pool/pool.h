@@ -313,7 +313,9 @@ class Pools {
     bool has_free_connection() const;
     const Session *first_unserved(const Subpool &subpool) const;
     void avoid_standby(Subpool &subpool);
-    bool can_ask_server_id(int node) const;
+    void retry_primary(Subpool &subpool, const char *why);
+    bool needs_server_id(const Subpool &subpool) const;
+    uint64_t checked_primary_id(int node) const;
     void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
 
     // pool_pause.cpp

@@ -73,7 +73,7 @@ const Session *Pools::first_unserved(const Subpool &subpool) const {
     }
     std::vector<const ServerConnection *> opening;
     for (ServerConnection *server : slots_) {
-        if (&subpool_of(*server) == &subpool && server->is_opening()) {
+        if (&subpool_of(*server) == &subpool && (server->is_opening() || server->expected().owes(Purpose::server_id))) {
             opening.push_back(server);
         }
     }
@@ -252,7 +252,10 @@ bool Pools::open_replication(Session &waiter, std::string startup_packet) {
 
 void Pools::on_opened(ServerConnection &server) {
     Subpool &subpool = subpool_of(server);
-    subpool.failing_since_ms = 0;
+    const bool must_identify = !server.is_login_check() && server.session() == nullptr && needs_server_id(subpool);
+    if (!must_identify || !is_primary(subpool)) {
+        subpool.failing_since_ms = 0;
+    }
     if (is_primary(subpool) && server.session() == nullptr) {
         worker_.shared().note_accepted_login(subpool.pool->row());
     }
@@ -274,8 +277,7 @@ void Pools::on_opened(ServerConnection &server) {
     if (subpool.pool->is_plain()) {
         replacements_.expire_former_addresses(server.host());
     }
-    const Topology &nodes = worker_.topology();
-    if (!is_primary(subpool) && nodes.is_measured(nodes[subpool.node]) && can_ask_server_id(subpool.node)) {
+    if (must_identify) {
         begin_inspection(server, fmt::format("SELECT {}", kServerId), Purpose::server_id);
     } else {
         give_back(server);
@@ -285,27 +287,54 @@ void Pools::on_opened(ServerConnection &server) {
 }
 
 // A server that refuses its id to the health process would also refuse it here, and log the error each time.
-bool Pools::can_ask_server_id(int node) const {
+bool Pools::needs_server_id(const Subpool &subpool) const {
+    if (is_primary(subpool)) {
+        return subpool.node != kPlainNode && checked_primary_id(subpool.node) != 0;
+    }
+    const Topology &nodes = worker_.topology();
     NodePosition position;
-    return !worker_.shared().read_position(node, position) || (position.refused & ServerFunction::start_time) == 0;
+    return nodes.is_measured(nodes[subpool.node]) && (!worker_.shared().read_position(subpool.node, position) ||
+                                                      (position.refused & ServerFunction::start_time) == 0);
 }
 
-// Several standbys may answer at one address. A connection is used only if the health process measures its server.
+// Returns the id of the primary that the node's health check has last reached. Returns 0 if the check would not notice
+// another server, for example because its login is refused.
+uint64_t Pools::checked_primary_id(int node) const {
+    NodeObservation seen;
+    const bool is_known = worker_.shared().read_observation(node, seen) && seen.outcome != CheckOutcome::alive &&
+                          !seen.in_recovery && !seen.many_servers;
+    return is_known ? seen.server : 0;
+}
+
+// Several servers may answer at one address. A connection to the primary's node is used only if it has reached the
+// server that the supervisor has accepted. A connection to a standby is used only if its server is measured.
 void Pools::on_server_identified(ServerConnection &server) {
     Subpool &subpool = subpool_of(server);
     end_inspection(server);
     server.end_inspection();
-    if (subpool.node == primary_) {
-        server.mark_stale(); // the node was promoted meanwhile, and the connection may go to another of its standbys
-    }
-    if (subpool.node == primary_ || worker_.topology()[subpool.node].covers(server.reached_server())) {
+    NodeSnapshot node;
+    if (subpool.node == primary_ ? worker_.shared().read_node(primary_, node) && node.fault == NodeFault::none &&
+                                       (server.reached_server() == 0 || server.goes_to(node.server))
+                                 : worker_.topology()[subpool.node].covers(server.reached_server())) {
+        subpool.failing_since_ms = 0;
         give_back(server);
         open_for(subpool);
-        return;
+    } else if (subpool.node == primary_) {
+        server.close();
+        retry_primary(subpool, "the connection reached another server than the health check");
+    } else {
+        worker_.shared().note_uncovered_server(subpool.node, server.reached_server());
+        server.close();
+        avoid_standby(subpool);
     }
-    worker_.shared().note_uncovered_server(subpool.node, server.reached_server());
-    server.close();
-    avoid_standby(subpool);
+}
+
+// Called when a new connection to the primary is of no use. The waiters keep waiting, as after a failed login.
+void Pools::retry_primary(Subpool &subpool, const char *why) {
+    subpool.last_error = why;
+    subpool.failing_since_ms = subpool.failing_since_ms != 0 ? subpool.failing_since_ms : worker_.now_ms();
+    subpool.retry_ms = worker_.now_ms() + kRetryConnectMs;
+    report_suspect(subpool.node);
 }
 
 // Called when a new connection to a standby is of no use. The waiters are reads, which the primary can run as well.

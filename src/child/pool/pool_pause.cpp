@@ -330,7 +330,10 @@ void Pools::check_server_of(ServerConnection &server) {
     NodeSnapshot now;
     const bool is_known = worker_.shared().read_node(server.node(), now);
     const bool is_primary = server.node() == primary_;
-    const bool has_moved = is_known && server.node_moves() != now.moves;
+    // The health check cannot tell a restart from a copy at the same address, but no connection survives a restart.
+    const bool is_replaced = is_primary && server.reached_server() != 0 && !server.goes_to(now.server) &&
+                             checked_primary_id(primary_) == now.server;
+    const bool has_moved = is_known && (server.node_moves() != now.moves || is_replaced);
     // No transaction may commit on a replaced primary. Without a primary, the connection's server may yet become it.
     if (is_primary && has_moved ? nodes.has_primary() : node.out) {
         give_up(server);

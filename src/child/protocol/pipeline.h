@@ -54,7 +54,7 @@ enum class Purpose : uint8_t {
     facts,           // reading the catalog, or waiting while another connection does
     defaults,        // reading the defaults that the pool's sessions start with
     login_right,     // reading whether the pool's role may still log in
-    server_id,       // asking which server a new connection to a standby has reached
+    server_id,       // asking which server a new connection has reached
     sequence_values, // reading or restoring what currval() and lastval() would answer
     ticket,          // reading the primary's WAL position
     isolation,       // asking whether the transaction keeps a snapshot, for WAIT FOR LSN

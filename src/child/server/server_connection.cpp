@@ -46,7 +46,7 @@ bool may_await_writers(const ServerConnection &server, Purpose purpose) {
     constexpr Purpose kWithSnapshot[] = {Purpose::reading, Purpose::settings,    Purpose::probe,
                                          Purpose::facts,   Purpose::login_right, Purpose::sequence_values,
                                          Purpose::ticket,  Purpose::inspection,  Purpose::check,
-                                         Purpose::locks,   Purpose::channels};
+                                         Purpose::locks,   Purpose::channels,    Purpose::server_id};
     return may_be_deferrable(server) && std::ranges::count(kWithSnapshot, purpose) > 0 &&
            server.transaction_status() == 'I' && !server.open_batch() && !server.expected().owes(Purpose::client) &&
            !server.expected().owes(Purpose::begin);

@@ -143,7 +143,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     int64_t age_limit(int64_t max_age) const { return max_age - max_age / 4 * age_share_ / 256; }
     const std::string &host() const { return node_host_; }
     uint32_t node_moves() const { return node_moves_; } // NodeSnapshot::moves when the connection was opened
-    // The id that the server itself has given. Only standbys are asked. 0 = not known.
+    // The id that the server itself has given. 0 = not known.
     uint64_t reached_server() const { return reached_server_; }
     // Whether the connection goes to the server with this NodeSnapshot::server, as far as that is known.
     bool goes_to(uint64_t server) const {
