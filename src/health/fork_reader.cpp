@@ -29,7 +29,7 @@ ForkReader::ForkReader(EventLoop &loop, const AddressBook &addresses, const Conf
                        NodeChecker &checker)
     : loop_(loop), addresses_(addresses), config_(config), index_(index), checker_(checker),
       connection_(
-          loop, "pgbalancer history", [](const auto &) {}, "-c search_path=pg_catalog") {
+          loop, "pgbalancer history", [this](const auto &) { checker_.note_forks({}); }, "-c search_path=pg_catalog") {
     period_.arm<&ForkReader::poll>(loop_, kForksPollInterval, this, true);
 }
 
@@ -65,7 +65,9 @@ void ForkReader::on_result(const PGresult &result) {
     permission_denied_ = result_sqlstate(result).starts_with("42") || result_sqlstate(result) == "0A000";
     const std::vector<std::string> row = result_single_row(result);
     connection_.close();
-    if (row.size() == 2 && tried_for_ == checker_.history_changes()) {
+    if (row.size() != 2) {
+        checker_.note_forks({});
+    } else if (tried_for_ == checker_.history_changes()) {
         checker_.note_forks(parse_forks(number_or_zero<uint32_t>(row[0], 16), row[1]));
     }
 }

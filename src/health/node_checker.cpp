@@ -97,6 +97,7 @@ void NodeChecker::configure(const Config &config) {
     node_number_ = backend.id;
     is_flagged_many_ = backend.many_servers;
     allows_failover_ = backend.allow_to_failover;
+    expects_forks_ = expects_forks_ && promotes_standbys(config);
     const std::vector<NodeTarget> before = std::exchange(targets_, {});
     for (const LoginPurpose purpose : kLoginPurposes) {
         if (purpose != LoginPurpose::health && !needs_login(purpose, config, backend)) {
@@ -147,7 +148,9 @@ void NodeChecker::note_history(const StandbyHistory &history) {
 
 void NodeChecker::note_forks(const Forks &forks) {
     observation_.forks = forks;
+    observation_.awaits_forks = expects_forks_ = false;
     publish();
+    owner_.on_check_concluded();
 }
 
 void NodeChecker::forget_forks() {
@@ -529,6 +532,9 @@ void NodeChecker::conclude(const AttemptResult &result) {
     }
     const bool has_answered = result.outcome == CheckOutcome::answered || result.outcome == CheckOutcome::alive;
     observation_.name_has_moved = !has_answered && has_name_moved();
+    observation_.awaits_forks = expects_forks_ && result.outcome == CheckOutcome::answered &&
+                                observation_.timeline > 1 && observation_.forks.timeline == 0 &&
+                                !observation_.many_servers;
     publish();
     checked_ = true;
     owner_.on_check_concluded();
@@ -546,7 +552,7 @@ void NodeChecker::publish() {
         observation_.server != reported_.server || observation_.many_servers != reported_.many_servers ||
         observation_.forks != reported_.forks || observation_.lsn < reported_.lsn ||
         observation_.next_xid < reported_.next_xid || observation_.replication != reported_.replication ||
-        observation_.name_has_moved != reported_.name_has_moved;
+        observation_.name_has_moved != reported_.name_has_moved || observation_.awaits_forks != reported_.awaits_forks;
     if (changed && owner_.report(index_)) {
         reported_ = observation_;
     }

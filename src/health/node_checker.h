@@ -81,12 +81,14 @@ class NodeChecker {
     void check_new_address();
     // For this time from now, or until the server answers, a failed check is repeated instead of counted.
     void allow_waking(std::chrono::milliseconds time) { waking_until_ = monotonic_now() + time; }
-    // Returns true if at least one check has ended.
-    bool concluded() const { return observation_.outcome != CheckOutcome::none && checked_; }
+    // Returns true if at least one check has ended, and ForkReader has had its turn.
+    bool concluded() const {
+        return observation_.outcome != CheckOutcome::none && checked_ && !observation_.awaits_forks;
+    }
     const NodeObservation &observation() const { return observation_; }
     // Publishes `history` with the observation. It is cleared when the server may have been restarted.
     void note_history(const StandbyHistory &history);
-    // Publishes `forks` with the observation. They are cleared whenever history_changes() grows.
+    // Publishes `forks`, which are empty if they could not be read. They are cleared whenever history_changes() grows.
     void note_forks(const Forks &forks);
     // Counts how often the server may have got another history.
     uint64_t history_changes() const { return history_changes_; }
@@ -142,6 +144,7 @@ class NodeChecker {
     ServerIds former_standbys_;               // standbys that the host name has led to before
     std::chrono::nanoseconds returned_at_{0}; // when the host name last returned to one of them
     uint64_t history_changes_ = 0;
+    bool expects_forks_ = true; // ForkReader would read the forks, and has not tried yet
     bool checked_ = false;
     int receiver_pid_ = 0;         // process ID of the standby's WAL receiver at the last answer
     int retries_ = 0;              // retries so far in the current check

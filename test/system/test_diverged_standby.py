@@ -1,7 +1,6 @@
 """A standby that is not on the cluster's history gets no read and is not promoted; one that only lags is told apart."""
 
 import signal
-import socket
 from pathlib import Path
 
 import pytest
@@ -134,9 +133,9 @@ def choose_the_primary_first(balancer, old, astray):
 def read_both_histories_first(balancer, old, astray):
     """The operator must then say which history counts."""
     astray.start()
-    with socket.create_server((old.host, old.port)):  # the choice of a primary waits for this silent node
-        balancer.launch()
-        await_condition(lambda: "node 2 shows a later history" in balancer.log_text(), 30, "the primary is refused")
+    balancer.launch()
+    await_condition(lambda: "node 2 shows a later history" in balancer.log_text(), 15, "the primary is refused")
+    assert "the primary is now" not in balancer.log_text()
     assert balancer.command("ctl", "attach", "1", "--force").returncode == 0
 
 

@@ -202,7 +202,8 @@ struct NodeObservation {
     // A primary's next transaction ID, with its epoch. On a standby, the ID after the highest one that has ended. A
     // crash can take a primary's value back, but not below a standby's. 0 = not known.
     uint64_t next_xid = 0;
-    Forks forks; // read shortly after the check, if the login for operations may read files
+    Forks forks;               // read shortly after the check, if the login for operations may read files
+    bool awaits_forks = false; // the first attempt to read them has not ended yet
     // The server's id is the time at which its postmaster started, in microseconds. 0 = not known.
     uint64_t server = 0;
     // The host name leads to several standbys: it is flagged so, has returned to a standby that it had left, or

@@ -255,7 +255,7 @@ void NodeTable::limit_first_check() {
 // Returns true if the node has not shown its history since pgbalancer's start, and may do so soon.
 bool NodeTable::is_awaited(const Node &node) {
     return !node.removed && node.admin_state == AdminState::in_service &&
-           (!node.checked || node.server.status == NodeStatus::starting);
+           (!node.checked || node.server.status == NodeStatus::starting || node.seen.awaits_forks);
 }
 
 void NodeTable::update_first_check() {
