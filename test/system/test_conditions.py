@@ -2,10 +2,8 @@
 the operations act on them."""
 
 import os
-import re
 import shutil
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -105,36 +103,34 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     await_writes(balancer)
 
 
-def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard):
+@pytest.mark.parametrize("meanwhile", ["nothing", "restart"])
+def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard, meanwhile):
     primary, confirming, lagging = moving.nodes
     backup = confirming.directory / "backup"
     confirming.stop()
     processes.run_as_server_user(["cp", "-a", confirming.data, backup])
     confirming.start()
     configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
-    balancer = guard()
+    balancer = guard(startup_grace="1s")
     await_successor(balancer, 1)
     receiver = worker_process(lagging, "walreceiver")
     os.kill(receiver, signal.SIGSTOP)
-    state = Path(balancer.settings["work_dir"]) / "pgbalancer.state"
-
-    def commit_and_await_saving():
-        balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
-        written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
-        await_condition(lambda: any(int(lsn) >= written for lsn in re.findall(r'"lsn": ?(\d+)', state.read_text())), 20)
-        return written
 
     def position_of_standby():
         high, low = (RestClient(balancer.rest_port).get("/api/v1/nodes/1").json["lsn"] or "0/0").split("/")
         return int(high, 16) << 32 | int(low, 16)
 
-    written = commit_and_await_saving()
+    balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
+    written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
     await_condition(lambda: position_of_standby() >= written, 20, "the standby is seen beyond its backup")
-    commit_and_await_saving()  # the supervisor has now read that position
     for server in confirming, primary:
         end(server, signal.SIGKILL)
     os.kill(receiver, signal.SIGTERM)
     os.kill(receiver, signal.SIGCONT)
+    if meanwhile == "restart":
+        await_outcome(balancer, "failover")
+        balancer.stop()
+        balancer.launch()
     shutil.rmtree(confirming.data)
     backup.rename(confirming.data)
     confirming.start()
@@ -260,17 +256,22 @@ def test_no_acknowledged_commit_is_lost_if_its_standby_is_gone_at_the_first_repl
     check_that_the_failover_waits_for_node_1(moving, balancer)
 
 
-def test_no_acknowledged_commit_is_lost_while_the_health_process_restarts(moving, guard):
-    """The new health process may not read the positions, so it never learns that node 1 has become synchronous."""
+@pytest.mark.parametrize("ended", ["health process", "connection"])
+def test_no_acknowledged_commit_is_lost_while_the_replication_checks_fail(moving, guard, ended):
+    """The health process may not log in again to read the positions, so it never learns that node 1 has become synchronous."""
     moving.primary.query("CREATE ROLE sampler LOGIN SUPERUSER")
     configure([moving.primary], synchronous_standby_names="server2")
     balancer = guard(sr_check_user="sampler", sr_check_period="50ms")
     state = balancer.directory / "pgbalancer.state"
     await_condition(lambda: '"num_sync": 1' in state.read_text(), what="node 2 is known to be the synchronous standby")
     moving.primary.query("ALTER ROLE sampler NOLOGIN")
-    [health] = [pid for pid in processes.children(balancer.pid) if "health" in processes.command_line(pid)]
-    processes.send_signal(health, signal.SIGKILL)
-    await_condition(lambda: "could not read the replication position" in balancer.log_text(), 20, "a new health process runs")
+    if ended == "connection":
+        moving.primary.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'sampler'")
+        await_condition(lambda: "synchronous_unknown" in state.read_text(), what="the replication check is overdue")
+    else:
+        [health] = [pid for pid in processes.children(balancer.pid) if "health" in processes.command_line(pid)]
+        processes.send_signal(health, signal.SIGKILL)
+    await_condition(lambda: "could not read the replication position" in balancer.log_text(), 20, "the login is refused")
     configure([moving.primary], synchronous_standby_names="server1")
     leave_a_commit_only_on_node_1(moving, balancer)
     end(moving.primary)
