@@ -15,6 +15,7 @@ from support.balancer import PgBalancer
 from support.endpoints import Endpoint, give_own_addresses
 from support.moving_cluster import MovingCluster, await_writes, end, primary_of, states, writes
 from support.name_server import NameServer, may_mount
+from support.postgres import PostgresCluster
 from support.raw_client import connected
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -261,6 +262,15 @@ def test_an_address_that_switches_to_a_writable_copy_does_not_get_writes_on_both
             earlier.execute("COMMIT")
         later.execute("INSERT INTO written VALUES (3)")
     assert original.query("SELECT n FROM written") == [] and copy.query("SELECT n FROM written ORDER BY n") == [(2,), (3,)]
+
+
+def test_a_pooler_at_the_primarys_address_may_send_a_database_to_another_cluster(session_directory, make_bouncer, make_balancer, request):
+    other = PostgresCluster(session_directory, locale="C")  # with another locale, initdb runs again
+    request.addfinalizer(other.stop)
+    pooler = make_bouncer(f"* = $server\nelsewhere = host={other.primary.host} port={other.primary.port} dbname=postgres")
+    balancer = make_balancer(backends=[(pooler.host, pooler.port)], connect_timeout="2s")
+    with balancer.connect(dbname="elsewhere") as client:
+        assert client.execute("SELECT inet_server_port()").fetchone() == (other.primary.port,)
 
 
 def test_error_25006_causes_a_check_at_once(provider):

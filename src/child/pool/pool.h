@@ -316,6 +316,7 @@ class Pools {
     void avoid_standby(Subpool &subpool);
     void retry_primary(Subpool &subpool, const char *why);
     bool needs_server_id(const Subpool &subpool) const;
+    std::string server_id_query(const Subpool &subpool) const;
     uint64_t checked_primary_id(int node) const;
     void fail_waiters(Subpool &subpool, std::string_view report_body, const ParameterSetRef &startup);
 

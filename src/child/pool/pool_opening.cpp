@@ -278,7 +278,7 @@ void Pools::on_opened(ServerConnection &server) {
         replacements_.expire_former_addresses(server.host());
     }
     if (must_identify) {
-        begin_inspection(server, fmt::format("SELECT {}", kServerId), Purpose::server_id);
+        begin_inspection(server, server_id_query(subpool), Purpose::server_id);
     } else {
         give_back(server);
     }
@@ -295,6 +295,17 @@ bool Pools::needs_server_id(const Subpool &subpool) const {
     NodePosition position;
     return nodes.is_measured(nodes[subpool.node]) && (!worker_.shared().read_position(subpool.node, position) ||
                                                       (position.refused & ServerFunction::start_time) == 0);
+}
+
+// A pooler at the primary's address may send some databases to other clusters. These are no copies, and return no id.
+std::string Pools::server_id_query(const Subpool &subpool) const {
+    std::string query = fmt::format("SELECT {}", kServerId);
+    if (NodeObservation seen;
+        is_primary(subpool) && worker_.shared().read_observation(subpool.node, seen) && seen.system_identifier != 0) {
+        query += fmt::format(" FROM pg_catalog.pg_control_system() WHERE system_identifier OPERATOR(pg_catalog.=) '{}'",
+                             seen.system_identifier);
+    }
+    return query;
 }
 
 // Returns the id of the primary that the node's health check has last reached. Returns 0 if the check would not notice
