@@ -340,9 +340,37 @@ Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
     return Ok{};
 }
 
+// Points the other standbys to the promoted successor, and releases the clients. Returns the process's exit code.
+int complete(RunningOperation &op, const Succession &succession) {
+    const int node = succession.successor;
+    // With synchronous replication no commit completes until enough standbys follow, so clients are held until then.
+    const std::vector<int> others = all_followers(op, succession);
+    bool is_released = false;
+    const auto release_when_ready = [&] {
+        if (!is_released && !lacks_standbys(op, node)) {
+            is_released = true;
+            op.reporter.promoted(node);
+        }
+    };
+    release_when_ready();
+    op.reporter.progress(70, fmt::format("pointing the other standbys to {}", op.name(node)));
+    const std::string problems = follow(op, others, node, Cascading::kept, release_when_ready);
+    if (!is_released) {
+        op.reporter.promoted(node);
+    }
+    return op.reporter.succeed(fmt::format("{} is the primary; {}{}{}", op.name(node), succession.loss,
+                                           problems.empty() ? "" : "; " + problems, succession.warnings));
+}
+
 } // namespace
 
 int run_failover(RunningOperation &op) {
+    if (op.resumes && !op.needs_permission) {
+        const Status promoted = settle_promotion(op, op.operation.node);
+        return promoted ? complete(op, {.successor = op.operation.node,
+                                        .loss = "the promotion had begun before the old primary returned"})
+                        : op.reporter.fail(promoted.error().message);
+    }
     // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
     // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
     const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
@@ -373,23 +401,7 @@ int run_failover(RunningOperation &op) {
             return op.reporter.fail(promoted.error().message);
         }
     }
-    // With synchronous replication no commit completes until enough standbys follow, so clients are held until then.
-    const std::vector<int> others = all_followers(op, succession);
-    bool is_released = false;
-    const auto release_when_ready = [&] {
-        if (!is_released && !lacks_standbys(op, node)) {
-            is_released = true;
-            op.reporter.promoted(node);
-        }
-    };
-    release_when_ready();
-    op.reporter.progress(70, fmt::format("pointing the other standbys to {}", op.name(node)));
-    const std::string problems = follow(op, others, node, Cascading::kept, release_when_ready);
-    if (!is_released) {
-        op.reporter.promoted(node);
-    }
-    return op.reporter.succeed(fmt::format("{} is the primary; {}{}{}", op.name(node), succession.loss,
-                                           problems.empty() ? "" : "; " + problems, succession.warnings));
+    return complete(op, succession);
 }
 
 } // namespace pgbalancer

@@ -4,6 +4,8 @@
 #include "pgclient/server_queries.h"
 
 #include <algorithm>
+#include <optional>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -167,6 +169,9 @@ constexpr auto kPromotionPoll = 2ms; // short polling interval, because clients 
 constexpr int kPollsPerWake = 10;
 constexpr auto kBriefRestore = 500ms; // a working restore_command may take this long
 constexpr auto kRejoinTime = 10000ms;
+constexpr auto kSettleTime = 1000ms; // a promotion that ends within this time is not withdrawn
+constexpr auto kSettlePoll = 100ms;
+constexpr auto kAbandonedWait = 3s; // short, because the next supervisor can run no operation meanwhile
 constexpr auto kClockMargin = 10ms; // subtracted from the mandate, in case a clock is adjusted meanwhile
 
 // Whether to reload the standby while waiting. Right after the primary's crash the standby may sleep for
@@ -174,7 +179,8 @@ constexpr auto kClockMargin = 10ms; // subtracted from the mandate, in case a cl
 enum class Wake { no, yes };
 
 Error leadership_lost(RunningOperation &op, int node) {
-    return make_error("{} was not promoted: this pgbalancer is no longer the leader", op.name(node));
+    return make_error("{} was not promoted: {}", op.name(node),
+                      op.needs_permission ? "this pgbalancer is no longer the leader" : kStoppedEarly);
 }
 
 // Requests the promotion only within the leader's mandate, while no other pgbalancer can lead. The server checks the
@@ -212,16 +218,31 @@ class PromotionWait {
     PromotionWait(RunningOperation &op, int node, std::chrono::milliseconds timeout, Wake wake)
         : op_(op), node_(node), timeout_(timeout), wake_(wake), restore_(op, node) {}
 
-    Status run() {
-        Status promoted = await_end();
+    Status run() { return clean_up(await_end()); }
+
+    // Withdraws the request at the timeout, if the old primary is still back. Returns true if that has succeeded.
+    bool take_back() {
+        const Event event = await_event_or_timeout();
+        if (event == Event::promoted || event == Event::lost || !primary_is_back()) {
+            return false;
+        }
+        const Status ended = clean_up(withdraw());
+        const bool is_withdrawn = !ended && ended.error().sqlstate == kPromotionWithdrawn;
+        if (!ended && !is_withdrawn) {
+            log_at(LogLevel::warning, "{}", ended.error().message);
+        }
+        return is_withdrawn;
+    }
+
+  private:
+    enum class Event { timeout, promoted, lost, abandoned, hangs, primary_is_back };
+
+    Status clean_up(Status promoted) {
         if (hang_handled_) {
             reenable_restore_command(op_, node_);
         }
         return promoted;
     }
-
-  private:
-    enum class Event { timeout, promoted, lost, hangs, primary_is_back };
 
     Status await_end() {
         Event event = await_event();
@@ -239,6 +260,9 @@ class PromotionWait {
         }
         if (event == Event::primary_is_back || (event == Event::timeout && waits_for_command())) {
             return withdraw();
+        }
+        if (event == Event::abandoned) {
+            return make_error("{} was asked to become the primary, but {}", op_.name(node_), kStoppedEarly);
         }
         // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
         return make_error("{} was asked to become the primary, but {}", op_.name(node_),
@@ -276,6 +300,7 @@ class PromotionWait {
             }
             restore_.poll();
             event = op_.is_lost(node_)                         ? Event::lost
+                    : is_left_to_next_supervisor()             ? Event::abandoned
                     : waits_for_command() && primary_is_back() ? Event::primary_is_back
                     : restore_.hangs() && !hang_handled_       ? Event::hangs
                                                                : Event::timeout;
@@ -283,6 +308,11 @@ class PromotionWait {
         };
         (void)await(happened, timeout_, kPromotionPoll);
         return event;
+    }
+
+    bool is_left_to_next_supervisor() const {
+        return op_.operation.kind == OperationKind::failover && monotonic_now() - began_ >= kAbandonedWait &&
+               op_.reporter.is_abandoned();
     }
 
     bool has_left_recovery() {
@@ -295,12 +325,17 @@ class PromotionWait {
 
     bool waits_for_command() const { return restore_.running_for() >= kBriefRestore; }
 
+    // The operation has no old primary if that server has been down since pgbalancer started.
+    int old_primary() const {
+        return op_.operation.old_primary >= 0 ? op_.operation.old_primary : op_.shared.former_primary();
+    }
+
     bool primary_is_back() const {
-        const int old_primary = op_.operation.old_primary;
-        if (op_.operation.kind != OperationKind::failover || old_primary < 0 || old_primary == node_) {
+        const int old = old_primary();
+        if (op_.operation.kind != OperationKind::failover || old < 0 || old >= op_.node_count() || old == node_) {
             return false;
         }
-        const NodeSnapshot seen = op_.snapshot(old_primary);
+        const NodeSnapshot seen = op_.snapshot(old);
         return seen.status == NodeStatus::up && seen.role == NodeRole::primary;
     }
 
@@ -326,17 +361,19 @@ class PromotionWait {
     }
 
     // Withdraws the promotion request by restarting the standby. Otherwise the standby would become a primary whenever
-    // its replay ends, perhaps while the old primary runs.
+    // its replay ends, perhaps while the old primary runs. So writes stay held until the restart.
     Status withdraw() {
         hang_handled_ = hang_handled_ || waits_for_command();
         const bool back = primary_is_back();
-        if (back) {
-            op_.reporter.release();
-        }
         if (back && hang_handled_) {
             (void)restore_.set_aside(); // lets the restarted standby connect to the primary
         }
-        if (const Status restarted = restore_.restart(); !restarted) {
+        const auto release = [&] {
+            if (back) {
+                op_.reporter.release();
+            }
+        };
+        if (const Status restarted = restore_.restart(release); !restarted) {
             return make_error("{}, and may become a primary later: {}", cause(), restarted.error().message);
         }
         // If the promotion completed at the last moment while the old primary is in use, the node gets quarantined.
@@ -345,7 +382,7 @@ class PromotionWait {
 
     Error withdrawn(bool primary_is_back) {
         if (primary_is_back) {
-            const auto receives = [this] { return receives_from(op_, node_, op_.operation.old_primary); };
+            const auto receives = [this] { return receives_from(op_, node_, old_primary()); };
             (void)await(receives, kRejoinTime, kPromotionPoll);
         }
         return {.message =
@@ -358,17 +395,30 @@ class PromotionWait {
     std::chrono::milliseconds timeout_;
     Wake wake_;
     RestoreWatch restore_;
+    std::chrono::nanoseconds began_ = monotonic_now();
     int polls_ = 0;
     bool hang_handled_ = false;
 };
 
-// Tells the supervisor which node is promoted next. Returns false if the other pgbalancers do not permit that.
+// Tells the supervisor which node is promoted next. Returns false if the promotion is not permitted. A single
+// pgbalancer's switchover may return to the old primary even without a supervisor.
 bool announce_promotion(RunningOperation &op, int node) {
-    if (op.needs_permission) {
-        return op.reporter.await_permission(node);
+    return op.reporter.await_permission(node) || (!op.needs_permission && node == op.operation.old_primary);
+}
+
+// Returns whether the standby has a request to promote, or nullopt if it does not say. A standby removes the file
+// `promote` when it takes up the request. From then on, it refuses to resume its replay.
+std::optional<bool> has_request(RunningOperation &op, int node) {
+    const auto file = op.query_row(node, "SELECT (pg_catalog.pg_stat_file('promote', true)).size IS NOT NULL");
+    if (!file || file->front() == "t") {
+        return file ? std::optional(true) : std::nullopt;
     }
-    op.reporter.promoting(node);
-    return true;
+    const Status resumed =
+        op.execute(node, "SELECT pg_catalog.pg_wal_replay_resume() WHERE NOT pg_catalog.pg_is_wal_replay_paused()");
+    if (!resumed && resumed.error().sqlstate != "55000") { // 55000: the promotion is ongoing, or recovery has ended
+        return std::nullopt;
+    }
+    return !resumed;
 }
 
 Status promote_by_command(RunningOperation &op, int node) {
@@ -396,15 +446,39 @@ Status promote_by_command(RunningOperation &op, int node) {
 
 } // namespace
 
-// A standby removes the file `promote` when it takes up the request. From then on, it refuses to resume its replay.
-bool has_begun_promotion(RunningOperation &op, int node) {
-    const auto file = op.query_row(node, "SELECT (pg_catalog.pg_stat_file('promote', true)).size IS NOT NULL");
-    if (!file || file->front() == "t") {
-        return bool(file);
+bool has_begun_promotion(RunningOperation &op, int node) { return has_request(op, node).value_or(false); }
+
+Status settle_promotion(RunningOperation &op, int node) {
+    // A standby with the request stops its WAL receiver as soon as it has replayed all WAL. Any user can see that.
+    constexpr const char *kStateQuery =
+        "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.pg_last_wal_replay_lsn() >= "
+        "pg_catalog.pg_last_wal_receive_lsn() AND EXISTS (SELECT FROM pg_catalog.pg_stat_wal_receiver)";
+    op.reporter.progress(30, fmt::format("the primary is back, but {} may still be promoting", op.name(node)));
+    bool was_idle = false;
+    bool has_tried = false;
+    for (; !op.reporter.is_abandoned() && op.shared.primary_node() >= 0; std::this_thread::sleep_for(kSettlePoll)) {
+        const auto state = op.query_row(node, kStateQuery, 2);
+        if (state && state->front() == "f") {
+            return Ok{};
+        }
+        const std::optional<bool> is_pending = state ? has_request(op, node) : std::nullopt;
+        const bool is_idle = state && state->back() == "t";
+        const bool stays_idle = std::exchange(was_idle, is_idle) && is_idle;
+        NodeObservation seen;
+        const bool is_lost = !state && op.shared.read_observation(node, seen) &&
+                             (seen.outcome == CheckOutcome::failed || seen.outcome == CheckOutcome::starting);
+        if (!is_pending.value_or(!stays_idle) || is_lost || op.reporter.must_stop()) {
+            if (!op.reporter.is_abandoned()) {
+                op.reporter.release();
+            }
+            return Error{"the primary is back"};
+        }
+        if (is_pending.has_value() && !std::exchange(has_tried, true) &&
+            PromotionWait(op, node, kSettleTime, Wake::yes).take_back()) {
+            return make_error("{} was not promoted; the primary is back", op.name(node));
+        }
     }
-    const Status resumed =
-        op.execute(node, "SELECT pg_catalog.pg_wal_replay_resume() WHERE NOT pg_catalog.pg_is_wal_replay_paused()");
-    return !resumed && resumed.error().sqlstate == "55000"; // the promotion is ongoing, or recovery has ended
+    return Error{op.reporter.is_abandoned() ? kStoppedEarly : "the primary is lost again"};
 }
 
 Status await_promotion(RunningOperation &op, int node, std::chrono::milliseconds timeout) {

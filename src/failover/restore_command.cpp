@@ -119,10 +119,11 @@ Status RestoreWatch::begin_restart() {
     return ended || ended.error().sqlstate.empty() ? Status(Ok{}) : ended;
 }
 
-Status RestoreWatch::restart() {
+Status RestoreWatch::restart(const std::function<void()> &on_stopped) {
     if (Status begun = begin_restart(); !begun) {
         return begun;
     }
+    on_stopped();
     const auto is_back = [this] {
         const auto row = op_->query_row(node_, "SELECT max(pid) FROM pg_stat_activity WHERE backend_type = 'startup'",
                                         1, kRestoreAnswerTime);

@@ -92,10 +92,9 @@ class Reporter {
     void progress(int percent) { report(OperationStep::progress, percent, -1, {}); } // the phase stays the same
     void hold(int percent, std::string_view phase);
     void promoted(int node) { report(OperationStep::promoted, percent_, node, {}); }
-    // Without other pgbalancers: announces that `node` is promoted next.
-    void promoting(int node) { report(OperationStep::promoting, percent_, node, {}); }
-    // Asks the other pgbalancers for permission to promote `node`, and blocks. Returns true when they have agreed, and
-    // false if the supervisor has exited or abandoned the operation, for example after losing the leadership.
+    // Asks for permission to promote `node`, and blocks. Returns true when the supervisor has saved that intent, or the
+    // other pgbalancers have agreed on it. Returns false if the supervisor has exited or abandoned the operation, for
+    // example after losing the leadership.
     bool await_permission(int node);
     void release() { report(OperationStep::release, percent_, -1, {}); }
     // These report the operation's outcome, which also appears in the log. They return the process's exit code.

@@ -45,6 +45,9 @@ Status promote_over_sql(RunningOperation &op, int node, std::chrono::millisecond
 bool has_begun_promotion(RunningOperation &op, int node);
 // Waits until a node whose promotion has begun has left recovery.
 Status await_promotion(RunningOperation &op, int node, std::chrono::milliseconds timeout);
+// For a standby that an earlier operation has asked to promote, after the old primary has returned. Withdraws the
+// request, or else waits until the standby has left recovery. Succeeds only in that last case.
+Status settle_promotion(RunningOperation &op, int node);
 
 // ---- demotion.cpp: the old primary's part of a switchover ----
 
@@ -186,7 +189,8 @@ class RestoreWatch {
     Status bypass();
     Status set_aside();
     // Restarts the standby with restart_command, else through restart_after_crash. Waits until it answers again.
-    Status restart();
+    // `on_stopped` is called before that wait, when a promotion request is gone.
+    Status restart(const std::function<void()> &on_stopped = [] {});
 
   private:
     Status begin_restart();

@@ -519,7 +519,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         break;
     case OperationStep::promoting:
         parts_.nodes.expect_promotion(report.node);
-        promotion_ = watchdog_ != nullptr ? report.node : -1;
+        promotion_ = report.node;
         check_promotion();
         break;
     case OperationStep::promoted:

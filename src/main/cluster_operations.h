@@ -195,6 +195,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // With other pgbalancers
     bool decides() const;
     NextCheck check_as_follower();
+    int unfinished_promotion();
     bool resume_promotion();
     void update_record(bool at_once);
     void abandon_as_follower();

@@ -32,7 +32,8 @@ int64_t microseconds_since(std::chrono::nanoseconds time) {
 
 void ClusterOperations::take_step(OperationStep step) {
     update_record(true);
-    if (step == OperationStep::release && is_promotion(operation_.kind) && has_promise(record_)) {
+    if (step == OperationStep::release && is_promotion(operation_.kind) &&
+        (has_promise(record_) || watchdog_ == nullptr)) {
         parts_.nodes.expect_no_promotion();
     }
     apply_step(record_, step);
@@ -63,8 +64,10 @@ void ClusterOperations::hold_for_new_primary(bool on) {
 
 // Publishes the holds of all owners. A new hold begins before an old one ends, so no session slips through.
 void ClusterOperations::apply_holds() {
-    const uint64_t reasons =
-        session_holds(record_) | agreed_holds_ | (missing_.primary >= 0 ? uint64_t{kHoldFailover} : 0);
+    uint64_t reasons = session_holds(record_) | agreed_holds_;
+    if (missing_.primary >= 0 || ((reasons & kHoldSwitchover) == 0 && parts_.nodes.unsettled_promotion() >= 0)) {
+        reasons |= kHoldFailover;
+    }
     // While the end of a hold waits for agreement, its last owner stays published.
     if (const HoldOwner owner = hold_owner(); reasons == 0 || !owner.text.view().empty()) {
         shared_.supervision().hold_owner.write(owner);
@@ -135,16 +138,18 @@ void ClusterOperations::note_missing(MissingNodes missing, int promised) {
 }
 
 // Permits the operation's process to promote a node, once all pgbalancers have stopped writing to the old primary and
-// have agreed on that node. Polls until then.
+// have agreed on that node. A single pgbalancer first saves its state, so that it knows of the promotion after a crash.
+// Polls until then.
 void ClusterOperations::check_promotion() {
     if (promotion_ < 0 || !link_) {
         return;
     }
-    const bool may_begin = shared_.peers_comply();
+    const bool may_begin = watchdog_ != nullptr && shared_.peers_comply();
     if (may_begin) {
         apply_step(record_, OperationStep::promoting, promotion_);
     }
-    if (may_begin && agreed_promotion_ == promotion_ && watchdog_->leads()) {
+    if (watchdog_ == nullptr ? !parts_.nodes.must_be_saved()
+                             : may_begin && agreed_promotion_ == promotion_ && watchdog_->leads()) {
         if (!link_->send(ControlType::proceed)) {
             log_at(LogLevel::error, "could not send a message to the operation's process");
         }
@@ -154,17 +159,18 @@ void ClusterOperations::check_promotion() {
     promotion_timer_.arm<&ClusterOperations::check_promotion>(parts_.loop, kPromotionWait, this);
 }
 
-// Resumes an agreed promotion that is unfinished. Returns true while that keeps other operations from starting.
-bool ClusterOperations::resume_promotion() {
-    if (running()) {
-        return has_promise(record_);
+// Returns the node whose promotion must be resumed, or -1. Ends a promise that is kept, or cannot be kept.
+int ClusterOperations::unfinished_promotion() {
+    if (watchdog_ == nullptr) {
+        apply_holds(); // the node table may have begun the hold, or removed its reason
+        return parts_.nodes.unsettled_promotion();
     }
     const int node = record_.promised;
     const bool is_lost =
         node >= 0 && snapshots()[node].status == NodeStatus::down && watchdog_->majority_finds_lost(node);
     switch (decide_promise(record_, {.primary = shared_.primary_node(), .is_lost = is_lost})) {
-    case PromiseStep::none: return false;
-    case PromiseStep::wait: return true;
+    case PromiseStep::none:
+    case PromiseStep::wait: return -1;
     case PromiseStep::lost:
         log_at(LogLevel::warning,
                "the node chosen for promotion is also lost; another standby may be promoted instead");
@@ -173,14 +179,25 @@ bool ClusterOperations::resume_promotion() {
     case PromiseStep::kept:
         end_promise(record_);
         apply_holds();
-        return false;
+        return -1;
     case PromiseStep::promote: break;
+    }
+    return node;
+}
+
+// Resumes a promotion that is unfinished. Returns true while that keeps other operations from starting.
+bool ClusterOperations::resume_promotion() {
+    const int node = running() ? -1 : unfinished_promotion();
+    if (node < 0) {
+        return has_promise(record_);
     }
     if (monotonic_now() >= promotion_retry_at_) {
         promotion_retry_at_ = monotonic_now() + kPromotionRetry;
-        const int old_primary = node == former_primary_ ? -1 : former_primary_;
+        const int former = watchdog_ == nullptr ? shared_.primary_node() : former_primary_;
+        const int old_primary = node == former ? -1 : former;
         const StartResult begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
-        log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: {}", begun.message);
+        log_at(LogLevel::notice, "resuming a promotion that {}: {}",
+               watchdog_ == nullptr ? "may still be pending" : "the pgbalancers agreed on", begun.message);
     }
     return true;
 }

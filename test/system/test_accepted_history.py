@@ -22,6 +22,7 @@ from support.moving_cluster import (
     recovery,
     role_of,
     worker_process,
+    writes,
 )
 from support.network import forwarded
 from support.paths import postgres_program
@@ -686,6 +687,65 @@ def test_a_restarted_pgbalancer_promotes_no_standby_beside_a_pending_promotion(m
         assert "promoting node 2" not in balancer.log_text()
     await_writes(balancer)
     assert role_of(slow) == "primary" and role_of(other) != "primary"
+
+
+@pytest.mark.parametrize(
+    "count, how",
+    [(1, "killed")]
+    + [
+        pytest.param(*case, marks=pytest.mark.long)
+        for case in [(1, "stopped"), (1, "operation killed"), (1, "no superuser"), (3, "killed"), (3, "stopped")]
+    ],
+)
+def test_the_old_primary_gets_no_writes_beside_a_pending_promotion(moving, guards, count, how):
+    old, slow, _ = moving.nodes
+    old.query("GRANT EXECUTE ON FUNCTION pg_promote, pg_reload_conf TO public")
+    slow.set(max_standby_streaming_delay=-1, max_standby_archive_delay=-1)
+    slow.restart()
+    moving.await_replay()
+    settings = {"cluster_admin_user": None} if how == "no superuser" else {}
+    balancers = guards(count, backend_tags2="nofailover", failover_command_timeout="2s", failover_hold_timeout="1s", **settings)
+    leader = balancers[0]
+    with contextlib.closing(slow.connect()) as report:
+        report.execute("BEGIN; SELECT FROM written")
+        old.query("ALTER TABLE written ADD m int")
+        await_condition(lambda: slow.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 20, "the replay is blocked")
+        await_successor(leader, 1)
+        end(old, signal.SIGINT)
+        await_condition((slow.data / "promote").exists, 30, "the standby has the request")
+        if how == "operation killed":
+            assert leader.command("ctl", "maintenance", "on").returncode == 0
+            processes.send_signal(int(re.findall(r"failover begins, operation \d+, PID (\d+)", leader.log_text())[-1]), signal.SIGKILL)
+            old.start()
+        else:
+            for balancer in reversed(balancers):
+                balancer.stop(signal.SIGINT, 40) if how == "stopped" else balancer.kill()
+            old.start()
+            for balancer in balancers:
+                balancer.launch()
+        if how == "no superuser":  # the request cannot be withdrawn
+            await_condition(lambda: leader.log_text().count("the primary is now: 127") == 2, 20, "the old primary is back")
+            assert not writes(leader)
+        else:
+            await_writes(leader)
+            assert not (slow.data / "promote").exists()
+    await_writes(leader)
+    if how == "no superuser":
+        await_states(balancers, "quarantined", "up, primary", "")
+        assert old.scalar(ROWS) == 0
+    else:
+        moving.await_roles("primary", "standby", "standby")
+        moving.await_same_rows("written", 30)
+
+
+@pytest.mark.parametrize("superuser", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_the_old_primary_gets_writes_after_a_promotion_that_never_began(moving, guard, superuser):
+    balancer = guard(failover_command="false", **{} if superuser else {"cluster_admin_user": None})
+    end(moving.primary, signal.SIGINT)
+    assert "failover_command" in await_outcome(balancer, "failover")
+    restart([balancer], moving.primary.start)
+    await_writes(balancer)
+    moving.await_roles("primary", "standby", "standby")
 
 
 def test_the_old_primary_is_spared_after_a_failover_by_hand(moving, guard):

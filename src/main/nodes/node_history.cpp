@@ -192,6 +192,9 @@ void NodeTable::forget_what_is_hidden() {
 // Takes the last check of the primary in use into the record, and publishes the record.
 void NodeTable::advance_history() {
     AcceptedHistory &history = lineage_.history;
+    if (unsettled_promotion() >= 0 && !is_promoting()) {
+        shared_.set_hold(kHoldFailover, true); // before the primary is published; ClusterOperations ends the hold
+    }
     if (primary_ >= 0 && at(primary_).seen.outcome == CheckOutcome::answered) {
         const AcceptedHistory before = std::exchange(history, advance(history, server_history(primary_)));
         position_monotonic_us_ = history.lsn != before.lsn ? monotonic_now_us() : position_monotonic_us_;
@@ -205,6 +208,13 @@ void NodeTable::advance_history() {
 
 bool NodeTable::is_promoting() const {
     return lineage_.history.successor >= 0 && (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0;
+}
+
+int NodeTable::unsettled_promotion() const {
+    const AcceptedHistory &history = lineage_.history;
+    const bool is_back = primary_ >= 0 && id(primary_) == history.writer && id(primary_) != history.successor;
+    const bool was_asked = history.successor >= 0 && history.promotion_us != 0;
+    return is_back && was_asked && peer_role_ == PeerRole::alone && promotes_ ? find_id(history.successor) : -1;
 }
 
 void NodeTable::forget_successor() {

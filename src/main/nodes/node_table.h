@@ -92,6 +92,9 @@ class NodeTable {
     void expect_promotion(int index);
     // Withdraws that. Should the node have been promoted all the same, it is judged like any other server.
     void expect_no_promotion();
+    // Without other pgbalancers: if the old primary is back while a standby may still have the request to promote,
+    // returns that standby. Otherwise returns -1. Writes are held until an operation has settled the request.
+    int unsettled_promotion() const;
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
     // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
@@ -161,6 +164,7 @@ class NodeTable {
     AcceptedHistory latest_history() const;
     // Returns how urgently a change of the accepted history must be saved. The caller takes over that duty.
     enum class Urgency : uint8_t { none, soon, now };
+    bool must_be_saved() const { return urgency_ == Urgency::now; }
     Urgency take_urgency() { return std::exchange(urgency_, Urgency::none); }
     // One line per node, for the status file.
     std::string description() const;

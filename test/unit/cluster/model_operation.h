@@ -27,6 +27,10 @@ class ModelOperation {
                 now_us < network_.server(primary_).restart_ends_us) {
                 servers_.violate("a failover begins while restart_command is going to start the primary");
             }
+            if (context_.resumes && !context_.needs_permission) {
+                steps_ = {&Op::settle_promotion, &Op::point_standbys, &Op::await_standbys, &Op::succeed};
+                break;
+            }
             steps_ = {&Op::await_hold,     &Op::survey,         &Op::recheck_primary,
                       &Op::ask_permission, &Op::promote,        &Op::await_promotion,
                       &Op::point_standbys, &Op::await_standbys, &Op::succeed};
@@ -201,10 +205,10 @@ class ModelOperation {
         if (is_promoted()) {
             return true;
         }
-        if (context_.needs_permission && !is_permitted_ && !is_abandoned_) {
+        if (!is_permitted_ && !is_abandoned_) {
             return false;
         }
-        if (context_.needs_permission && (is_abandoned_ || !leads())) {
+        if (is_abandoned_ || !leads()) {
             return fail("this pgbalancer is no longer the leader");
         }
         if (!network_.answers(node_) || !network_.server(node_).in_recovery) {
@@ -238,6 +242,27 @@ class ModelOperation {
             return false;
         }
         return fail("the standby was asked to become the primary, but has not");
+    }
+
+    // The request cannot be withdrawn here, as without a superuser.
+    bool settle_promotion() {
+        if (is_abandoned_ || shared_.primary_node() < 0) {
+            return fail("stopped, or the primary is lost again");
+        }
+        if (network_.answers(node_) && !network_.server(node_).in_recovery) {
+            find_followers();
+            if (reports_early()) {
+                report(OperationStep::promoted, node_);
+            }
+            return true;
+        }
+        const bool may_be_pending =
+            network_.answers(node_) ? network_.server(node_).is_promoting : !has_waited(kSecond);
+        if (may_be_pending && !is_canceled_) {
+            return false;
+        }
+        report(OperationStep::release);
+        return fail("the primary is back");
     }
 
     // A failover holds the clients until the standbys follow, if commits would wait for them.
