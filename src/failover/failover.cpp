@@ -238,6 +238,101 @@ void resume_unreachable_primary(RunningOperation &op, int successor) {
     }
 }
 
+// Disconnection keeps standbys from receiving WAL while this object lives, or until they get a new primary. It loads a
+// primary_conninfo that leads nowhere, and then restores postgresql.auto.conf without a reload. So any reload ends the
+// disconnection, even if this process dies.
+class Disconnection {
+  public:
+    explicit Disconnection(RunningOperation &op) : op_(op) {}
+    Disconnection(const Disconnection &) = delete;
+    Disconnection &operator=(const Disconnection &) = delete;
+    ~Disconnection() {
+        (void)op_.query_nodes(
+            nodes_, [](int) { return "SELECT pg_catalog.pg_reload_conf()"; }, kReceiptTime);
+    }
+
+    // A standby that cannot be disconnected causes a warning.
+    void disconnect(const std::vector<Receiver> &receivers) {
+        std::vector<Standby> standbys;
+        for (const Receiver &receiver : receivers) {
+            if (Result<Standby> standby = redirect(receiver.node)) {
+                standbys.push_back(std::move(*standby));
+                nodes_.push_back(receiver.node);
+            } else {
+                log_at(LogLevel::warning, "could not disconnect a standby from the lost primary: {}",
+                       standby.error().message);
+            }
+        }
+        const auto receives = [this](const Standby &standby) { return still_receives(standby); };
+        const auto none_receives = [&] { return std::ranges::none_of(standbys, receives); };
+        // A standby applies the setting only when its replay has caught up. It keeps receiving until then.
+        if (!await(none_receives, kReceiverExitTime, kReceiverExitPoll)) {
+            for (const Standby &standby : standbys) {
+                if (receives(standby)) {
+                    (void)op_.execute(standby.node, fmt::format("COPY (SELECT WHERE false) TO PROGRAM 'kill {}'",
+                                                                standby.receiver_pid));
+                }
+            }
+            (void)await(none_receives, kReceiverExitTime, kReceiverExitPoll);
+        }
+        for (const Standby &standby : standbys) {
+            if (receives(standby)) {
+                log_at(LogLevel::warning, "{} is still connected to the lost primary", op_.name(standby.node));
+            }
+            if (const Status restored = alter_setting(op_, standby.node, kSetting, standby.before); !restored) {
+                log_at(LogLevel::warning, "could not restore {} in postgresql.auto.conf of {}", kSetting,
+                       restored.error().message);
+            }
+        }
+    }
+
+  private:
+    static constexpr const char *kSetting = "primary_conninfo";
+    static constexpr std::chrono::milliseconds kReceiverExitTime{200};
+    static constexpr std::chrono::milliseconds kReceiverExitPoll{2};
+
+    struct Standby {
+        int node;
+        int receiver_pid; // 0 = none
+        AlteredValue before;
+    };
+
+    // The login is kept, because follow() takes it from the loaded setting.
+    Result<Standby> redirect(int node) {
+        const auto row = op_.query_row(node,
+                                       "SELECT pg_catalog.current_setting('primary_conninfo'), "
+                                       "(SELECT pid FROM pg_catalog.pg_stat_wal_receiver)",
+                                       2);
+        if (!row) {
+            return row.error();
+        }
+        const auto nowhere = redirect_conninfo(row->front(), {.host = "/disconnected-by-pgbalancer", .port = 1});
+        if (!nowhere) {
+            return make_error("{}: {}", op_.name(node), nowhere.error().message);
+        }
+        const auto before = altered_value(op_, node, kSetting);
+        if (!before) {
+            return before.error();
+        }
+        if (const Status set = alter_setting(op_, node, kSetting, *nowhere); !set) {
+            return set.error();
+        }
+        (void)reload_server(op_, node); // disconnect() reports a standby that stays connected
+        return Standby{.node = node, .receiver_pid = number_or_zero<int>(row->back()), .before = *before};
+    }
+
+    bool still_receives(const Standby &standby) {
+        const auto row = op_.query_row(
+            standby.node,
+            fmt::format("SELECT 1 FROM pg_catalog.pg_stat_wal_receiver WHERE pid = {}", standby.receiver_pid), 1,
+            kReceiptTime);
+        return bool(row);
+    }
+
+    RunningOperation &op_;
+    std::vector<int> nodes_;
+};
+
 // ---- The failover ----
 
 using namespace std::chrono_literals;
@@ -299,19 +394,42 @@ std::vector<int> all_followers(const RunningOperation &op, const Succession &suc
     return nodes;
 }
 
-// Stops the lost primary if it still sends WAL to the standby `receiving`, and then chooses the successor again.
-Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving) {
-    if (!receiving) {
+// Disconnects the standbys from a primary that was not stopped, and then chooses the successor again. Otherwise another
+// standby could get WAL that the successor lacks, and confirm the old primary's commits. The successor alone may stay
+// connected, because a promotion replays all that the standby has received.
+Succession isolate(RunningOperation &op, Succession succession, Disconnection &disconnection) {
+    if (!op.leads()) {
         return succession;
+    }
+    const std::vector<Receiver> receivers = find_receivers(op, succession);
+    // follow_primary_command may rely on the loaded primary_conninfo, so that is changed only for a primary that is
+    // alive.
+    if (std::ranges::all_of(receivers, [&](const Receiver &one) { return one.node == succession.successor; }) ||
+        (!op.config.follow_primary_command.empty() && std::ranges::none_of(receivers, &Receiver::has_heard))) {
+        return succession;
+    }
+    op.reporter.progress(25, "disconnecting the standbys from the lost primary");
+    disconnection.disconnect(receivers);
+    return op.reporter.must_stop() ? Succession{.obstacle = kStoppedEarly} : survey_standbys(op);
+}
+
+// Stops the lost primary if it still sends WAL to the standby `receiving`, and then chooses the successor again.
+Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving,
+                 Disconnection &disconnection) {
+    if (!receiving) {
+        return op.resumes ? succession : isolate(op, std::move(succession), disconnection);
     }
     const Result<bool> stopped = stop_unreachable_primary(op, *receiving, succession.successor);
     if (!stopped) {
         return {.obstacle = stopped.error().message};
     }
     if (!*stopped) {
-        return succession;
+        return isolate(op, std::move(succession), disconnection);
     }
     Succession again = op.reporter.must_stop() ? Succession{.obstacle = kStoppedEarly} : survey_standbys(op);
+    if (again.successor >= 0) { // the command may have failed
+        again = isolate(op, std::move(again), disconnection);
+    }
     if (again.successor < 0) {
         resume_unreachable_primary(op, succession.successor);
     }
@@ -381,6 +499,7 @@ int run_failover(RunningOperation &op) {
     }
     op.reporter.progress(10, "asking the standbys for their WAL positions");
     Succession succession = survey_standbys(op);
+    Disconnection disconnection(op);
     if (succession.successor >= 0 && !succession.find(succession.successor)->already_promoted) {
         const auto receiving = op.resumes ? std::nullopt : find_receiving_standby(op, succession);
         if (!op.resumes && recheck.primary_is_back()) {
@@ -389,7 +508,7 @@ int run_failover(RunningOperation &op) {
         if (op.reporter.must_stop()) {
             return op.reporter.fail(kStoppedEarly);
         }
-        succession = fence(op, std::move(succession), receiving);
+        succession = fence(op, std::move(succession), receiving, disconnection);
     }
     const int node = succession.successor;
     if (node < 0) {

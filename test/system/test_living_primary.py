@@ -202,6 +202,40 @@ def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
     assert "still receives WAL from it; the old primary is replaced without being stopped" in balancer.log_text()
 
 
+@pytest.mark.parametrize("delayed", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(moving, cut_off, tmp_path, delayed):
+    """The command writes on the old primary just after the promotion, before the other standby is pointed to the new one."""
+    old, new, other = moving.nodes
+    old.set(synchronous_standby_names="ANY 1 (server1, server2)")
+    old.reload()
+    other.set(recovery_min_apply_delay="1h" if delayed else 0)
+    other.reload()
+    await_condition(lambda: old.scalar("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == 2)
+    old.query("INSERT INTO written VALUES (0)")
+    in_files = "SELECT sourcefile, setting FROM pg_file_settings WHERE name = 'primary_conninfo'"
+    before = new.query(in_files)
+    psql = f"{postgres_program('psql')} -h {old.host} -U postgres"
+    insert = f'timeout 2 {psql} -p {old.port} -c "INSERT INTO written VALUES (-1)" && touch {tmp_path}/confirmed'
+    script = tmp_path / "promote"
+    script.write_text(f'{psql} -p {new.port} -c "SELECT pg_promote()"\n{insert}\ntrue\n')
+    balancer = cut_off(failover_command=f"sh {script}", backend_tags2="nofailover", backend_replication_port0=old.port)
+    await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") or outcomes(balancer, "failover"), 40)
+    other.set(recovery_min_apply_delay=0)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    assert not (tmp_path / "confirmed").exists()
+    await_writes(balancer)
+    await_condition(lambda: other.query("SELECT n FROM written ORDER BY n") == [(0,), (1,)], 20, "the other standby follows")
+    assert new.query(in_files) == before
+
+
+def test_the_standbys_return_to_a_living_primary_if_the_promotion_fails(moving, cut_off):
+    balancer = cut_off(failover_command="false", backend_replication_port0=moving.primary.port)
+    assert "failover_command" in await_outcome(balancer, "failover")
+    assert balancer.command("ctl", "maintenance", "on").returncode == 0
+    assert "disconnecting the standbys" in balancer.log_text()
+    moving.await_roles("primary", "standby", "standby")
+
+
 def test_a_primary_that_sends_nothing_is_not_stopped(moving, guard):
     """Its machine may be gone, and the command would wait for it."""
     balancer = guard(demote_command="false", failover_require_stop="on", health_check_timeout="1s")
