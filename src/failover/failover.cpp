@@ -64,7 +64,7 @@ bool leads_elsewhere(const RunningOperation &op, int primary) {
 
 // Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
 std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession) {
-    const int primary = op.operation.old_primary;
+    const int primary = op.lost_primary;
     NodeObservation seen;
     const bool is_node =
         primary >= 0 && op.snapshot(primary).status != NodeStatus::removed && op.shared.read_observation(primary, seen);
@@ -93,8 +93,8 @@ std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &suc
         }
         const Receipt &receipt = *row;
         // A standby may know the primary by another name. So a sender is the primary, unless it is known to be another.
-        bool is_from_other = is_node && !leads_elsewhere(op, primary) &&
-                             is_cascading(last_answers(op.shared, standbys[i]), last_answers(op.shared, primary));
+        bool is_from_other =
+            is_node && !leads_elsewhere(op, primary) && std::ranges::count(op.cascading, standbys[i]) > 0;
         for (int node = 0; node < op.node_count(); node++) {
             is_from_other = is_from_other || is_sender(op, node, receipt);
         }
@@ -200,10 +200,10 @@ Result<bool> stop_unreachable_primary(RunningOperation &op, const Receiver &rece
                           "primary's address in the configuration, or stop that server",
                           op.name(receiving.node), receiving.stranger);
     }
-    const std::string primary = op.name(op.operation.old_primary);
+    const std::string primary = op.name(op.lost_primary);
     const std::string alive = fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary,
                                           op.name(receiving.node));
-    const bool has_moved = leads_elsewhere(op, op.operation.old_primary); // the command would stop the wrong server
+    const bool has_moved = leads_elsewhere(op, op.lost_primary); // the command would stop the wrong server
     const bool has_command = !op.config.demote_command.empty() && !has_moved;
     std::string problem = has_moved ? "its address leads to another server" : "demote_command is not set";
     if (has_command) {
@@ -234,7 +234,7 @@ void resume_unreachable_primary(RunningOperation &op, int successor) {
         return;
     }
     if (const auto resumed = op.run_demote_command(successor, "resume"); !resumed) {
-        log_at(LogLevel::error, "{}: {}", op.name(op.operation.old_primary), resumed.error().message);
+        log_at(LogLevel::error, "{}: {}", op.name(op.lost_primary), resumed.error().message);
     }
 }
 

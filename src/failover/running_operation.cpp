@@ -312,13 +312,21 @@ Answers answers_of(const RunningOperation &op, const BackendConfig *server) {
     return {};
 }
 
+int find_lost_primary(const OperationContext &context) {
+    const int saved = context.shared->former_primary();
+    const bool is_down = saved >= 0 && saved < std::ssize(context.config.backends) &&
+                         current_snapshot(*context.shared, saved).status == NodeStatus::down;
+    return context.operation.old_primary < 0 && is_down ? saved : context.operation.old_primary;
+}
+
 } // namespace
 
 RunningOperation::RunningOperation(OperationContext &context)
     : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
       operation(context.operation), force(context.force), system_identifier(context.system_identifier),
       restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
-      given_up_us(context.given_up_us), environment_(clear_libpq_environment()), commands_(context.commands) {
+      given_up_us(context.given_up_us), cascading(context.cascading), lost_primary(find_lost_primary(context)),
+      environment_(clear_libpq_environment()), commands_(context.commands) {
     for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
         NodeObservation seen;
         const int version = shared.read_observation(node, seen) ? seen.server_version : 0;
@@ -459,7 +467,7 @@ Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
 
 Result<std::vector<std::string>> RunningOperation::run_demote_command(int successor, std::string_view action,
                                                                       std::function<void()> on_tick) {
-    const BackendConfig &primary = backend(operation.old_primary);
+    const BackendConfig &primary = backend(lost_primary);
     return run({.parameter = "demote_command",
                 .text = config.demote_command,
                 .nodes = {.node = &primary, .new_primary = &backend(successor), .old_primary = &primary},

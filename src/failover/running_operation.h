@@ -138,6 +138,10 @@ class RunningOperation {
     const bool needs_permission; // for this and `resumes`, see OperationContext
     const bool resumes;
     const int64_t given_up_us;
+    const std::vector<int> cascading;
+    // The primary that the operation replaces, or -1. Unlike operation.old_primary, it is also known if that server has
+    // been down since pgbalancer started.
+    const int lost_primary;
 
     // Returns the time left in this pgbalancer's mandate as leader. At 0 or less, another pgbalancer may change
     // servers.

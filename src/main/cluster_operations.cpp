@@ -463,6 +463,12 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
         return ends.error();
     }
     CommandRunner commands;
+    std::vector<int> cascading;
+    for (int node = 0; node < parts_.nodes.size(); node++) {
+        if (parts_.nodes.cascades(node)) {
+            cascading.push_back(node);
+        }
+    }
     const auto context = [&]() -> OperationContext {
         return {.config = parts_.config,
                 .shared = &shared_,
@@ -474,7 +480,8 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .restart = options.restart,
                 .needs_permission = watchdog_ != nullptr,
                 .resumes = options.resumes,
-                .given_up_us = options.given_up_us};
+                .given_up_us = options.given_up_us,
+                .cascading = cascading};
     };
     ChildSpec spec;
     spec.role = "operation";

@@ -11,6 +11,7 @@ from support.authority import Authority
 from support.balancer import PgBalancer
 from support.encrypted_server import EncryptedServer
 from support.endpoints import Endpoint
+from support.failover_steps import restart
 from support.inspection import health
 from support.moving_cluster import (
     await_outcome,
@@ -145,18 +146,28 @@ def test_a_silent_primary_is_known_to_be_alive_beside_backups_from_the_standbys(
     assert "failover_require_stop is on, and demote_command is not set" in await_outcome(balancer, "failover")
 
 
-def test_a_dead_primary_is_replaced_although_a_standby_streams_from_an_unknown_address(moving, guard):
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_dead_primary_is_replaced_although_a_standby_streams_from_an_unknown_address(moving, guard, restarts):
     with forwarded(moving.nodes[1].host, moving.nodes[1].port) as (_, port):
         cascade(moving, 2, 1, port)
         # Two remarks that show when pgbalancer has asked both servers as a superuser.
         moving.primary.query("CREATE UNLOGGED TABLE remarkable ()")
         moving.nodes[2].set(default_transaction_read_only="on")
         await_condition(lambda: moving.primary.scalar("SELECT count(*) FROM pg_stat_replication") == 1)
-        balancer = guard(failover_require_stop="on", backend_tags2="nofailover")
+        balancer = guard(failover_require_stop="on", backend_tags2="nofailover", startup_grace="1s")
         await_condition(lambda: all(words in str(forecast(balancer)) for words in ("unlogged", "default_transaction_read_only")), 30)
         await_successor(balancer, 1)
-        end(moving.primary)
+        restart([balancer], lambda: end(moving.primary)) if restarts else end(moving.primary)
         assert await_outcome(balancer, "failover").startswith("succeeded")
+
+
+def test_a_primary_that_is_silent_since_the_start_is_stopped_first(moving, guard):
+    silent = threading.Event()
+    with forwarded(moving.primary.host, moving.primary.port, silent=silent) as (_, port):
+        addresses = {"backend_port0": port, "backend_replication_port0": moving.primary.port}
+        balancer = guard(**addresses, failover_require_stop="on", demote_command="false", health_check_timeout="1s", startup_grace="1s")
+        restart([balancer], silent.set)
+        assert "failover_require_stop is on, and demote_command" in await_outcome(balancer, "failover")
 
 
 @pytest.mark.parametrize("mistake", ["a wrong port", "a wrong port at the start", "a removed node"])

@@ -46,12 +46,13 @@ struct OperationContext {
     // transactions that do not end in time.
     bool force = false;
     CommandRunner &commands;
-    uint64_t system_identifier = 0; // the cluster's system identifier; 0 if unknown
-    RestartOptions restart = {};    // used only by a restart
-    bool needs_permission = false;  // other pgbalancers have to agree before a server is promoted
-    bool resumes = false;           // resumes the promotion of `operation.node`, which may already be complete
-    int64_t given_up_us = 0;        // auto_recovery must not overwrite commits after this time; 0 = no limit
-    std::string obstacle = {};      // if not empty, the operation fails at once with this message
+    uint64_t system_identifier = 0;  // the cluster's system identifier; 0 if unknown
+    RestartOptions restart = {};     // used only by a restart
+    bool needs_permission = false;   // other pgbalancers have to agree before a server is promoted
+    bool resumes = false;            // resumes the promotion of `operation.node`, which may already be complete
+    int64_t given_up_us = 0;         // auto_recovery must not overwrite commits after this time; 0 = no limit
+    std::vector<int> cascading = {}; // the standbys that stream from another server than the last primary
+    std::string obstacle = {};       // if not empty, the operation fails at once with this message
 };
 
 // Runs the operation, reports its outcome to the supervisor, and returns the process's exit code.

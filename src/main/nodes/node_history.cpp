@@ -2,6 +2,7 @@
 #include "main/nodes/node_table.h"
 
 #include "common/log.h"
+#include "failover/conditions.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -45,6 +46,15 @@ std::string_view NodeTable::why_not_overwritten(int index) const {
 int64_t NodeTable::given_up_us(int index) const {
     const GivenUpTail *tail = find_tail(lineage_.history, server_history(index).timeline);
     return tail == nullptr ? 0 : tail->time_us;
+}
+
+bool NodeTable::cascades(int index) const {
+    const int primary = lineage_.last_primary;
+    // Another server may have answered at the primary's address.
+    const bool is_ours =
+        primary >= 0 && at(primary).published.fault == NodeFault::none && at(primary).server.role != NodeRole::standby;
+    return at(index).has_cascaded || (is_ours && at(index).seen.receiving &&
+                                      is_cascading(last_answers(shared_, index), last_answers(shared_, primary)));
 }
 
 // Remembers the position that a node which is down must reach before a failover may choose it without a request, and

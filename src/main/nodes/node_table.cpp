@@ -121,6 +121,13 @@ void NodeTable::restore(const SavedNodes &saved, const Config &config) {
         }
     }
     follow_servers(saved, config);
+    // A primary with another address may be mistyped, so every sender must be taken for the primary again.
+    const auto primary = std::ranges::find(saved.nodes, saved.primary, &SavedNode::id);
+    for (const SavedNode &then : saved.nodes) {
+        if (const int index = find(then); index >= 0 && primary != saved.nodes.end() && find(*primary) >= 0) {
+            at(index).has_cascaded = then.cascades;
+        }
+    }
     saved_history_ = lineage_.history;
     former_primary_ = lineage_.last_primary;
 }
@@ -536,6 +543,9 @@ void NodeTable::choose_primary(std::span<const ClusterNode> all) {
     if (primary_ >= 0) {
         lineage_.last_primary = primary_;
         primary_server_ = at(primary_).published.server;
+        for (Node &node : nodes_) {
+            node.has_cascaded = false;
+        }
     }
 }
 

@@ -43,6 +43,7 @@ struct SavedNode {
     bool diverged = false;
     bool own_wal = false;              // see has_own_wal() in failover/history.h
     bool missed_wal = false;           // see NodeSnapshot
+    bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
     bool synchronous = false;          // see NodeShm
     std::optional<double> weight = {}; // set by an operator
     double configured_weight = 0;      // the configured weight that `weight` overrides
@@ -95,6 +96,9 @@ class NodeTable {
     // Without other pgbalancers: if the old primary is back while a standby may still have the request to promote,
     // returns that standby. Otherwise returns -1. Writes are held until an operation has settled the request.
     int unsettled_promotion() const;
+    // Returns true if the standby streams from another server than the last primary. If no primary has been seen since
+    // the start, the saved state answers.
+    bool cascades(int index) const;
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
     // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
@@ -201,6 +205,7 @@ class NodeTable {
         // See ClusterNode::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
         bool own_wal = false;           // see has_own_wal() in failover/history.h
+        bool has_cascaded = false;      // cascades() when the state was saved; false once a primary has been seen
         uint64_t replayed_lsn = 0;      // the highest accepted position that the node has replayed as a standby
         bool has_replayed = false;      // the node is seen to have that position now
         uint64_t missed_lsn = 0;        // the accepted position when the node was last down; 0 = it has caught up since

@@ -219,6 +219,7 @@ void map_fields(JsonFields &fields, SavedNode &node) {
     fields.flag("diverged", node.diverged);
     fields.rare_flag("own_wal", node.own_wal);
     fields.rare_flag("missed_wal", node.missed_wal);
+    fields.rare_flag("cascades", node.cascades);
     fields.flag("synchronous", node.synchronous);
     fields.weight("weight", node.weight);
     std::optional configured = node.configured_weight;
@@ -391,6 +392,9 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
                      .maintenance_since_us = shared.maintenance_since_us(),
                      .schedules = shared.schedules()};
     state.nodes.history = nodes.latest_history();
+    for (SavedNode &node : state.nodes.nodes) {
+        node.cascades = nodes.cascades(nodes.find_id(node.id));
+    }
     for (Schedule &schedule : state.schedules) {
         schedule.node = number_at(shared, schedule.node);
         schedule.candidate = number_at(shared, schedule.candidate);
