@@ -435,10 +435,13 @@ constexpr Condition kConditions[] = {
               "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
               "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
      .needs_superuser = true},
-    // A user without pg_monitor sees the standbys' names, but their state is NULL.
+    {.name = "sender_names", .query = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication"},
+    // The receivers that can confirm commits. A user without pg_monitor sees their names, but their state is NULL. A
+    // diverged standby also streams for a moment at each attempt, but it has more WAL than it is sent.
     {.name = "receivers",
      .query = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
-              "WHERE coalesce(state, 'streaming') IN ('streaming', 'stopping')",
+              "WHERE state IS NULL OR state IN ('streaming', 'stopping') AND flush_lsn IS NOT NULL "
+              "AND greatest(flush_lsn, replay_lsn) <= sent_lsn",
      .hinders = kHindersCommits,
      .problem = commits_wait,
      .hint = "start or recover the standby, or change the setting and reload the server"},
@@ -681,7 +684,7 @@ bool has_no_source(const Answers &answers) {
 
 bool is_cascading(const Answers &standby, const Answers &primary) {
     const auto name = standby.find("standby_name");
-    const auto receivers = primary.find("receivers");
+    const auto receivers = primary.find("sender_names");
     return name != standby.end() && receivers != primary.end() && !receivers->second.empty() &&
            std::ranges::count(lines_of_answer(receivers->second), name->second) == 0;
 }

@@ -197,6 +197,17 @@ def test_commits_that_wait_for_an_absent_standby(moving, guard):
     await_condition(lambda: "problem resolved: commits wait" in balancer.log_text())
 
 
+def test_a_receiver_that_streams_but_confirms_nothing_does_not_hide_waiting_commits(moving, guard, session_directory):
+    login = f"host={moving.primary.host} port={moving.primary.port} user=postgres application_name=archive"
+    receiver = processes.spawn([postgres_program("pg_receivewal"), "-d", login, "-D", session_directory.make("wal")])
+    try:
+        await_condition(lambda: moving.primary.scalar("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == 3)
+        configure([moving.primary], synchronous_standby_names="archive")
+        await_health(guard(), "degraded", "commits wait for a standby that is not connected")
+    finally:
+        processes.stop(receiver)
+
+
 def test_waiting_commits_are_seen_without_rights_and_without_failover(moving, guard):
     configure([moving.primary], synchronous_standby_names="FIRST 2 (server1, elsewhere)")
     users = {"cluster_admin_user": "", "health_check_user": "app", "sr_check_user": "app"}
