@@ -169,7 +169,27 @@ class Forecaster {
         if (view.condition == PrimaryCondition::no_failover) {
             return "the primary was detached by an operator, or its role is unknown";
         }
-        return view.standby ? std::string() : fmt::format("no standby is available for promotion{}", rejections());
+        if (!view.standby) {
+            return fmt::format("no standby is available for promotion{}", rejections());
+        }
+        return lacks_majority() ? "the failover waits until a majority of the pgbalancers has lost the primary" : "";
+    }
+
+    // Returns true if this pgbalancer has lost the primary, but too few of the others have.
+    bool lacks_majority() const {
+        WatchdogView view;
+        if (!result_.lost || !config_.use_watchdog || (shared_.hold() & kHoldFailover) != 0 ||
+            !shared_.watchdog().view.read(view)) {
+            return false;
+        }
+        std::vector<PeerVote> others;
+        for (size_t peer = 0; peer < kPeerSlots; peer++) {
+            if (view.peers[peer].voter && static_cast<int>(peer) != config_.pgbalancer_node_id) {
+                const PeerVotesShm &vote = shared_.watchdog().votes[peer];
+                others.push_back({.voted = vote.counts(), .lost = !vote.sees_primary});
+            }
+        }
+        return !is_lost_by_majority(others, config_.failover_require_consensus);
     }
 
     // Any eligible standby is promoted if it turns out to have the most WAL, so each of them must be able to take

@@ -189,6 +189,7 @@ def test_a_primary_that_only_the_leader_has_lost_is_replaced_only_if_no_consensu
         writers.await_success(1)
         if consensus == "on":
             await_condition(lambda: "pgbalancer 1 reaches it" in " ".join(lab.hosts[2].bctl("why").out.split()), 20, "the cause is named")
+            await_condition(lambda: "waits until a majority" in " ".join(lab.hosts[2].bctl("forecast").out.split()), 20, "the forecast")
         lab.switch.mend()
         writers.await_success(deadline=40)
     lab.judge(writers, promoted=0 if consensus == "on" else 1)
