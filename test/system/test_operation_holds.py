@@ -324,8 +324,10 @@ def test_an_operation_stays_in_the_list_when_pgbalancer_is_killed(moving, guard,
     balancer.start()
     killed = get(balancer, "operations/1")
     assert (killed.get("type"), killed["status"]) == (kind, "failed") and "pgbalancer stopped" in killed["message"]
+    if kind == "failover":  # operation 2 makes sure that the standby has no request to promote
+        assert "the primary is back" in await_outcome(balancer, "failover")
     answer = RestClient(balancer.rest_port).post("/api/v1/nodes/1/recovery", {"force": True}).json
-    assert answer["operation_id"] == 2
+    assert answer["operation_id"] == (3 if kind == "failover" else 2)
 
 
 def test_the_time_held_by_a_failover_includes_the_wait_before_it(moving, guard):
