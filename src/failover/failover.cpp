@@ -64,7 +64,7 @@ bool leads_elsewhere(const RunningOperation &op, int primary) {
 
 // Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
 std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &succession) {
-    const int primary = op.operation.old_primary;
+    const int primary = op.lost_primary;
     NodeObservation seen;
     const bool is_node =
         primary >= 0 && op.snapshot(primary).status != NodeStatus::removed && op.shared.read_observation(primary, seen);
@@ -93,8 +93,8 @@ std::vector<Receiver> find_receivers(RunningOperation &op, const Succession &suc
         }
         const Receipt &receipt = *row;
         // A standby may know the primary by another name. So a sender is the primary, unless it is known to be another.
-        bool is_from_other = is_node && !leads_elsewhere(op, primary) &&
-                             is_cascading(last_answers(op.shared, standbys[i]), last_answers(op.shared, primary));
+        bool is_from_other =
+            is_node && !leads_elsewhere(op, primary) && std::ranges::count(op.cascading, standbys[i]) > 0;
         for (int node = 0; node < op.node_count(); node++) {
             is_from_other = is_from_other || is_sender(op, node, receipt);
         }
@@ -200,10 +200,10 @@ Result<bool> stop_unreachable_primary(RunningOperation &op, const Receiver &rece
                           "primary's address in the configuration, or stop that server",
                           op.name(receiving.node), receiving.stranger);
     }
-    const std::string primary = op.name(op.operation.old_primary);
+    const std::string primary = op.name(op.lost_primary);
     const std::string alive = fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary,
                                           op.name(receiving.node));
-    const bool has_moved = leads_elsewhere(op, op.operation.old_primary); // the command would stop the wrong server
+    const bool has_moved = leads_elsewhere(op, op.lost_primary); // the command would stop the wrong server
     const bool has_command = !op.config.demote_command.empty() && !has_moved;
     std::string problem = has_moved ? "its address leads to another server" : "demote_command is not set";
     if (has_command) {
@@ -234,9 +234,104 @@ void resume_unreachable_primary(RunningOperation &op, int successor) {
         return;
     }
     if (const auto resumed = op.run_demote_command(successor, "resume"); !resumed) {
-        log_at(LogLevel::error, "{}: {}", op.name(op.operation.old_primary), resumed.error().message);
+        log_at(LogLevel::error, "{}: {}", op.name(op.lost_primary), resumed.error().message);
     }
 }
+
+// Disconnection keeps standbys from receiving WAL while this object lives, or until they get a new primary. It loads a
+// primary_conninfo that leads nowhere, and then restores postgresql.auto.conf without a reload. So any reload ends the
+// disconnection, even if this process dies.
+class Disconnection {
+  public:
+    explicit Disconnection(RunningOperation &op) : op_(op) {}
+    Disconnection(const Disconnection &) = delete;
+    Disconnection &operator=(const Disconnection &) = delete;
+    ~Disconnection() {
+        (void)op_.query_nodes(
+            nodes_, [](int) { return "SELECT pg_catalog.pg_reload_conf()"; }, kReceiptTime);
+    }
+
+    // A standby that cannot be disconnected causes a warning.
+    void disconnect(const std::vector<Receiver> &receivers) {
+        std::vector<Standby> standbys;
+        for (const Receiver &receiver : receivers) {
+            if (Result<Standby> standby = redirect(receiver.node)) {
+                standbys.push_back(std::move(*standby));
+                nodes_.push_back(receiver.node);
+            } else {
+                log_at(LogLevel::warning, "could not disconnect a standby from the lost primary: {}",
+                       standby.error().message);
+            }
+        }
+        const auto receives = [this](const Standby &standby) { return still_receives(standby); };
+        const auto none_receives = [&] { return std::ranges::none_of(standbys, receives); };
+        // A standby applies the setting only when its replay has caught up. It keeps receiving until then.
+        if (!await(none_receives, kReceiverExitTime, kReceiverExitPoll)) {
+            for (const Standby &standby : standbys) {
+                if (receives(standby)) {
+                    (void)op_.execute(standby.node, fmt::format("COPY (SELECT WHERE false) TO PROGRAM 'kill {}'",
+                                                                standby.receiver_pid));
+                }
+            }
+            (void)await(none_receives, kReceiverExitTime, kReceiverExitPoll);
+        }
+        for (const Standby &standby : standbys) {
+            if (receives(standby)) {
+                log_at(LogLevel::warning, "{} is still connected to the lost primary", op_.name(standby.node));
+            }
+            if (const Status restored = alter_setting(op_, standby.node, kSetting, standby.before); !restored) {
+                log_at(LogLevel::warning, "could not restore {} in postgresql.auto.conf of {}", kSetting,
+                       restored.error().message);
+            }
+        }
+    }
+
+  private:
+    static constexpr const char *kSetting = "primary_conninfo";
+    static constexpr std::chrono::milliseconds kReceiverExitTime{200};
+    static constexpr std::chrono::milliseconds kReceiverExitPoll{2};
+
+    struct Standby {
+        int node;
+        int receiver_pid; // 0 = none
+        AlteredValue before;
+    };
+
+    // The login is kept, because follow() takes it from the loaded setting.
+    Result<Standby> redirect(int node) {
+        const auto row = op_.query_row(node,
+                                       "SELECT pg_catalog.current_setting('primary_conninfo'), "
+                                       "(SELECT pid FROM pg_catalog.pg_stat_wal_receiver)",
+                                       2);
+        if (!row) {
+            return row.error();
+        }
+        const auto nowhere = redirect_conninfo(row->front(), {.host = "/disconnected-by-pgbalancer", .port = 1});
+        if (!nowhere) {
+            return make_error("{}: {}", op_.name(node), nowhere.error().message);
+        }
+        const auto before = altered_value(op_, node, kSetting);
+        if (!before) {
+            return before.error();
+        }
+        if (const Status set = alter_setting(op_, node, kSetting, *nowhere); !set) {
+            return set.error();
+        }
+        (void)reload_server(op_, node); // disconnect() reports a standby that stays connected
+        return Standby{.node = node, .receiver_pid = number_or_zero<int>(row->back()), .before = *before};
+    }
+
+    bool still_receives(const Standby &standby) {
+        const auto row = op_.query_row(
+            standby.node,
+            fmt::format("SELECT 1 FROM pg_catalog.pg_stat_wal_receiver WHERE pid = {}", standby.receiver_pid), 1,
+            kReceiptTime);
+        return bool(row);
+    }
+
+    RunningOperation &op_;
+    std::vector<int> nodes_;
+};
 
 // ---- The failover ----
 
@@ -299,19 +394,42 @@ std::vector<int> all_followers(const RunningOperation &op, const Succession &suc
     return nodes;
 }
 
-// Stops the lost primary if it still sends WAL to the standby `receiving`, and then chooses the successor again.
-Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving) {
-    if (!receiving) {
+// Disconnects the standbys from a primary that was not stopped, and then chooses the successor again. Otherwise another
+// standby could get WAL that the successor lacks, and confirm the old primary's commits. The successor alone may stay
+// connected, because a promotion replays all that the standby has received.
+Succession isolate(RunningOperation &op, Succession succession, Disconnection &disconnection) {
+    if (!op.leads()) {
         return succession;
+    }
+    const std::vector<Receiver> receivers = find_receivers(op, succession);
+    // follow_primary_command may rely on the loaded primary_conninfo, so that is changed only for a primary that is
+    // alive.
+    if (std::ranges::all_of(receivers, [&](const Receiver &one) { return one.node == succession.successor; }) ||
+        (!op.config.follow_primary_command.empty() && std::ranges::none_of(receivers, &Receiver::has_heard))) {
+        return succession;
+    }
+    op.reporter.progress(25, "disconnecting the standbys from the lost primary");
+    disconnection.disconnect(receivers);
+    return op.reporter.must_stop() ? Succession{.obstacle = kStoppedEarly} : survey_standbys(op);
+}
+
+// Stops the lost primary if it still sends WAL to the standby `receiving`, and then chooses the successor again.
+Succession fence(RunningOperation &op, Succession succession, const std::optional<Receiver> &receiving,
+                 Disconnection &disconnection) {
+    if (!receiving) {
+        return op.resumes ? succession : isolate(op, std::move(succession), disconnection);
     }
     const Result<bool> stopped = stop_unreachable_primary(op, *receiving, succession.successor);
     if (!stopped) {
         return {.obstacle = stopped.error().message};
     }
     if (!*stopped) {
-        return succession;
+        return isolate(op, std::move(succession), disconnection);
     }
     Succession again = op.reporter.must_stop() ? Succession{.obstacle = kStoppedEarly} : survey_standbys(op);
+    if (again.successor >= 0) { // the command may have failed
+        again = isolate(op, std::move(again), disconnection);
+    }
     if (again.successor < 0) {
         resume_unreachable_primary(op, succession.successor);
     }
@@ -340,39 +458,9 @@ Status await_late_writers(RunningOperation &op, const PrimaryRecheck &recheck) {
     return Ok{};
 }
 
-} // namespace
-
-int run_failover(RunningOperation &op) {
-    // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
-    // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
-    const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
-    const bool is_held = await(workers_held, kWorkersHeldTime, 1ms);
-    PrimaryRecheck recheck(op);
-    if (const Status safe = is_held ? Ok{} : await_late_writers(op, recheck); !safe) {
-        return op.reporter.fail(safe.error().message);
-    }
-    op.reporter.progress(10, "asking the standbys for their WAL positions");
-    Succession succession = survey_standbys(op);
-    if (succession.successor >= 0 && !succession.find(succession.successor)->already_promoted) {
-        const auto receiving = op.resumes ? std::nullopt : find_receiving_standby(op, succession);
-        if (!op.resumes && recheck.primary_is_back()) {
-            return op.reporter.fail("the primary is back");
-        }
-        if (op.reporter.must_stop()) {
-            return op.reporter.fail(kStoppedEarly);
-        }
-        succession = fence(op, std::move(succession), receiving);
-    }
+// Points the other standbys to the promoted successor, and releases the clients. Returns the process's exit code.
+int complete(RunningOperation &op, const Succession &succession) {
     const int node = succession.successor;
-    if (node < 0) {
-        return op.reporter.fail(succession.obstacle);
-    }
-    if (!succession.find(node)->already_promoted) {
-        op.reporter.progress(30, "promoting " + op.name(node));
-        if (Status promoted = promote(op, node); !promoted) {
-            return op.reporter.fail(promoted.error().message);
-        }
-    }
     // With synchronous replication no commit completes until enough standbys follow, so clients are held until then.
     const std::vector<int> others = all_followers(op, succession);
     bool is_released = false;
@@ -390,6 +478,49 @@ int run_failover(RunningOperation &op) {
     }
     return op.reporter.succeed(fmt::format("{} is the primary; {}{}{}", op.name(node), succession.loss,
                                            problems.empty() ? "" : "; " + problems, succession.warnings));
+}
+
+} // namespace
+
+int run_failover(RunningOperation &op) {
+    if (op.resumes && !op.needs_permission) {
+        const Status promoted = settle_promotion(op, op.operation.node);
+        return promoted ? complete(op, {.successor = op.operation.node,
+                                        .loss = "the promotion had begun before the old primary returned"})
+                        : op.reporter.fail(promoted.error().message);
+    }
+    // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
+    // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
+    const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
+    const bool is_held = await(workers_held, kWorkersHeldTime, 1ms);
+    PrimaryRecheck recheck(op);
+    if (const Status safe = is_held ? Ok{} : await_late_writers(op, recheck); !safe) {
+        return op.reporter.fail(safe.error().message);
+    }
+    op.reporter.progress(10, "asking the standbys for their WAL positions");
+    Succession succession = survey_standbys(op);
+    Disconnection disconnection(op);
+    if (succession.successor >= 0 && !succession.find(succession.successor)->already_promoted) {
+        const auto receiving = op.resumes ? std::nullopt : find_receiving_standby(op, succession);
+        if (!op.resumes && recheck.primary_is_back()) {
+            return op.reporter.fail("the primary is back");
+        }
+        if (op.reporter.must_stop()) {
+            return op.reporter.fail(kStoppedEarly);
+        }
+        succession = fence(op, std::move(succession), receiving, disconnection);
+    }
+    const int node = succession.successor;
+    if (node < 0) {
+        return op.reporter.fail(succession.obstacle);
+    }
+    if (!succession.find(node)->already_promoted) {
+        op.reporter.progress(30, "promoting " + op.name(node));
+        if (Status promoted = promote(op, node); !promoted) {
+            return op.reporter.fail(promoted.error().message);
+        }
+    }
+    return complete(op, succession);
 }
 
 } // namespace pgbalancer

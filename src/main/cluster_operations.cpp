@@ -463,6 +463,12 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
         return ends.error();
     }
     CommandRunner commands;
+    std::vector<int> cascading;
+    for (int node = 0; node < parts_.nodes.size(); node++) {
+        if (parts_.nodes.cascades(node)) {
+            cascading.push_back(node);
+        }
+    }
     const auto context = [&]() -> OperationContext {
         return {.config = parts_.config,
                 .shared = &shared_,
@@ -474,7 +480,8 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .restart = options.restart,
                 .needs_permission = watchdog_ != nullptr,
                 .resumes = options.resumes,
-                .given_up_us = options.given_up_us};
+                .given_up_us = options.given_up_us,
+                .cascading = cascading};
     };
     ChildSpec spec;
     spec.role = "operation";
@@ -519,7 +526,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         break;
     case OperationStep::promoting:
         parts_.nodes.expect_promotion(report.node);
-        promotion_ = watchdog_ != nullptr ? report.node : -1;
+        promotion_ = report.node;
         check_promotion();
         break;
     case OperationStep::promoted:

@@ -11,6 +11,7 @@ from support.authority import Authority
 from support.balancer import PgBalancer
 from support.encrypted_server import EncryptedServer
 from support.endpoints import Endpoint
+from support.failover_steps import restart
 from support.inspection import health
 from support.moving_cluster import (
     await_outcome,
@@ -145,18 +146,28 @@ def test_a_silent_primary_is_known_to_be_alive_beside_backups_from_the_standbys(
     assert "failover_require_stop is on, and demote_command is not set" in await_outcome(balancer, "failover")
 
 
-def test_a_dead_primary_is_replaced_although_a_standby_streams_from_an_unknown_address(moving, guard):
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_dead_primary_is_replaced_although_a_standby_streams_from_an_unknown_address(moving, guard, restarts):
     with forwarded(moving.nodes[1].host, moving.nodes[1].port) as (_, port):
         cascade(moving, 2, 1, port)
         # Two remarks that show when pgbalancer has asked both servers as a superuser.
         moving.primary.query("CREATE UNLOGGED TABLE remarkable ()")
         moving.nodes[2].set(default_transaction_read_only="on")
         await_condition(lambda: moving.primary.scalar("SELECT count(*) FROM pg_stat_replication") == 1)
-        balancer = guard(failover_require_stop="on", backend_tags2="nofailover")
+        balancer = guard(failover_require_stop="on", backend_tags2="nofailover", startup_grace="1s")
         await_condition(lambda: all(words in str(forecast(balancer)) for words in ("unlogged", "default_transaction_read_only")), 30)
         await_successor(balancer, 1)
-        end(moving.primary)
+        restart([balancer], lambda: end(moving.primary)) if restarts else end(moving.primary)
         assert await_outcome(balancer, "failover").startswith("succeeded")
+
+
+def test_a_primary_that_is_silent_since_the_start_is_stopped_first(moving, guard):
+    silent = threading.Event()
+    with forwarded(moving.primary.host, moving.primary.port, silent=silent) as (_, port):
+        addresses = {"backend_port0": port, "backend_replication_port0": moving.primary.port}
+        balancer = guard(**addresses, failover_require_stop="on", demote_command="false", health_check_timeout="1s", startup_grace="1s")
+        restart([balancer], silent.set)
+        assert "failover_require_stop is on, and demote_command" in await_outcome(balancer, "failover")
 
 
 @pytest.mark.parametrize("mistake", ["a wrong port", "a wrong port at the start", "a removed node"])
@@ -200,6 +211,40 @@ def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
     balancer = cut_off(demote_command="false", backend_replication_port0=moving.primary.port)
     assert await_outcome(balancer, "failover").startswith("succeeded")
     assert "still receives WAL from it; the old primary is replaced without being stopped" in balancer.log_text()
+
+
+@pytest.mark.parametrize("delayed", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_living_primary_gets_no_commit_confirmed_that_its_successor_lacks(moving, cut_off, tmp_path, delayed):
+    """The command writes on the old primary just after the promotion, before the other standby is pointed to the new one."""
+    old, new, other = moving.nodes
+    old.set(synchronous_standby_names="ANY 1 (server1, server2)")
+    old.reload()
+    other.set(recovery_min_apply_delay="1h" if delayed else 0)
+    other.reload()
+    await_condition(lambda: old.scalar("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == 2)
+    old.query("INSERT INTO written VALUES (0)")
+    in_files = "SELECT sourcefile, setting FROM pg_file_settings WHERE name = 'primary_conninfo'"
+    before = new.query(in_files)
+    psql = f"{postgres_program('psql')} -h {old.host} -U postgres"
+    insert = f'timeout 2 {psql} -p {old.port} -c "INSERT INTO written VALUES (-1)" && touch {tmp_path}/confirmed'
+    script = tmp_path / "promote"
+    script.write_text(f'{psql} -p {new.port} -c "SELECT pg_promote()"\n{insert}\ntrue\n')
+    balancer = cut_off(failover_command=f"sh {script}", backend_tags2="nofailover", backend_replication_port0=old.port)
+    await_condition(lambda: old.query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") or outcomes(balancer, "failover"), 40)
+    other.set(recovery_min_apply_delay=0)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    assert not (tmp_path / "confirmed").exists()
+    await_writes(balancer)
+    await_condition(lambda: other.query("SELECT n FROM written ORDER BY n") == [(0,), (1,)], 20, "the other standby follows")
+    assert new.query(in_files) == before
+
+
+def test_the_standbys_return_to_a_living_primary_if_the_promotion_fails(moving, cut_off):
+    balancer = cut_off(failover_command="false", backend_replication_port0=moving.primary.port)
+    assert "failover_command" in await_outcome(balancer, "failover")
+    assert balancer.command("ctl", "maintenance", "on").returncode == 0
+    assert "disconnecting the standbys" in balancer.log_text()
+    moving.await_roles("primary", "standby", "standby")
 
 
 def test_a_primary_that_sends_nothing_is_not_stopped(moving, guard):

@@ -2,6 +2,7 @@
 #include "main/nodes/node_table.h"
 
 #include "common/log.h"
+#include "failover/conditions.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -45,6 +46,15 @@ std::string_view NodeTable::why_not_overwritten(int index) const {
 int64_t NodeTable::given_up_us(int index) const {
     const GivenUpTail *tail = find_tail(lineage_.history, server_history(index).timeline);
     return tail == nullptr ? 0 : tail->time_us;
+}
+
+bool NodeTable::cascades(int index) const {
+    const int primary = lineage_.last_primary;
+    // Another server may have answered at the primary's address.
+    const bool is_ours =
+        primary >= 0 && at(primary).published.fault == NodeFault::none && at(primary).server.role != NodeRole::standby;
+    return at(index).has_cascaded || (is_ours && at(index).seen.receiving &&
+                                      is_cascading(last_answers(shared_, index), last_answers(shared_, primary)));
 }
 
 // Remembers the position that a node which is down must reach before a failover may choose it without a request.
@@ -208,6 +218,9 @@ void NodeTable::forget_what_is_hidden() {
 // Takes the last check of the primary in use into the record, and publishes the record.
 void NodeTable::advance_history() {
     AcceptedHistory &history = lineage_.history;
+    if (unsettled_promotion() >= 0 && !is_promoting()) {
+        shared_.set_hold(kHoldFailover, true); // before the primary is published; ClusterOperations ends the hold
+    }
     if (primary_ >= 0 && at(primary_).seen.outcome == CheckOutcome::answered) {
         const AcceptedHistory before = std::exchange(history, advance(history, server_history(primary_)));
         position_monotonic_us_ = history.lsn != before.lsn ? monotonic_now_us() : position_monotonic_us_;
@@ -221,6 +234,13 @@ void NodeTable::advance_history() {
 
 bool NodeTable::is_promoting() const {
     return lineage_.history.successor >= 0 && (shared_.hold() & (kHoldFailover | kHoldSwitchover)) != 0;
+}
+
+int NodeTable::unsettled_promotion() const {
+    const AcceptedHistory &history = lineage_.history;
+    const bool is_back = primary_ >= 0 && id(primary_) == history.writer && id(primary_) != history.successor;
+    const bool was_asked = history.successor >= 0 && history.promotion_us != 0;
+    return is_back && was_asked && peer_role_ == PeerRole::alone && promotes_ ? find_id(history.successor) : -1;
 }
 
 void NodeTable::forget_successor() {

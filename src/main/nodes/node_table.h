@@ -43,6 +43,7 @@ struct SavedNode {
     bool diverged = false;
     bool own_wal = false;              // see has_own_wal() in failover/history.h
     bool missed_wal = false;           // see NodeSnapshot
+    bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
     bool synchronous = false;          // see NodeShm
     uint64_t stored_lsn = 0;           // see NodePosition; each pgbalancer saves its own, and none is agreed
     std::optional<double> weight = {}; // set by an operator
@@ -93,6 +94,12 @@ class NodeTable {
     void expect_promotion(int index);
     // Withdraws that. Should the node have been promoted all the same, it is judged like any other server.
     void expect_no_promotion();
+    // Without other pgbalancers: if the old primary is back while a standby may still have the request to promote,
+    // returns that standby. Otherwise returns -1. Writes are held until an operation has settled the request.
+    int unsettled_promotion() const;
+    // Returns true if the standby streams from another server than the last primary. If no primary has been seen since
+    // the start, the saved state answers.
+    bool cascades(int index) const;
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
     // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
@@ -162,6 +169,7 @@ class NodeTable {
     AcceptedHistory latest_history() const;
     // Returns how urgently a change of the accepted history must be saved. The caller takes over that duty.
     enum class Urgency : uint8_t { none, soon, now };
+    bool must_be_saved() const { return urgency_ == Urgency::now; }
     Urgency take_urgency() { return std::exchange(urgency_, Urgency::none); }
     // One line per node, for the status file.
     std::string description() const;
@@ -198,6 +206,7 @@ class NodeTable {
         // See ClusterNode::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
         bool own_wal = false;           // see has_own_wal() in failover/history.h
+        bool has_cascaded = false;      // cascades() when the state was saved; false once a primary has been seen
         uint64_t stored_lsn = 0;        // the highest NodePosition::stored_lsn of the node as a standby
         bool has_stored_wal = false;    // the node is seen to have that position now
         uint64_t missed_lsn = 0;        // the accepted position when the node was last down; 0 = it has caught up since
