@@ -117,11 +117,20 @@ bool WatchdogClient::leads() const {
 }
 
 bool WatchdogClient::majority_finds_lost(int node) const {
-    return is_majority([number = parts_.nodes.id(node)](const PeerVotesShm &vote) { return !vote.reaches(number); });
+    const int number = parts_.nodes.id(node);
+    const bool is_primary = node == parts_.nodes.agreed_primary();
+    // A peer that does not list the node agrees only if no other peer reaches the node.
+    bool is_reached = false;
+    for (int peer = 0; peer < static_cast<int>(kPeerSlots); peer++) {
+        is_reached = is_reached || (peer != self() && shared_.watchdog().votes[peer].reaches(number));
+    }
+    return is_majority([&](const PeerVotesShm &vote) {
+        return vote.lists(number) ? !vote.reaches(number) : !is_reached && !(is_primary && vote.abstains);
+    });
 }
 
 bool WatchdogClient::majority_has_lost_primary() const {
-    return is_majority([](const PeerVotesShm &vote) { return !vote.sees_primary; });
+    return is_majority([](const PeerVotesShm &vote) { return !vote.sees_primary && !vote.abstains; });
 }
 
 bool WatchdogClient::is_majority(const std::function<bool(const PeerVotesShm &)> &agrees) const {

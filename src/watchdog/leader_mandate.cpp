@@ -186,11 +186,11 @@ Successor choose_successor(int self, Voters voters, const PerPeer<LeaderCandidat
     int lost = 0;
     for (int i = 0; i < kPeerNumbers; i++) {
         const LeaderCandidate &peer = peers[i];
-        lost += (voters & voter(i)) != 0 && peer.able && peer.primary_lost ? 1 : 0;
+        lost += (voters & voter(i)) != 0 && peer.able && peer.primary_lost && !peer.abstains ? 1 : 0;
     }
     if (needs_consensus && !own.primary_lost && lost >= majority_of(voters)) {
         return found(StepDownReason::sees_primary, best_of(self, peers, [](const LeaderCandidate &peer) {
-                         return !peer.unfit && peer.primary_lost;
+                         return !peer.unfit && peer.primary_lost && !peer.abstains;
                      }));
     }
     if (needs_consensus && own.primary_lost && lost < majority_of(voters)) {

@@ -212,6 +212,7 @@ struct LeaderCandidate {
     bool able = false; // the peer votes, is alive, has applied the agreed state, and is not shutting down
     bool unfit = false;
     bool primary_lost = false; // according to the peer's health process
+    bool abstains = false;     // `primary_lost` does not count for a majority; see NodeVotes
     int priority = 1;
 };
 

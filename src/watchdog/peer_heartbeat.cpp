@@ -48,6 +48,7 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("known_0", heartbeat.known[0]);
     each("known_1", heartbeat.known[1]);
     each("sees_primary", heartbeat.sees_primary);
+    each("primary_seen_by", heartbeat.primary_seen_by);
     each("system_identifier", heartbeat.history.system_identifier);
     each("generation", heartbeat.history.generation);
     each("timeline", heartbeat.history.timeline);
@@ -214,6 +215,7 @@ NodeVotes::Found NodeVotes::update(int64_t now_us) {
             (primary < 0 || i == primary) && node.role != NodeRole::standby && node.status != NodeStatus::quarantined;
         found.sees_primary = found.sees_primary || (may_be_primary && !is_lost);
     }
+    found_ = found;
     return found;
 }
 
@@ -226,6 +228,31 @@ bool NodeVotes::sees_primary(const PeerHeartbeat &peer) const {
     const int number = node.leaders_number();
     return contains(peer.known, number) &&
            (peer.sees_primary < 0 ? !contains(peer.lost, number) : peer.sees_primary == 1);
+}
+
+bool NodeVotes::abstains(int peer, const PeerTable &peers, Voters voters, int64_t now_us) const {
+    const PeerHeartbeat &reported = peers[peer].reported;
+    if (peer == peers.self() || lists_primary(reported) || sees_primary(reported)) {
+        return false;
+    }
+    bool is_seen = found_.sees_primary;
+    for (int i = 0; i < kPeerNumbers && !is_seen; i++) {
+        const PeerRecord &other = peers[i];
+        if (i != peers.self() && (voters & voter(i)) != 0) {
+            const bool may_list = other.heard_us == 0 || lists_primary(other.reported);
+            is_seen = peers.is_alive(i, now_us) ? sees_primary(other.reported)
+                                                : may_list && (reported.primary_seen_by & voter(i)) != 0;
+        }
+    }
+    return is_seen;
+}
+
+// Until this pgbalancer has had a primary, any of its nodes may be the primary.
+bool NodeVotes::lists_primary(const PeerHeartbeat &peer) const {
+    NodeSnapshot node;
+    return shared_.read_node(primary_index(), node)
+               ? contains(peer.known, node.leaders_number())
+               : (found_.known[0] & ~peer.known[0]) == 0 && (found_.known[1] & ~peer.known[1]) == 0;
 }
 
 int NodeVotes::primary_index() const {

@@ -72,7 +72,8 @@ struct PeerHeartbeat {
     int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
     std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it lists
     std::array<uint64_t, 2> known{};
-    int sees_primary = -1; // 1 or 0, see NodeVotes; -1 if not sent
+    int sees_primary = -1;      // 1 or 0, see NodeVotes; -1 if not sent
+    Voters primary_seen_by = 0; // the peers that the sender hears, and that see a primary
     // The sender's position, with the fields that is_same_history() compares. The position advances as long as the
     // primary writes, so the log, which never shrinks, cannot carry it.
     AcceptedHistory history = {};
@@ -163,6 +164,9 @@ class PeerTable {
 //
 // A pgbalancer sees the primary if the last primary is not lost, not a standby and not quarantined. Until it has had
 // a primary, any such node counts. A failover needs a majority that does not see the primary.
+//
+// A peer that does not list the primary cannot check it. That peer abstains while a voter sees the primary, even if
+// that voter is cut off from the leader. Otherwise the peer counts as not seeing the primary.
 
 // A bit for each node number.
 using NodeSet = std::array<uint64_t, 2>;
@@ -186,12 +190,15 @@ class NodeVotes {
     Found update(int64_t now_us);
     // Returns the peer's vote. An older version sends none, so its vote is derived from the nodes that it finds lost.
     bool sees_primary(const PeerHeartbeat &peer) const;
+    bool abstains(int peer, const PeerTable &peers, Voters voters, int64_t now_us) const;
     AcceptedHistory history() const; // for PeerHeartbeat::history
 
   private:
     int primary_index() const; // of the current primary, or else of the last primary; -1 if neither is known
+    bool lists_primary(const PeerHeartbeat &peer) const;
 
     const SharedState &shared_;
+    Found found_; // by the last update()
     std::chrono::microseconds startup_grace_{0};
     std::vector<int64_t> unusable_since_us_; // by index in shared memory; 0 if the node is up
 };

@@ -491,6 +491,7 @@ StepDown::View WatchdogCore::step_down_view() const {
                                                              .unfit = reported.unfit,
                                                              .primary_lost = !node_votes_.sees_primary(reported),
                                                              .priority = peers_[i].config.priority};
+        view.peers[i].abstains = node_votes_.abstains(i, peers_, view.voters, now_us_);
     }
     return view;
 }
@@ -589,6 +590,10 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.lost = found_.lost;
     heartbeat.known = found_.known;
     heartbeat.sees_primary = found_.sees_primary ? 1 : 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const bool sees = peers_.is_alive(i, now_us_) && peers_[i].reported.sees_primary == 1;
+        heartbeat.primary_seen_by |= sees ? voter(i) : 0;
+    }
     return heartbeat;
 }
 

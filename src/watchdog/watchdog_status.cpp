@@ -133,7 +133,11 @@ void WatchdogCore::publish_votes(int number) {
         published.lost[i] = own ? found_.lost[i] : peer.reported.lost[i];
         published.known[i] = own ? found_.known[i] : peer.reported.known[i];
     }
+    // Set before `sees_primary`, and cleared after it, so that the supervisor never reads a vote that was not given.
+    const bool abstains = node_votes_.abstains(number, peers_, voters(), now_us_);
+    published.abstains = published.abstains || abstains;
     published.sees_primary = own ? found_.sees_primary : node_votes_.sees_primary(peer.reported);
+    published.abstains = abstains;
     published.heard_us = own ? now_us_ : peers_.is_alive(number, now_us_) ? peer.heard_us : 0;
 }
 

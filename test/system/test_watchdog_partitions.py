@@ -194,6 +194,20 @@ def test_a_primary_that_only_the_leader_has_lost_is_replaced_only_if_no_consensu
     lab.judge(writers, promoted=0 if consensus == "on" else 1)
 
 
+def test_a_member_that_does_not_list_the_primary_does_not_help_to_replace_it_while_another_reaches_it(laboratory):
+    lab = laboratory(3)
+    lab.lead(2)
+    lacking, log = lab.balancers[1], lab.balancers[2].log_text
+    lacking.write_conf(**{name: None for name in lacking.settings if name.startswith("backend_") and name.endswith("0")})
+    lacking.reload()
+    await_condition(lambda: "configuration reloaded" in lacking.log_text(), what="the reload")
+    lab.switch.lose(100, [(0, 2), (2, 0)])
+    await_condition(lambda: ("the failover waits" in log() and ") is lost" in log()) or "failover begins" in log(), 40, "a decision")
+    assert "failover begins" not in log()
+    lab.hosts[0].lose_power()
+    await_condition(lambda: "failover succeeded" in log(), 40, "the lost primary is replaced")
+
+
 def storm(lab, writers, seconds: float) -> None:
     """Whatever happens meanwhile, afterwards all is well."""
     time.sleep(seconds)  # what is looked for is that nothing happens

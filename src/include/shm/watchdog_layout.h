@@ -73,18 +73,17 @@ struct PeerVotesShm {
     std::array<std::atomic<uint64_t>, 2> lost{};
     std::array<std::atomic<uint64_t>, 2> known{};
     std::atomic<bool> sees_primary{false}; // see NodeVotes
+    std::atomic<bool> abstains{false};     // the peer does not list the primary, and another peer sees it
     std::atomic<int64_t> heard_us{0};      // when the peer last reported; 0 = its votes do not count now
 
     bool counts() const { return heard_us.load(std::memory_order_relaxed) != 0; }
-    // A peer that does not list the node cannot reach it either.
-    bool reaches(int node) const {
+    bool lists(int node) const { return has(known, node); }
+    bool reaches(int node) const { return counts() && lists(node) && !has(lost, node); }
+
+  private:
+    static bool has(const std::array<std::atomic<uint64_t>, 2> &nodes, int node) {
         const auto word = static_cast<size_t>(node) / 64;
-        if (word >= known.size()) {
-            return false;
-        }
-        const uint64_t reached =
-            known[word].load(std::memory_order_relaxed) & ~lost[word].load(std::memory_order_relaxed);
-        return counts() && (reached >> (node % 64) & 1) != 0;
+        return word < nodes.size() && (nodes[word].load(std::memory_order_relaxed) >> (node % 64) & 1) != 0;
     }
 };
 

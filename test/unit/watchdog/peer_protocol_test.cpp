@@ -198,6 +198,7 @@ PeerHeartbeat full_heartbeat() {
             .lost = {1, uint64_t{1} << 63},
             .known = {3, 4},
             .sees_primary = 1,
+            .primary_seen_by = 0b110,
             .history = {.system_identifier = ~uint64_t{0},
                         .timeline = 2,
                         .lsn = 30,

@@ -381,6 +381,12 @@ TEST(a_majority_must_find_a_node_lost) {
     say(2, true);
     const bool most = here.client.majority_finds_lost(1);
     const bool other = here.client.majority_finds_lost(0);
+    here.watchdog.votes[2].known[0] = 0b001;
+    const bool unlisted_and_reached = here.client.majority_finds_lost(1);
+    here.watchdog.votes[0].heard_us = 0;
+    const bool unlisted = here.client.majority_finds_lost(1);
+    assert_false(unlisted_and_reached);
+    assert_true(unlisted);
     assert_false(silent);
     assert_false(alone);
     assert_true(most);

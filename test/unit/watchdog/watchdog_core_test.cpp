@@ -510,6 +510,35 @@ TEST(a_leader_that_alone_reaches_the_primary_steps_down) {
     assert_true(waits && hands_over && stays);
 }
 
+// The leader has lost the primary. The third member sees it, and only the member without nodes may hear the third.
+TEST(a_member_that_does_not_list_the_primary_abstains_while_another_sees_it) {
+    Simulation world(3, 6);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int leader = world.leader();
+    const int lacking = (leader + 1) % 3;
+    const int third = (leader + 2) % 3;
+    const auto agrees = [&] {
+        const PeerVotesShm &vote = world[leader].shm().votes[static_cast<size_t>(lacking)];
+        return vote.counts() && !vote.sees_primary && !vote.abstains;
+    };
+    world[leader].find_primary(false);
+    world[third].find_primary(false);
+    world.run_for(kSecondUs);
+    world[leader].find_primary(true);
+    world.cut(leader, third, true);
+    world.cut(third, leader, true);
+    const bool too_early = world.until(agrees, 5 * kSecondUs);
+    world[third].find_primary(true);
+    const bool in_time = world.until(agrees, kSecondUs);
+    world[third].find_primary(false);
+    world.heal();
+    const bool hands_over = world.until([&] { return world.leader() == third; });
+    assert_false(too_early);
+    assert_true(in_time && hands_over);
+}
+
 TEST(an_unfit_peer_leads_only_if_no_other_can) {
     Simulation world(3, 7);
     world.start_all();
