@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <fmt/core.h>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -94,6 +95,13 @@ bool yields_to(const ClusterFounding &own, const ClusterFounding &other) {
     return other.priority != own.priority ? other.priority > own.priority : other.number < own.number;
 }
 
+bool is_outranked(const ClusterClaim &own, const ClusterClaim &other, Voters present) {
+    // Each side counts the missing peers for the other side, so both may stop, but both never continue.
+    const int ours = std::popcount(own.voters & present);
+    const int theirs = std::popcount(other.voters & ~present);
+    return ours != theirs ? ours < theirs : !own.led || own.name < other.name;
+}
+
 Voters voters_among(std::span<const Consensus::Member> members) {
     Voters voters = 0;
     for (const Consensus::Member &member : members) {
@@ -167,9 +175,10 @@ bool can_rejoin(int self, Voters voters, Voters current) {
 
 // ---- Joining ----
 
-PeerJoin::PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us)
-    : parts_(parts), record_(record.value_or(MemberRecord())), started_us_(parts.environment.now_us()),
-      unbound_from_us_(started_us_ + record_.promise_us), promise_us_(promise_us) {}
+PeerJoin::PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, bool has_joined, int64_t promise_us)
+    : parts_(parts), record_(record.value_or(MemberRecord())), has_joined_(has_joined),
+      started_us_(parts.environment.now_us()), unbound_from_us_(started_us_ + record_.promise_us),
+      promise_us_(promise_us) {}
 
 void PeerJoin::turn(int64_t now_us) {
     if (failed_us_ != 0) {
@@ -184,12 +193,16 @@ void PeerJoin::turn(int64_t now_us) {
     } else {
         resume(now_us);
     }
+    if (engine_ && failed_us_ == 0) {
+        check_rivals(now_us); // also in the turn in which the engine starts, because a sole voter leads at once
+    }
 }
 
 void PeerJoin::form(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     PerPeer<FounderCandidate> founders{};
     int known_by = -1;
+    awaits_missing_ = false;
     for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers[i];
         if (!peers.is_alive(i, now_us) || !peer.configured) {
@@ -214,9 +227,19 @@ void PeerJoin::form(int64_t now_us) {
             fmt::format("pgbalancer {} belongs to a watchdog cluster that has no leader at the moment", known_by);
         return;
     }
-    if ((peers.configured() & ~peers.alive(now_us)) != 0 && now_us - started_us_ < kMissingPeerUs) {
+    const Voters missing = peers.configured() & ~peers.alive(now_us);
+    if (missing != 0 && now_us - started_us_ < kMissingPeerUs) {
         obstacle_ = "this pgbalancer has just started";
         return; // the missing peer may lead a cluster
+    }
+    if (missing != 0 && has_joined_ && choose_founder(peers.configured(), founders) >= 0) {
+        founder_ = -1;
+        awaits_missing_ = true;
+        obstacle_ = fmt::format("this pgbalancer has lost its watchdog directory, and pgbalancer {0} may still run the "
+                                "former watchdog cluster. Start or reconnect it; if it is switched off permanently, "
+                                "run \"bctl watchdog remove {0} --force\"",
+                                std::countr_zero(missing));
+        return;
     }
     // Keep the choice for a while: a vote that moved quickly between peers could found two clusters.
     if (founder_ < 0 || !peers.is_alive(founder_, now_us) || now_us - chosen_us_ >= kChoiceUs) {
@@ -232,9 +255,13 @@ void PeerJoin::form(int64_t now_us) {
     }
     obstacle_ = fmt::format("waiting for pgbalancer {} to create the watchdog cluster", founder_);
     if (is_chosen(peers.self(), peers.configured(), founders)) {
-        log_at(LogLevel::notice, "creating a new watchdog cluster");
-        begin({.cluster = fmt::format("{:016x}", random_u64()), .member = new_member(peers.self())}, true, now_us);
+        found(now_us);
     }
+}
+
+void PeerJoin::found(int64_t now_us) {
+    log_at(LogLevel::notice, "creating a new watchdog cluster");
+    begin({.cluster = fmt::format("{:016x}", random_u64()), .member = new_member(parts_.peers.self())}, true, now_us);
 }
 
 void PeerJoin::resume(int64_t now_us) {
@@ -344,6 +371,43 @@ void PeerJoin::check_other_clusters(int64_t now_us) {
     }
 }
 
+// The decision stands when the other cluster falls silent, because that cluster may only be cut off again.
+void PeerJoin::check_rivals(int64_t now_us) {
+    const PeerTable &peers = parts_.peers;
+    Voters present = voter(peers.self());
+    bool follows = false;
+    bool rival_exists = false;
+    int other = -1;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers[i].reported;
+        const bool is_alive = i != peers.self() && peers.is_alive(i, now_us);
+        rival_exists = rival_exists || reported.cluster == rival_cluster_;
+        if (is_alive && reported.cluster == record_.cluster) {
+            present |= voter(i);
+            follows = follows || reported.leads;
+        } else if (is_alive && reported.leads && reported.founded) {
+            other = i;
+        }
+    }
+    const int before = rival_;
+    if (other >= 0) {
+        const PeerHeartbeat &reported = peers[other].reported;
+        const ClusterClaim own{.name = record_.cluster,
+                               .voters = voters_among(engine_->members()),
+                               .led = follows || engine_->role() == Consensus::Role::leader};
+        rival_ = is_outranked(own, {.name = reported.cluster, .voters = reported.voters}, present) ? other : -1;
+        rival_cluster_ = reported.cluster;
+    } else if (follows || !rival_exists) {
+        rival_ = -1;
+    }
+    if (before < 0 && rival_ >= 0) {
+        log_at(LogLevel::error,
+               "pgbalancer {} ({}) leads another watchdog cluster, so this pgbalancer stops leading and accepts no "
+               "writes. Check whether two servers run as primaries",
+               rival_, peers[rival_].config.hostname);
+    }
+}
+
 void PeerJoin::save_member() {
     if (Status kept = parts_.environment.save_member(record_); !kept) {
         log_at(LogLevel::error, "{}", kept.error().message);
@@ -355,7 +419,20 @@ void PeerJoin::set_left(bool left) {
     save_member();
 }
 
+void PeerJoin::set_joined() {
+    if (std::exchange(has_joined_, true)) {
+        return;
+    }
+    if (Status kept = parts_.environment.save_joined(); !kept) {
+        log_at(LogLevel::error, "{}", kept.error().message);
+    }
+}
+
 void PeerJoin::continue_alone() {
+    if (std::exchange(awaits_missing_, false)) {
+        found(parts_.environment.now_us());
+        return;
+    }
     record_.continues_alone = true;
     save_member();
     parts_.environment.end(Environment::Exit::restart);

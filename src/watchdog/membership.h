@@ -53,6 +53,8 @@ class Environment {
     virtual Status save_member(const MemberRecord &record) = 0;
     // Saves the current agreed state, for use after a restart in which no peer can be reached.
     virtual Status save_agreed(std::string_view text) = 0;
+    // Records, outside the watchdog directory, that this pgbalancer has been a member of an operating cluster.
+    virtual Status save_joined() = 0;
 
     // Sends a message to the supervisor. Returns false if the supervisor cannot take it now.
     virtual bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
@@ -95,6 +97,16 @@ struct ClusterFounding {
     int number = -1;
 };
 bool yields_to(const ClusterFounding &own, const ClusterFounding &other);
+
+// Two operating clusters exist if a majority lost its disks while the rest was cut off. is_outranked() decides if a
+// member of `own` stops acting, when it hears the leader of `other`. Of two leaders, at least one stops.
+struct ClusterClaim {
+    std::string_view name;
+    Voters voters = 0;
+    bool led = true;
+};
+// `present` holds the peers that are alive and belong to `own`.
+bool is_outranked(const ClusterClaim &own, const ClusterClaim &other, Voters present);
 
 // ---- Changes of members ----
 
@@ -148,6 +160,10 @@ bool can_rejoin(int self, Voters voters, Voters current);
 // that it reaches. If no peer knows a cluster, a majority of the configured peers chooses a founder. A cluster starts
 // operating (`founded` in the agreed state) when a majority of the configured peers votes in it. Each peer belongs to
 // one cluster, so two clusters never operate at once. A cluster that is not yet operating gives way to a better one.
+//
+// A peer whose directory was deleted has forgotten its cluster, which may still operate among the missing peers. So a
+// former member chooses a founder only when it reaches all peers. A peer that lost its whole disk cannot know that it
+// was a member; see is_outranked().
 
 class PeerJoin {
   public:
@@ -158,7 +174,7 @@ class PeerJoin {
         const ProposalQueue &proposal_queue;
     };
     // `promise_us` is the duration of the longest promise that this process will make.
-    PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us);
+    PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, bool has_joined, int64_t promise_us);
 
     void turn(int64_t now_us);
 
@@ -168,8 +184,10 @@ class PeerJoin {
     const std::string &cluster() const { return record_.cluster; }
     uint64_t member() const { return engine_ ? record_.member : 0; }
     bool has_left() const { return record_.left; }
-    // Returns true if this pgbalancer has state with which it could continue alone; see continue_alone().
-    bool can_continue_alone() const { return engine_ || record_.left; }
+    // Returns true if continue_alone() would have an effect.
+    bool can_continue_alone() const { return engine_ || record_.left || awaits_missing_; }
+    // Returns the leader of another cluster because of which this pgbalancer must neither lead nor write, or -1.
+    int rival() const { return rival_; }
     int founder() const { return founder_; } // the peer that this pgbalancer wants as founder; -1 = none
     // Returns a message that explains why this pgbalancer does not take part yet, or an empty string if it does.
     const std::string &obstacle() const { return obstacle_; }
@@ -179,7 +197,9 @@ class PeerJoin {
 
     // Records on disk that this pgbalancer no longer votes and is shutting down, or that the leader has readmitted it.
     void set_left(bool left);
-    // Restarts the process to continue without the other voters, which are lost permanently.
+    // Records on disk that the cluster is operating. Only the first call has an effect.
+    void set_joined();
+    // Continues without the missing peers, which are lost permanently. A member restarts the process for that.
     void continue_alone();
 
   private:
@@ -187,11 +207,17 @@ class PeerJoin {
     void resume(int64_t now_us);
     void begin(MemberRecord record, bool founds, int64_t now_us);
     void fail(const Error &why, int64_t now_us);
+    void found(int64_t now_us);
     void check_other_clusters(int64_t now_us);
+    void check_rivals(int64_t now_us);
     void save_member();
 
     Parts parts_;
     MemberRecord record_;
+    bool has_joined_;             // see Environment::save_joined()
+    bool awaits_missing_ = false; // only `has_joined_` keeps this pgbalancer from choosing a founder
+    int rival_ = -1;
+    std::string rival_cluster_;
     int64_t started_us_;
     int64_t unbound_from_us_;
     int64_t promise_us_;

@@ -41,7 +41,10 @@ class WatchdogProcess final : private ControlLoop, private Environment {
             log_at(LogLevel::error, "could not use directory \"{}\": {}", directory_, failure.message());
             return kExitDoNotRestart;
         }
-        core_.emplace(WatchdogCore::Start{.config = config_, .record = load_member(), .agreed = read("agreed")},
+        core_.emplace(WatchdogCore::Start{.config = config_,
+                                          .record = load_member(),
+                                          .agreed = read("agreed"),
+                                          .has_joined = std::filesystem::exists(joined_path(), failure)},
                       shared_, static_cast<Environment &>(*this));
         auto network = PeerNetwork::create(&loop_, config_, listeners_, *core_);
         if (!network) {
@@ -175,6 +178,7 @@ class WatchdogProcess final : private ControlLoop, private Environment {
         return replace_file(directory_ + "/member", record.text(), 0600);
     }
     Status save_agreed(std::string_view text) override { return replace_file(directory_ + "/agreed", text, 0600); }
+    Status save_joined() override { return replace_file(joined_path(), "", 0600); }
 
     bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
                             std::optional<std::string_view> text) override {
@@ -197,6 +201,9 @@ class WatchdogProcess final : private ControlLoop, private Environment {
     }
 
     // ---- The disk ----
+
+    // An empty file beside the directory, so that it stays when an operator deletes the directory.
+    std::string joined_path() const { return directory_ + ".joined"; }
 
     std::string read(const char *name) const {
         auto text = read_file_text(fmt::format("{}/{}", directory_, name));

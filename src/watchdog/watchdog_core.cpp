@@ -15,7 +15,7 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
       process_(random_u64() | 1), started_us_(environment.now_us()), now_us_(started_us_),
       peers_(config_, process_, now_us_),
       join_({.environment = environment, .observer = *this, .peers = peers_, .proposal_queue = proposal_queue_},
-            start.record, promise_us()),
+            start.record, start.has_joined, promise_us()),
       peer_list_(peers_, proposal_queue_),
       requests_(environment, [this](int peer, std::string_view message) { return network_->send(peer, message); }),
       node_votes_(shared), majority_seen_us_(started_us_), published_us_(started_us_),
@@ -283,7 +283,7 @@ void WatchdogCore::follow_engine() {
     if (engine == nullptr) {
         return;
     }
-    const bool elected = engine->role() == Consensus::Role::leader;
+    const bool elected = engine->role() == Consensus::Role::leader && !is_barred();
     if (!elected || engine->term() != mandate_.term()) {
         mandate_.end();
         step_down_.end();
@@ -333,7 +333,7 @@ void WatchdogCore::renew_mandates() {
     shm_.leads_until_us = leads() ? mandate_.until_us() : 0;
     shm_.address_free_us = leads() ? address_free_now() : kForEver;
     granted_us_ = std::max(granted_us_, mandate_.granted(peers_.self()));
-    shm_.writes_until_us = writes_until(granted_us_, leaderless_at());
+    shm_.writes_until_us = is_barred() ? 0 : writes_until(granted_us_, leaderless_at());
 }
 
 void WatchdogCore::renew_leader_mandate() {
@@ -385,8 +385,9 @@ bool WatchdogCore::is_known_to_majority(uint64_t revision) const {
 bool WatchdogCore::may_lack_state() const {
     const Consensus *engine = join_.engine();
     const auto knows_more = [this](const PeerRecord &peer) { return peer.reported.revision > saved_.revision; };
-    return engine == nullptr || (!caught_up_ && (engine->last_command_at_start() > saved_.command ||
-                                                 std::ranges::any_of(peers_.all(), knows_more)));
+    return engine == nullptr || is_barred() ||
+           (!caught_up_ &&
+            (engine->last_command_at_start() > saved_.command || std::ranges::any_of(peers_.all(), knows_more)));
 }
 
 int64_t WatchdogCore::leaderless_at() const {
@@ -515,6 +516,9 @@ void WatchdogCore::leave() {
 
 // Saves the agreed state, but only after catching up: after a start, the engine first replays old commands.
 void WatchdogCore::save_agreed() {
+    if (saved_.founded) {
+        join_.set_joined();
+    }
     const int leader_now = leader();
     if (!caught_up_) {
         caught_up_ = mandate_.begun()

@@ -59,6 +59,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
         Config config;
         std::optional<MemberRecord> record; // nullopt if the disk holds no record
         std::string agreed;                 // the agreed state as last saved; may be empty
+        bool has_joined = false;            // see Environment::save_joined()
     };
     WatchdogCore(Start start, SharedState &shared, Environment &environment);
     WatchdogCore(const WatchdogCore &) = delete;
@@ -127,6 +128,8 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
         return promise_length_us(std::chrono::microseconds(config_.wd_election_timeout).count());
     }
     bool leads() const { return mandate_.begun() && confirmed_ && saved_.founded && !step_down_.has_begun(); }
+    // Returns true if this pgbalancer must neither lead nor write, whatever its engine says; see why_cannot_follow().
+    bool is_barred() const { return join_.rival() >= 0; }
     int leader() const; // the leader's number, if this pgbalancer knows and reaches the leader; otherwise -1
     Voters voters() const;
     StepDown::View step_down_view() const;

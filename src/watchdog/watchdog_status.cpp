@@ -37,6 +37,9 @@ std::string WatchdogCore::why_no_leader() const {
     if (!join_.obstacle().empty()) {
         return join_.obstacle();
     }
+    if (is_barred()) {
+        return why_cannot_follow();
+    }
     const int present = std::popcount(voters() & peers_.alive(now_us_));
     if (present < majority_of(voters())) {
         return fmt::format("a quorum needs {} of the {} voting pgbalancers, and {} can be reached",
@@ -57,6 +60,11 @@ std::string WatchdogCore::why_no_leader() const {
 // Returns why this member cannot follow a leader, or an empty string if it can.
 std::string WatchdogCore::why_cannot_follow() const {
     const std::string name = fmt::format("pgbalancer {}", peers_.self());
+    if (join_.rival() >= 0) {
+        return fmt::format("{} accepts no writes, because pgbalancer {} leads another watchdog cluster: see \"Two "
+                           "groups\" in WATCHDOG.md",
+                           name, join_.rival());
+    }
     if (old_log_.found()) {
         return name +
                " has an old copy of work_dir/watchdog. It rejoins once the others form a majority that is running "
@@ -70,7 +78,7 @@ void WatchdogCore::publish_status() {
     const Voters votes = voters();
     view.self = peers_.self();
     view.leader = leader();
-    view.quorum = votes != 0 && std::popcount(votes & peers_.alive(now_us_)) >= majority_of(votes);
+    view.quorum = votes != 0 && join_.rival() < 0 && std::popcount(votes & peers_.alive(now_us_)) >= majority_of(votes);
     // A briefly silent peer may only be busy. If this process itself was suspended, it could not receive anything.
     if (view.quorum || now_us_ - published_us_ > kSuspendedUs) {
         majority_seen_us_ = now_us_;

@@ -1,4 +1,4 @@
-"""A pgbalancer starts with an older copy of its work_dir, as after a restored snapshot."""
+"""A pgbalancer starts with an older copy of its work_dir, as after a restored snapshot, or with none."""
 
 import shutil
 import signal
@@ -93,3 +93,38 @@ def test_the_member_says_why_it_waits_while_the_others_are_no_majority(make_peer
 
     third.start()
     await_whole(peers)
+
+
+def test_members_with_deleted_directories_create_a_new_group_only_by_force(make_peers):
+    peers = make_peers(3)
+    for balancer in peers.balancers:
+        balancer.stop()
+    _, first, second = peers.balancers
+    for balancer in first, second:
+        shutil.rmtree(balancer.directory / "watchdog")
+        balancer.launch()
+    why = "pgbalancer 0 may still run the former watchdog cluster"
+    peers.wait_for(lambda: why in first.log_text(), 10, "it says why it waits")
+    assert why in ask(first, "watchdog")["reason"] and not ask(second, "watchdog")["writes"]
+    assert Bctl(first.directory, f"--port={first.rest_port}")("watchdog", "remove", "0", "--force").code == 0
+    peers.wait_for(lambda: all(ask(balancer, "watchdog")["writes"] for balancer in (first, second)), 20, "both accept writes")
+
+
+@pytest.mark.long
+def test_the_smaller_of_two_groups_stops(make_peers):
+    peers = make_peers(3)
+    old, *reinstalled = peers.balancers
+    for balancer in *reinstalled, old:
+        balancer.stop()
+    for balancer in reinstalled:
+        shutil.rmtree(balancer.directory / "watchdog")
+        (balancer.directory / "watchdog.joined").unlink(missing_ok=True)
+        balancer.launch()
+    for balancer in reinstalled:
+        peers.wait_for(balancer.serves, 20, "it serves in the new group")
+    peers.wait_for(lambda: all(ask(balancer, "watchdog")["writes"] for balancer in reinstalled), 20, "the new group accepts writes")
+    old.launch()
+    peers.wait_for(lambda: "leads another watchdog cluster" in old.log_text(), 10, "the old group stops")
+    peers.wait_for(lambda: "Two groups" in ask(old, "health")["reason"], 10, "health says why")
+    told = [ask(balancer, "watchdog") for balancer in peers.balancers]
+    assert [one["writes"] for one in told] == [False, True, True] and told[0]["state"] == "ISOLATED"

@@ -48,6 +48,10 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
         agreed_ = agreed_before_;
     }
     void lose_disk() {
+        lose_directory();
+        has_joined_ = false;
+    }
+    void lose_directory() {
         disk_ = {};
         record_.reset();
         agreed_.clear();
@@ -113,6 +117,10 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
         agreed_before_ = std::exchange(agreed_, std::string(text));
         return Ok{};
     }
+    Status save_joined() override {
+        has_joined_ = true;
+        return Ok{};
+    }
     bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
                             std::optional<std::string_view> text) override;
     void end(Exit how) override;
@@ -146,6 +154,7 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     std::optional<MemberRecord> record_;
     std::string agreed_;
     std::string agreed_before_;
+    bool has_joined_ = false;
 
     static SharedState make_shared();
     SharedState shared_;
@@ -263,7 +272,8 @@ class Simulation {
     std::string problem;
     int promotions = 0;
     bool promotes = true;
-    int64_t primary = 0; // as it is
+    bool has_two_clusters = false; // two leaders and two addresses are expected
+    int64_t primary = 0;           // as it is
     int64_t most_delay_us = 3 * kMs;
     bool shows = getenv("SIMULATION_SHOWS") != nullptr;
 
@@ -361,10 +371,10 @@ class Simulation {
                            std::to_string(primary);
             }
         }
-        if (leaders > 1) {
+        if (leaders > 1 && !has_two_clusters) {
             fail("two lead");
         }
-        if (addresses > 1) {
+        if (addresses > 1 && !has_two_clusters) {
             fail("two have the address");
         }
         if (!writers.empty()) {
@@ -422,8 +432,9 @@ inline void Machine::start_process() {
     process_++;
     ends_.reset();
     paused_until_us_ = 0;
-    core_ = std::make_unique<WatchdogCore>(WatchdogCore::Start{.config = config_, .record = record_, .agreed = agreed_},
-                                           shared_, static_cast<Environment &>(*this));
+    core_ = std::make_unique<WatchdogCore>(
+        WatchdogCore::Start{.config = config_, .record = record_, .agreed = agreed_, .has_joined = has_joined_},
+        shared_, static_cast<Environment &>(*this));
     core_->use(*this);
     tick();
 }
@@ -468,7 +479,7 @@ inline void Machine::in_process(int64_t delay_us, std::function<void()> call) {
                               const Exit how = *ends_;
                               kill_process();
                               if (how == Exit::reset) {
-                                  lose_disk();
+                                  lose_directory();
                               }
                               if (how == Exit::normal) {
                                   up_ = false;

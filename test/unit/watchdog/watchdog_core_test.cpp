@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <fmt/core.h>
 
 #include "unit/test.h"
 
@@ -353,6 +354,77 @@ TEST(new_members_found_no_second_cluster_while_the_leader_is_still_connecting) {
     const bool joined = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 10 * kSecondUs);
     assert_string_equal(world.problem.c_str(), "");
     assert_true(joined);
+}
+
+// Stops all but the first `staying` members, and starts them again with empty directories, cut off from the others.
+void empty_the_majority(Simulation &world, int staying, void (Machine::*lose)()) {
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, voter(world.size()) - 1); });
+    for (int peer = staying; peer < world.size(); peer++) {
+        world[peer].leave();
+        world.until([&] { return !world[peer].is_up() && world.is_whole(); });
+        (world[peer].*lose)();
+    }
+    world.separate(voter(staying) - 1, true);
+    for (int peer = staying; peer < world.size(); peer++) {
+        world[peer].start();
+    }
+}
+
+TEST(former_members_found_no_second_cluster) {
+    Simulation world(3, 1);
+    empty_the_majority(world, 1, &Machine::lose_directory);
+    world.run_for(10 * kSecondUs);
+    world.heal();
+    const bool joined = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 10 * kSecondUs);
+    assert_string_equal(world.problem.c_str(), "");
+    assert_true(joined);
+}
+
+TEST(one_of_two_clusters_stops_when_they_meet) {
+    std::string problems;
+    for (int seed = 0; seed < 8; seed++) {
+        const int staying = 1 + seed % 2;
+        Simulation world(2 * staying + 1, static_cast<uint64_t>(seed));
+        world.has_two_clusters = true;
+        empty_the_majority(world, staying, &Machine::lose_disk);
+        const int last = world.size() - 1;
+        const auto writes = [&](int peer) { return world[peer].writes_to() >= 0; };
+        const bool two =
+            world.until([&] { return writes(last) && world.leader() >= staying; }) && world.run_for(2 * kSecondUs);
+        if (seed % 4 >= 2) { // the clusters are equally large
+            world[staying].leave();
+            world.until([&] { return !world[staying].is_up(); });
+        }
+        const bool both_write = world.run_for(kSecondUs) && writes(0) && writes(last);
+        world.heal();
+        world.run_for(3 * kSecondUs);
+        const bool old_goes_on = writes(0);
+        const auto is_wrong = [&] {
+            bool wrong = false;
+            for (int i = 0; i < world.size(); i++) {
+                const bool goes_on = (i < staying) == old_goes_on;
+                wrong = wrong || (world[i].is_up() && (writes(i) != goes_on || (world[i].leads() && !goes_on)));
+            }
+            return wrong;
+        };
+        bool wrong = world.until(is_wrong, 3 * kSecondUs) || (old_goes_on && seed % 4 < 2);
+        world.separate(voter(staying) - 1, true);
+        wrong = wrong || world.until(is_wrong, 5 * kSecondUs);
+        // The operator may also discard the cluster that went on.
+        world.heal();
+        for (int i = staying; i < world.size(); i++) {
+            world[i].kill();
+            world[i].lose_directory();
+            world[i].start();
+        }
+        const bool whole = world.until([&] { return world.is_whole() && has_voters(world, voter(world.size()) - 1); });
+        if (!two || !both_write || wrong || !whole) {
+            problems += fmt::format("seed {}: {} {} {} {}\n", seed, two, both_write, wrong, whole);
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
 }
 
 // A follower's disk is set back by two promotions. Returns its number.
