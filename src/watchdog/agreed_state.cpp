@@ -128,12 +128,15 @@ void ProposalQueue::answer(bool leads, const std::function<bool(uint64_t)> &is_i
 // ---- The copy on disk ----
 
 std::string SavedAgreedState::text() const {
-    return PeerMessageWriter(kAgreedLine)
-        .put("revision", revision)
-        .put("command", command)
-        .put("founded", founded)
-        .put("voters", planned)
-        .take_with(state);
+    PeerMessageWriter writer(kAgreedLine);
+    writer.put("revision", revision).put("command", command).put("founded", founded).put("voters", planned);
+    for (int i = 0; i < kPeerNumbers; i++) {
+        if (progress[i].member != 0) {
+            writer.put("member_" + std::to_string(i), progress[i].member);
+            writer.put("revision_" + std::to_string(i), progress[i].revision);
+        }
+    }
+    return writer.take_with(state);
 }
 
 SavedAgreedState SavedAgreedState::from_text(std::string_view text) {
@@ -141,11 +144,17 @@ SavedAgreedState SavedAgreedState::from_text(std::string_view text) {
     if (reader.kind() != kAgreedLine || reader.enclosed().empty()) {
         return {};
     }
+    PerPeer<Progress> progress{};
+    for (int i = 0; i < kPeerNumbers; i++) {
+        progress[i] = {.member = reader.number<uint64_t>("member_" + std::to_string(i)),
+                       .revision = reader.number<uint64_t>("revision_" + std::to_string(i))};
+    }
     return {.revision = reader.number<uint64_t>("revision"),
             .command = reader.number<uint64_t>("command"),
             .founded = reader.number<int>("founded") == 1,
             .planned = reader.number<Voters>("voters"),
-            .state = std::string(reader.enclosed())};
+            .state = std::string(reader.enclosed()),
+            .progress = progress};
 }
 
 } // namespace pgbalancer

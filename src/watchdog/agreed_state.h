@@ -113,7 +113,8 @@ struct SavedAgreedState {
     uint64_t command = 0;  // log index of the last command known to be committed
     bool founded = false;
     Voters planned = 0;
-    std::string state; // AgreedState::text()
+    std::string state;            // AgreedState::text()
+    PerPeer<Progress> progress{}; // of the peers
 
     std::string text() const;
     static SavedAgreedState from_text(std::string_view text); // returns an empty state if the text is invalid

@@ -62,6 +62,14 @@ constexpr int majority_of(Voters voters) { return std::popcount(voters) / 2 + 1;
 inline constexpr int kPeerNumbers = kPeerSlots; // as an int, the type of peer numbers
 template <class T> using PerPeer = std::array<T, kPeerSlots>;
 
+// The highest revision of the agreed state that a member has reported. Its log holds that revision, unless the member
+// was restored from an older copy.
+struct Progress {
+    uint64_t member = 0;
+    uint64_t revision = 0;
+    bool operator==(const Progress &) const = default;
+};
+
 inline constexpr int64_t kWriteMandateUs = 2'000'000;
 inline constexpr int64_t kWriteEndUs = 2'300'000;
 inline constexpr int64_t kAddressEndUs = 2'700'000;

@@ -20,6 +20,7 @@ constexpr int64_t kJoinTimeoutUs = 5'000'000;
 constexpr int64_t kChoiceUs = 1'000'000;
 // A running peer reconnects within a second. A peer that is still missing after this time is assumed to be down.
 constexpr int64_t kMissingPeerUs = 3'000'000;
+constexpr int64_t kReconnectUs = 1'500'000; // the same for a member, whose clients wait meanwhile
 constexpr int64_t kDiskRetryUs = 10'000'000;
 // In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
 constexpr int64_t kSurvivorUs = 2'000'000;
@@ -166,6 +167,14 @@ bool StaleLogDetector::found() const {
     return periods_ >= kPeriods;
 }
 
+void note_progress(Progress &progress, const PeerHeartbeat &before, const PeerHeartbeat &now) {
+    // The revision of a running process falls if a leader that continued alone has replaced its log.
+    const bool is_replaced = now.process == before.process && now.revision < before.revision;
+    if (now.member != 0 && (now.member != progress.member || now.revision > progress.revision || is_replaced)) {
+        progress = {.member = now.member, .revision = now.revision};
+    }
+}
+
 bool can_rejoin(int self, Voters voters, Voters current) {
     const Voters others = voters & ~voter(self);
     const int ready = std::popcount(others & current);
@@ -267,7 +276,9 @@ void PeerJoin::found(int64_t now_us) {
 void PeerJoin::resume(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     // The previous process may have promised a leader not to vote, and such promises are not saved.
-    if (now_us < unbound_from_us_) {
+    const bool awaits_peers = awaits_peers_ && !record_.continues_alone && now_us - started_us_ < kReconnectUs &&
+                              (peers.configured() & ~peers.alive(now_us)) != 0;
+    if (now_us < unbound_from_us_ || awaits_peers) {
         obstacle_ = "this pgbalancer has just started";
         return;
     }

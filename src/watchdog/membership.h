@@ -148,6 +148,9 @@ class StaleLogDetector {
     int periods_ = 0; // periods with new useless appends; a burst after a pause counts as one
 };
 
+// Updates `progress` with a peer's heartbeat `now`, which follows `before`.
+void note_progress(Progress &progress, const PeerHeartbeat &before, const PeerHeartbeat &now);
+
 // Returns true if the others can replace this member's identity without its vote. `voters` is the leader's view.
 // `current` holds the other peers that are alive and as up to date as the leader, including the leader.
 bool can_rejoin(int self, Voters voters, Voters current);
@@ -176,6 +179,8 @@ class PeerJoin {
     // `promise_us` is the duration of the longest promise that this process will make.
     PeerJoin(const Parts &parts, const std::optional<MemberRecord> &record, bool has_joined, int64_t promise_us);
 
+    // Delays the engine's start until the running peers have had time to connect.
+    void await_peers() { awaits_peers_ = true; }
     void turn(int64_t now_us);
 
     Consensus *engine() const { return engine_.get(); } // null until the engine has been opened
@@ -183,6 +188,7 @@ class PeerJoin {
     int64_t unbound_from_us() const { return unbound_from_us_; }
     const std::string &cluster() const { return record_.cluster; }
     uint64_t member() const { return engine_ ? record_.member : 0; }
+    uint64_t recorded_member() const { return record_.member; } // known before the engine has been opened
     bool has_left() const { return record_.left; }
     // Returns true if continue_alone() would have an effect.
     bool can_continue_alone() const { return engine_ || record_.left || awaits_missing_; }
@@ -216,6 +222,7 @@ class PeerJoin {
     MemberRecord record_;
     bool has_joined_;             // see Environment::save_joined()
     bool awaits_missing_ = false; // only `has_joined_` keeps this pgbalancer from choosing a founder
+    bool awaits_peers_ = false;
     int rival_ = -1;
     std::string rival_cluster_;
     int64_t started_us_;

@@ -37,6 +37,8 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("in_force", heartbeat.in_force);
     each("complied", heartbeat.complied);
     each("gap", heartbeat.gap);
+    each("your_member", heartbeat.progress.member);
+    each("your_revision", heartbeat.progress.revision);
     each("witness", heartbeat.witness);
     each("address", heartbeat.address);
     each("unfit", heartbeat.unfit);

@@ -57,11 +57,12 @@ struct PeerHeartbeat {
     Voters unable = 0;      // the peers that cannot write, according to the leader
 
     // The agreed state.
-    bool founded = false;  // the cluster is operating: a majority of the configured peers has joined
-    uint64_t revision = 0; // the latest revision known to the sender
-    uint64_t in_force = 0; // the revision that the sender's instance has applied
-    uint64_t complied = 0; // the latest revision whose hold all of the sender's workers comply with
-    std::string gap = {};  // see PeerView
+    bool founded = false;   // the cluster is operating: a majority of the configured peers has joined
+    uint64_t revision = 0;  // the latest revision known to the sender
+    uint64_t in_force = 0;  // the revision that the sender's instance has applied
+    uint64_t complied = 0;  // the latest revision whose hold all of the sender's workers comply with
+    std::string gap = {};   // see PeerView
+    Progress progress = {}; // of the receiver, as the sender remembers it
 
     // The machine.
     bool witness = false;

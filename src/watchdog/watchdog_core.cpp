@@ -21,6 +21,7 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
       node_votes_(shared), majority_seen_us_(started_us_), published_us_(started_us_),
       promises_(join_.unbound_from_us()) {
     saved_ = SavedAgreedState::from_text(start.agreed);
+    progress_ = saved_.progress;
     node_votes_.configure(config_.startup_grace);
     // This process does not maintain the guarantees that the previous watchdog process published.
     shm_.leads_until_us = 0;
@@ -29,6 +30,8 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
     // The right to write that the previous process obtained stays valid, because the instance is the same.
     if (const int64_t until = shm_.writes_until_us; until > now_us_) {
         granted_us_ = std::min(until - kWriteMandateUs, now_us_);
+    } else if (std::popcount(saved_.planned) <= 2) {
+        join_.await_peers(); // this member may write alone, and only a peer can tell that its directory is an old copy
     }
 }
 
@@ -98,6 +101,11 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
         heartbeat.promise_us = 0;
         heartbeat.free_us = -1;
         heartbeat.revision = heartbeat.in_force = heartbeat.complied = 0;
+    } else {
+        note_progress(progress_[number], peers_[number].reported, heartbeat);
+        if (heartbeat.progress.member == join_.recorded_member() && heartbeat.progress.revision > saved_.revision) {
+            remembered_ = std::max(remembered_, heartbeat.progress.revision);
+        }
     }
     peers_.on_heartbeat(number, std::move(heartbeat), now_us_, environment_.wall_us());
     const PeerHeartbeat &reported = peers_[number].reported;
@@ -233,8 +241,7 @@ AnswerBody WatchdogCore::execute(const RequestBody &request) {
         return say(AnswerCode::conflict, fmt::format("{} is still running: stop it first", name));
     }
     if (!leads()) {
-        const bool can_agree = std::popcount(voters() & peers_.alive(now_us_)) >= majority_of(voters());
-        if (request.kind != RequestKind::remove_peer || !request.force || can_agree || !join_.can_continue_alone()) {
+        if (request.kind != RequestKind::remove_peer || !request.force || can_elect() || !join_.can_continue_alone()) {
             return say(AnswerCode::unavailable, fmt::format("the watchdog has no leader: {}", obstacle()));
         }
         join_.continue_alone();
@@ -256,6 +263,7 @@ AnswerBody WatchdogCore::execute(const RequestBody &request) {
 namespace {
 
 constexpr int64_t kSaveRetryUs = 1'000'000;
+constexpr int64_t kSaveProgressUs = 200'000;
 
 } // namespace
 
@@ -295,33 +303,58 @@ void WatchdogCore::follow_engine() {
     }
 }
 
+// Returns true if a peer remembers that this member had a revision which its log lacks.
+bool WatchdogCore::has_forgotten() const {
+    return join_.engine() != nullptr && !join_.has_failed() && remembered_ > join_.engine()->last_command_at_start();
+}
+
 void WatchdogCore::replace_old_log() {
     Consensus *engine = join_.engine();
-    const bool known = old_log_.found();
     old_log_.update(engine == nullptr || mandate_.begun() ? 0 : engine->useless_appends(), now_us_);
     rejoins_ = false;
-    if (engine == nullptr || !old_log_.found()) {
+    const bool known = std::exchange(old_log_logged_, has_old_log());
+    if (engine == nullptr || !has_old_log()) {
         return;
     }
     if (!known) {
         log_at(LogLevel::warning, "{}", why_cannot_follow());
     }
     engine->abstain(now_us_ + promise_us());
-    const int leader_now = leader();
-    if (leader_now < 0) {
-        return;
-    }
-    const PeerHeartbeat &leading = peers_[leader_now].reported;
-    Voters current = 0;
-    for (int i = 0; i < kPeerNumbers; i++) {
-        const bool knows_all = peers_.is_alive(i, now_us_) && peers_[i].reported.revision >= leading.revision;
-        current |= i != peers_.self() && knows_all ? voter(i) : 0;
-    }
-    rejoins_ = can_rejoin(peers_.self(), leading.voters, current);
+    rejoins_ = can_be_replaced();
     if (rejoins_ && now_us_ >= promises_.bound_until_us()) {
         log_at(LogLevel::notice, "emptying the directory \"watchdog\" in work_dir, and joining as a new member");
         environment_.end(Environment::Exit::reset);
+    } else if (engine->role() == Consensus::Role::leader && voters() != voter(peers_.self())) {
+        environment_.end(Environment::Exit::restart); // otherwise the followers would elect no other leader
     }
+}
+
+// Returns true if the others can continue without this member's identity.
+bool WatchdogCore::can_be_replaced() const {
+    const int leader_now = leader();
+    Voters current = 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers_[i].reported;
+        if (i == peers_.self() || !peers_.is_alive(i, now_us_) || reported.cluster != join_.cluster()) {
+            continue;
+        }
+        // The other of two voters needs no leader to continue alone; see PeerJoin.
+        const Voters pair = voter(i) | voter(peers_.self());
+        if (leader_now < 0 && reported.voters == pair && reported.planned == pair && reported.revision >= remembered_) {
+            return has_forgotten();
+        }
+        current |= leader_now >= 0 && reported.revision >= peers_[leader_now].reported.revision ? voter(i) : 0;
+    }
+    return leader_now >= 0 && can_rejoin(peers_.self(), peers_[leader_now].reported.voters, current);
+}
+
+// Returns true if a majority of the voters is alive, not counting peers whose directory is an old copy.
+bool WatchdogCore::can_elect() const {
+    Voters able = voters() & peers_.alive(now_us_);
+    for (int i = 0; i < kPeerNumbers; i++) {
+        able &= i != peers_.self() && peers_[i].reported.revision < progress_[i].revision ? ~voter(i) : ~Voters{0};
+    }
+    return std::popcount(able) >= majority_of(voters());
 }
 
 // ---- Mandates ----
@@ -527,7 +560,9 @@ void WatchdogCore::save_agreed() {
                                                   std::max(peers_[leader_now].reported.revision, uint64_t{1});
     }
     if (!caught_up_ || saved_.command == proposal_queue_.last_command()) {
-        if (save_retry_us_ != 0 && now_us_ >= save_retry_us_) {
+        const bool has_news =
+            saved_.founded && saved_.progress != progress_ && now_us_ - written_us_ >= kSaveProgressUs;
+        if (save_retry_us_ != 0 ? now_us_ >= save_retry_us_ : has_news) {
             write_agreed();
         }
         return;
@@ -541,6 +576,8 @@ void WatchdogCore::save_agreed() {
 }
 
 void WatchdogCore::write_agreed() {
+    saved_.progress = progress_;
+    written_us_ = now_us_;
     const Status kept = environment_.save_agreed(saved_.text());
     save_retry_us_ = kept ? 0 : now_us_ + kSaveRetryUs;
     if (!kept && disk_.allow()) {
@@ -620,6 +657,7 @@ void WatchdogCore::send_heartbeats() {
         heartbeat.sent_us = now_us_;
         heartbeat.wall_us = environment_.wall_us();
         heartbeat.history = history;
+        heartbeat.progress = progress_[i];
         heartbeat.to_process = peer.reported.process;
         heartbeat.echo_us = peer.reported.sent_us;
         heartbeat.promise_us = promised_[i] ? promise_us() : 0;

@@ -105,6 +105,8 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     // The steps of turn(), and the status reports
     void follow_engine();
     void replace_old_log();
+    bool can_be_replaced() const;
+    bool can_elect() const;
     void renew_mandates();
     void renew_leader_mandate();
     int64_t address_free_now() const;
@@ -129,7 +131,9 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     }
     bool leads() const { return mandate_.begun() && confirmed_ && saved_.founded && !step_down_.has_begun(); }
     // Returns true if this pgbalancer must neither lead nor write, whatever its engine says; see why_cannot_follow().
-    bool is_barred() const { return join_.rival() >= 0; }
+    bool is_barred() const { return join_.rival() >= 0 || has_forgotten(); }
+    bool has_forgotten() const;
+    bool has_old_log() const { return old_log_.found() || has_forgotten(); }
     int leader() const; // the leader's number, if this pgbalancer knows and reaches the leader; otherwise -1
     Voters voters() const;
     StepDown::View step_down_view() const;
@@ -172,6 +176,9 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     PreviousLeader former_;    // the most recent leader that sent a heartbeat
     int former_leader_ = -1;
     StaleLogDetector old_log_;
+    PerPeer<Progress> progress_{}; // of the peers; copied to `saved_` from time to time
+    uint64_t remembered_ = 0;      // a revision that this member had according to a peer, and that `saved_` lacked
+    bool old_log_logged_ = false;
     bool rejoins_ = false; // no more promises are made; the directory is emptied when the last promise has ended
 
     AppliedRevisions own_;
@@ -181,6 +188,7 @@ class WatchdogCore final : public PeerNetwork::Observer, private Consensus::Obse
     bool caught_up_ = false;    // `saved_` follows the engine; until then it holds the state saved before the start
     AgreedBody sent_{};         // what was last sent to the supervisor
     int64_t save_retry_us_ = 0; // when `saved_` is written next; 0 = it is on the disk
+    int64_t written_us_ = 0;
     LogThrottle disk_{60'000};
 
     PeerHeartbeat last_heartbeat_; // the last heartbeat that was sent to all peers

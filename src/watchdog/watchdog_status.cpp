@@ -45,6 +45,9 @@ std::string WatchdogCore::why_no_leader() const {
         return fmt::format("a quorum needs {} of the {} voting pgbalancers, and {} can be reached",
                            majority_of(voters()), std::popcount(voters()), present);
     }
+    if (!can_elect()) {
+        return "a pgbalancer that is needed for the quorum has an old or empty work_dir/watchdog";
+    }
     // The link may be broken only between this pgbalancer and the leader.
     for (int i = 0; i < kPeerNumbers; i++) {
         const uint64_t leader = peers_.is_alive(i, now_us_) ? peers_[i].reported.leader : 0;
@@ -65,7 +68,7 @@ std::string WatchdogCore::why_cannot_follow() const {
                            "groups\" in WATCHDOG.md",
                            name, join_.rival());
     }
-    if (old_log_.found()) {
+    if (has_old_log()) {
         return name +
                " has an old copy of work_dir/watchdog. It rejoins once the others form a majority that is running "
                "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";

@@ -79,11 +79,9 @@ def test_the_member_says_why_it_waits_while_the_others_are_no_majority(make_peer
     leader = peers.await_leader()
     restored, third = (peers.balancers[(leader + step) % 3] for step in (1, 2))
     set_back(peers, restored, signal.SIGQUIT)
+    third.stop(signal.SIGQUIT)
     restored.launch()
     peers.wait_for(restored.serves, 20, "it has started")
-    # It opens its log some time after it has heard the leader. A leader that is alone until then resigns, and sends no entries.
-    peers.wait_for(lambda: any(peer["votes"] for peer in ask(restored, "watchdog")["nodes"]), 20, "it has opened its log")
-    third.stop(signal.SIGQUIT)
 
     why = "has an old copy of work_dir/watchdog"
     peers.wait_for(lambda: why in ask(restored, "health")["reason"], 20, "health says why")
@@ -93,6 +91,21 @@ def test_the_member_says_why_it_waits_while_the_others_are_no_majority(make_peer
 
     third.start()
     await_whole(peers)
+
+
+def test_the_member_elects_no_leader_if_another_remembers_that_it_had_more(make_peers):
+    peers = make_peers(3)
+    leader = peers.await_leader()
+    restored, third = (peers.balancers[(leader + step) % 3] for step in (1, 2))
+    set_back(peers, restored, signal.SIGQUIT)
+    peers.balancers[leader].kill()
+    restored.launch()
+    peers.wait_for(lambda: "has an old copy of work_dir/watchdog" in restored.log_text(), 10, "it is recognized")
+    peers.wait_for(lambda: "has an old or empty" in (ask(third, "watchdog")["reason"] or ""), 10, "the third says why nobody leads")
+    assert not ask(restored, "watchdog")["writes"]
+    assert Bctl(third.directory, f"--port={third.rest_port}")("watchdog", "remove", str(leader), "--force").code == 0
+    peers.wait_for(lambda: ask(restored, "watchdog")["writes"], 20, "it has joined again")
+    assert ask(restored, "nodes/0")["weight"] == 7
 
 
 def test_members_with_deleted_directories_create_a_new_group_only_by_force(make_peers):

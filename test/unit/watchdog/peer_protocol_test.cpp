@@ -189,6 +189,7 @@ PeerHeartbeat full_heartbeat() {
             .in_force = 20,
             .complied = 19,
             .gap = "ssl_cert: no such file",
+            .progress = {.member = 258, .revision = 18},
             .witness = true,
             .address = true,
             .unfit = true,

@@ -114,7 +114,10 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
         return Ok{};
     }
     Status save_agreed(std::string_view text) override {
-        agreed_before_ = std::exchange(agreed_, std::string(text));
+        if (SavedAgreedState::from_text(text).command != SavedAgreedState::from_text(agreed_).command) {
+            agreed_before_ = agreed_;
+        }
+        agreed_ = text;
         return Ok{};
     }
     Status save_joined() override {
@@ -272,6 +275,7 @@ class Simulation {
     std::string problem;
     int promotions = 0;
     bool promotes = true;
+    bool remembers = true;         // false: heartbeats lack PeerHeartbeat::progress, as in older versions
     bool has_two_clusters = false; // two leaders and two addresses are expected
     int64_t primary = 0;           // as it is
     int64_t most_delay_us = 3 * kMs;
@@ -524,9 +528,14 @@ inline bool Machine::send(int peer, std::string_view message) {
     if (peer >= simulation_.size() || peer == number_ || !is_connected(peer)) {
         return false;
     }
+    std::string sent(message);
+    if (auto heartbeat = simulation_.remembers ? std::nullopt : PeerHeartbeat::from_text(message)) {
+        heartbeat->progress = {};
+        sent = heartbeat->text();
+    }
     simulation_.carry(
         number_, peer,
-        [&there = simulation_[peer], from = number_, text = std::string(message)] {
+        [&there = simulation_[peer], from = number_, text = std::move(sent)] {
             there.in_process(0, [&there, from, text] { there.core_->on_message(from, text); });
         },
         true);

@@ -83,8 +83,16 @@ void disturb(Simulation &world) {
         break;
     case 9: // of more at a time nobody could know what was agreed
         if (world.is_whole() && has_voters(world, (Voters{1} << world.size()) - 1)) {
+            const bool restores = pick(2) == 0;
+            const Machine::Snapshot snapshot = world[machine].snapshot();
+            const int before = world.promotions;
+            const auto has_moved_on = [&] { return world.promotions > before && world.is_whole(); };
+            const bool is_old = restores && world.until(has_moved_on, 5 * kSecondUs);
             world[machine].kill();
             world[machine].lose_disk();
+            if (is_old) {
+                world[machine].restore(snapshot);
+            }
             world[machine].start();
             world.until([&] { return world.is_whole(); }, 10 * kSecondUs);
         }
@@ -443,8 +451,9 @@ int restore_a_follower(Simulation &world) {
 
 TEST(a_member_with_an_old_disk_joins_anew) {
     std::string problems;
-    for (int seed = 0; seed < 8; seed++) {
+    for (int seed = 0; seed < 16; seed++) {
         Simulation world(2 + seed % 4, static_cast<uint64_t>(seed));
+        world.remembers = seed >= 8;
         restore_a_follower(world);
         const Voters all = (Voters{1} << world.size()) - 1;
         if (!world.until([&] { return world.is_whole() && has_voters(world, all); })) {
@@ -457,6 +466,7 @@ TEST(a_member_with_an_old_disk_joins_anew) {
 // Its vote could make a leader of the third, which lacks what was agreed last.
 TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
     Simulation world(3, 1);
+    world.remembers = false; // otherwise the member has joined again before the third is lost
     const int old = restore_a_follower(world);
     const int leader = world.leader();
     const int third = 3 - old - leader;
@@ -473,6 +483,68 @@ TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
     assert_true(waits && says_why);
     assert_false(elects);
     assert_true(whole);
+}
+
+// No leader runs when the restored member returns, and the third member has missed the last promotion.
+TEST(a_member_with_an_old_disk_is_recognized_without_a_leader) {
+    Simulation world(3, 1);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int leader = world.leader();
+    const int old = (leader + 1) % 3;
+    const int third = (leader + 2) % 3;
+    const auto promote = [&] {
+        const int before = world.promotions;
+        world.promotes = true;
+        world.until([&] { return world.promotions > before; });
+        world.promotes = false;
+        world.run_for(kSecondUs);
+    };
+    const Machine::Snapshot snapshot = world[old].snapshot();
+    promote();
+    world[third].kill();
+    promote();
+    world[leader].kill();
+    world[old].kill();
+    world[old].restore(snapshot);
+    world[old].start();
+    world[third].start();
+    const bool elects = world.until([&] { return world.leader() >= 0; }, 10 * kSecondUs);
+    world[leader].start();
+    const bool whole = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    assert_string_equal(world.problem.c_str(), "");
+    assert_false(elects);
+    assert_true(whole);
+}
+
+// The snapshot is of the member that stopped last, which needs no vote to lead.
+TEST(a_sole_voter_with_an_old_disk_does_not_lead) {
+    std::string problems;
+    for (int seed = 0; seed < 4; seed++) {
+        Simulation world(2 + seed % 2, static_cast<uint64_t>(seed));
+        const auto is_complete = [&] { return world.is_whole() && has_voters(world, voter(world.size()) - 1); };
+        world.start_all();
+        world.until(is_complete);
+        for (int i = world.size() - 1; i >= 0; i--) {
+            world[i].leave();
+            world.until([&] { return !world[i].is_up(); });
+        }
+        const Machine::Snapshot snapshot = world[0].snapshot();
+        const int before = world.promotions;
+        world.start_all();
+        world.until([&] { return world.promotions >= before + 2 && is_complete(); });
+        world[0].kill();
+        world.run_for(3 * kSecondUs);
+        world[0].restore(snapshot);
+        world.separate(voter(0), true); // the others take a second to connect
+        world[0].start();
+        world.run_for(kSecondUs);
+        world.heal();
+        if (!world.until(is_complete)) {
+            problems += fmt::format("seed {}: {}\n", seed, world.problem);
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
 }
 
 TEST(a_member_of_a_former_cluster_is_kept_apart) {
