@@ -311,6 +311,28 @@ TEST(a_stopped_peer_waits_for_the_peer_that_continued) {
     assert_true(all_gone && waits && back);
 }
 
+// A member that seems lost may only be cut off. As one of two voters it still writes, so no other member may lead.
+TEST(a_stopped_peer_does_not_replace_one_of_two_voters) {
+    Simulation world(3, 2);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    world.promotes = false;
+    world[2].leave();
+    world.until([&] { return !world[2].is_up() && world.is_whole() && has_voters(world, 0b011); });
+    world.run_for(kSecondUs);
+    world.separate(voter(1), true);
+    world.run_for(2 * kSecondUs);
+    world.promotes = true;
+    world[2].start();
+    const bool leads = world.until([&] { return world.leader() >= 0; }, 10 * kSecondUs);
+    const bool both_write = world[0].writes_to() >= 0 && world[1].writes_to() >= 0;
+    world[1].kill();
+    (void)world[0].ask(RequestKind::remove_peer, 1, true);
+    const bool whole = world.until([&] { return world.is_whole() && has_voters(world, 0b101); });
+    assert_false(leads);
+    assert_true(both_write && whole);
+}
+
 TEST(the_agreed_state_survives_the_loss_of_all_peers) {
     Simulation world(3, 3);
     world.start_all();
