@@ -15,12 +15,13 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
       process_(random_u64() | 1), started_us_(environment.now_us()), now_us_(started_us_),
       peers_(config_, process_, now_us_),
       join_({.environment = environment, .observer = *this, .peers = peers_, .proposal_queue = proposal_queue_},
-            start.record, promise_us()),
+            start.record, start.has_joined, promise_us()),
       peer_list_(peers_, proposal_queue_),
       requests_(environment, [this](int peer, std::string_view message) { return network_->send(peer, message); }),
       node_votes_(shared), majority_seen_us_(started_us_), published_us_(started_us_),
       promises_(join_.unbound_from_us()) {
     saved_ = SavedAgreedState::from_text(start.agreed);
+    progress_ = saved_.progress;
     node_votes_.configure(config_.startup_grace);
     // This process does not maintain the guarantees that the previous watchdog process published.
     shm_.leads_until_us = 0;
@@ -29,6 +30,8 @@ WatchdogCore::WatchdogCore(Start start, SharedState &shared, Environment &enviro
     // The right to write that the previous process obtained stays valid, because the instance is the same.
     if (const int64_t until = shm_.writes_until_us; until > now_us_) {
         granted_us_ = std::min(until - kWriteMandateUs, now_us_);
+    } else if (std::popcount(saved_.planned) <= 2) {
+        join_.await_peers(); // this member may write alone, and only a peer can tell that its directory is an old copy
     }
 }
 
@@ -98,6 +101,11 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
         heartbeat.promise_us = 0;
         heartbeat.free_us = -1;
         heartbeat.revision = heartbeat.in_force = heartbeat.complied = 0;
+    } else {
+        note_progress(progress_[number], peers_[number].reported, heartbeat);
+        if (heartbeat.progress.member == join_.recorded_member() && heartbeat.progress.revision > saved_.revision) {
+            remembered_ = std::max(remembered_, heartbeat.progress.revision);
+        }
     }
     peers_.on_heartbeat(number, std::move(heartbeat), now_us_, environment_.wall_us());
     const PeerHeartbeat &reported = peers_[number].reported;
@@ -233,8 +241,7 @@ AnswerBody WatchdogCore::execute(const RequestBody &request) {
         return say(AnswerCode::conflict, fmt::format("{} is still running: stop it first", name));
     }
     if (!leads()) {
-        const bool can_agree = std::popcount(voters() & peers_.alive(now_us_)) >= majority_of(voters());
-        if (request.kind != RequestKind::remove_peer || !request.force || can_agree || !join_.can_continue_alone()) {
+        if (request.kind != RequestKind::remove_peer || !request.force || can_elect() || !join_.can_continue_alone()) {
             return say(AnswerCode::unavailable, fmt::format("the watchdog has no leader: {}", obstacle()));
         }
         join_.continue_alone();
@@ -256,6 +263,7 @@ AnswerBody WatchdogCore::execute(const RequestBody &request) {
 namespace {
 
 constexpr int64_t kSaveRetryUs = 1'000'000;
+constexpr int64_t kSaveProgressUs = 200'000;
 
 } // namespace
 
@@ -283,7 +291,7 @@ void WatchdogCore::follow_engine() {
     if (engine == nullptr) {
         return;
     }
-    const bool elected = engine->role() == Consensus::Role::leader;
+    const bool elected = engine->role() == Consensus::Role::leader && !is_barred();
     if (!elected || engine->term() != mandate_.term()) {
         mandate_.end();
         step_down_.end();
@@ -295,33 +303,58 @@ void WatchdogCore::follow_engine() {
     }
 }
 
+// Returns true if a peer remembers that this member had a revision which its log lacks.
+bool WatchdogCore::has_forgotten() const {
+    return join_.engine() != nullptr && !join_.has_failed() && remembered_ > join_.engine()->last_command_at_start();
+}
+
 void WatchdogCore::replace_old_log() {
     Consensus *engine = join_.engine();
-    const bool known = old_log_.found();
     old_log_.update(engine == nullptr || mandate_.begun() ? 0 : engine->useless_appends(), now_us_);
     rejoins_ = false;
-    if (engine == nullptr || !old_log_.found()) {
+    const bool known = std::exchange(old_log_logged_, has_old_log());
+    if (engine == nullptr || !has_old_log()) {
         return;
     }
     if (!known) {
         log_at(LogLevel::warning, "{}", why_cannot_follow());
     }
     engine->abstain(now_us_ + promise_us());
-    const int leader_now = leader();
-    if (leader_now < 0) {
-        return;
-    }
-    const PeerHeartbeat &leading = peers_[leader_now].reported;
-    Voters current = 0;
-    for (int i = 0; i < kPeerNumbers; i++) {
-        const bool knows_all = peers_.is_alive(i, now_us_) && peers_[i].reported.revision >= leading.revision;
-        current |= i != peers_.self() && knows_all ? voter(i) : 0;
-    }
-    rejoins_ = can_rejoin(peers_.self(), leading.voters, current);
+    rejoins_ = can_be_replaced();
     if (rejoins_ && now_us_ >= promises_.bound_until_us()) {
         log_at(LogLevel::notice, "emptying the directory \"watchdog\" in work_dir, and joining as a new member");
         environment_.end(Environment::Exit::reset);
+    } else if (engine->role() == Consensus::Role::leader && voters() != voter(peers_.self())) {
+        environment_.end(Environment::Exit::restart); // otherwise the followers would elect no other leader
     }
+}
+
+// Returns true if the others can continue without this member's identity.
+bool WatchdogCore::can_be_replaced() const {
+    const int leader_now = leader();
+    Voters current = 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const PeerHeartbeat &reported = peers_[i].reported;
+        if (i == peers_.self() || !peers_.is_alive(i, now_us_) || reported.cluster != join_.cluster()) {
+            continue;
+        }
+        // The other of two voters needs no leader to continue alone; see PeerJoin.
+        const Voters pair = voter(i) | voter(peers_.self());
+        if (leader_now < 0 && reported.voters == pair && reported.planned == pair && reported.revision >= remembered_) {
+            return has_forgotten();
+        }
+        current |= leader_now >= 0 && reported.revision >= peers_[leader_now].reported.revision ? voter(i) : 0;
+    }
+    return leader_now >= 0 && can_rejoin(peers_.self(), peers_[leader_now].reported.voters, current);
+}
+
+// Returns true if a majority of the voters is alive, not counting peers whose directory is an old copy.
+bool WatchdogCore::can_elect() const {
+    Voters able = voters() & peers_.alive(now_us_);
+    for (int i = 0; i < kPeerNumbers; i++) {
+        able &= i != peers_.self() && peers_[i].reported.revision < progress_[i].revision ? ~voter(i) : ~Voters{0};
+    }
+    return std::popcount(able) >= majority_of(voters());
 }
 
 // ---- Mandates ----
@@ -333,7 +366,7 @@ void WatchdogCore::renew_mandates() {
     shm_.leads_until_us = leads() ? mandate_.until_us() : 0;
     shm_.address_free_us = leads() ? address_free_now() : kForEver;
     granted_us_ = std::max(granted_us_, mandate_.granted(peers_.self()));
-    shm_.writes_until_us = writes_until(granted_us_, leaderless_at());
+    shm_.writes_until_us = is_barred() ? 0 : writes_until(granted_us_, leaderless_at());
 }
 
 void WatchdogCore::renew_leader_mandate() {
@@ -385,8 +418,9 @@ bool WatchdogCore::is_known_to_majority(uint64_t revision) const {
 bool WatchdogCore::may_lack_state() const {
     const Consensus *engine = join_.engine();
     const auto knows_more = [this](const PeerRecord &peer) { return peer.reported.revision > saved_.revision; };
-    return engine == nullptr || (!caught_up_ && (engine->last_command_at_start() > saved_.command ||
-                                                 std::ranges::any_of(peers_.all(), knows_more)));
+    return engine == nullptr || is_barred() ||
+           (!caught_up_ &&
+            (engine->last_command_at_start() > saved_.command || std::ranges::any_of(peers_.all(), knows_more)));
 }
 
 int64_t WatchdogCore::leaderless_at() const {
@@ -491,6 +525,7 @@ StepDown::View WatchdogCore::step_down_view() const {
                                                              .unfit = reported.unfit,
                                                              .primary_lost = !node_votes_.sees_primary(reported),
                                                              .priority = peers_[i].config.priority};
+        view.peers[i].abstains = node_votes_.abstains(i, peers_, view.voters, now_us_);
     }
     return view;
 }
@@ -514,6 +549,9 @@ void WatchdogCore::leave() {
 
 // Saves the agreed state, but only after catching up: after a start, the engine first replays old commands.
 void WatchdogCore::save_agreed() {
+    if (saved_.founded) {
+        join_.set_joined();
+    }
     const int leader_now = leader();
     if (!caught_up_) {
         caught_up_ = mandate_.begun()
@@ -522,7 +560,9 @@ void WatchdogCore::save_agreed() {
                                                   std::max(peers_[leader_now].reported.revision, uint64_t{1});
     }
     if (!caught_up_ || saved_.command == proposal_queue_.last_command()) {
-        if (save_retry_us_ != 0 && now_us_ >= save_retry_us_) {
+        const bool has_news =
+            saved_.founded && saved_.progress != progress_ && now_us_ - written_us_ >= kSaveProgressUs;
+        if (save_retry_us_ != 0 ? now_us_ >= save_retry_us_ : has_news) {
             write_agreed();
         }
         return;
@@ -536,6 +576,8 @@ void WatchdogCore::save_agreed() {
 }
 
 void WatchdogCore::write_agreed() {
+    saved_.progress = progress_;
+    written_us_ = now_us_;
     const Status kept = environment_.save_agreed(saved_.text());
     save_retry_us_ = kept ? 0 : now_us_ + kSaveRetryUs;
     if (!kept && disk_.allow()) {
@@ -589,6 +631,10 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
     heartbeat.lost = found_.lost;
     heartbeat.known = found_.known;
     heartbeat.sees_primary = found_.sees_primary ? 1 : 0;
+    for (int i = 0; i < kPeerNumbers; i++) {
+        const bool sees = peers_.is_alive(i, now_us_) && peers_[i].reported.sees_primary == 1;
+        heartbeat.primary_seen_by |= sees ? voter(i) : 0;
+    }
     return heartbeat;
 }
 
@@ -611,6 +657,7 @@ void WatchdogCore::send_heartbeats() {
         heartbeat.sent_us = now_us_;
         heartbeat.wall_us = environment_.wall_us();
         heartbeat.history = history;
+        heartbeat.progress = progress_[i];
         heartbeat.to_process = peer.reported.process;
         heartbeat.echo_us = peer.reported.sent_us;
         heartbeat.promise_us = promised_[i] ? promise_us() : 0;

@@ -37,10 +37,16 @@ std::string WatchdogCore::why_no_leader() const {
     if (!join_.obstacle().empty()) {
         return join_.obstacle();
     }
+    if (is_barred()) {
+        return why_cannot_follow();
+    }
     const int present = std::popcount(voters() & peers_.alive(now_us_));
     if (present < majority_of(voters())) {
         return fmt::format("a quorum needs {} of the {} voting pgbalancers, and {} can be reached",
                            majority_of(voters()), std::popcount(voters()), present);
+    }
+    if (!can_elect()) {
+        return "a pgbalancer that is needed for the quorum has an old or empty work_dir/watchdog";
     }
     // The link may be broken only between this pgbalancer and the leader.
     for (int i = 0; i < kPeerNumbers; i++) {
@@ -57,7 +63,12 @@ std::string WatchdogCore::why_no_leader() const {
 // Returns why this member cannot follow a leader, or an empty string if it can.
 std::string WatchdogCore::why_cannot_follow() const {
     const std::string name = fmt::format("pgbalancer {}", peers_.self());
-    if (old_log_.found()) {
+    if (join_.rival() >= 0) {
+        return fmt::format("{} accepts no writes, because pgbalancer {} leads another watchdog cluster: see \"Two "
+                           "groups\" in WATCHDOG.md",
+                           name, join_.rival());
+    }
+    if (has_old_log()) {
         return name +
                " has an old copy of work_dir/watchdog. It rejoins once the others form a majority that is running "
                "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";
@@ -70,7 +81,7 @@ void WatchdogCore::publish_status() {
     const Voters votes = voters();
     view.self = peers_.self();
     view.leader = leader();
-    view.quorum = votes != 0 && std::popcount(votes & peers_.alive(now_us_)) >= majority_of(votes);
+    view.quorum = votes != 0 && join_.rival() < 0 && std::popcount(votes & peers_.alive(now_us_)) >= majority_of(votes);
     // A briefly silent peer may only be busy. If this process itself was suspended, it could not receive anything.
     if (view.quorum || now_us_ - published_us_ > kSuspendedUs) {
         majority_seen_us_ = now_us_;
@@ -133,7 +144,11 @@ void WatchdogCore::publish_votes(int number) {
         published.lost[i] = own ? found_.lost[i] : peer.reported.lost[i];
         published.known[i] = own ? found_.known[i] : peer.reported.known[i];
     }
+    // Set before `sees_primary`, and cleared after it, so that the supervisor never reads a vote that was not given.
+    const bool abstains = node_votes_.abstains(number, peers_, voters(), now_us_);
+    published.abstains = published.abstains || abstains;
     published.sees_primary = own ? found_.sees_primary : node_votes_.sees_primary(peer.reported);
+    published.abstains = abstains;
     published.heard_us = own ? now_us_ : peers_.is_alive(number, now_us_) ? peer.heard_us : 0;
 }
 

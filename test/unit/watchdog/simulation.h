@@ -48,6 +48,10 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
         agreed_ = agreed_before_;
     }
     void lose_disk() {
+        lose_directory();
+        has_joined_ = false;
+    }
+    void lose_directory() {
         disk_ = {};
         record_.reset();
         agreed_.clear();
@@ -110,7 +114,14 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
         return Ok{};
     }
     Status save_agreed(std::string_view text) override {
-        agreed_before_ = std::exchange(agreed_, std::string(text));
+        if (SavedAgreedState::from_text(text).command != SavedAgreedState::from_text(agreed_).command) {
+            agreed_before_ = agreed_;
+        }
+        agreed_ = text;
+        return Ok{};
+    }
+    Status save_joined() override {
+        has_joined_ = true;
         return Ok{};
     }
     bool send_to_supervisor(ControlType type, std::span<const std::byte> body,
@@ -146,6 +157,7 @@ class Machine final : private Environment, private PeerNetwork, private ModelEng
     std::optional<MemberRecord> record_;
     std::string agreed_;
     std::string agreed_before_;
+    bool has_joined_ = false;
 
     static SharedState make_shared();
     SharedState shared_;
@@ -263,7 +275,9 @@ class Simulation {
     std::string problem;
     int promotions = 0;
     bool promotes = true;
-    int64_t primary = 0; // as it is
+    bool remembers = true;         // false: heartbeats lack PeerHeartbeat::progress, as in older versions
+    bool has_two_clusters = false; // two leaders and two addresses are expected
+    int64_t primary = 0;           // as it is
     int64_t most_delay_us = 3 * kMs;
     bool shows = getenv("SIMULATION_SHOWS") != nullptr;
 
@@ -361,10 +375,10 @@ class Simulation {
                            std::to_string(primary);
             }
         }
-        if (leaders > 1) {
+        if (leaders > 1 && !has_two_clusters) {
             fail("two lead");
         }
-        if (addresses > 1) {
+        if (addresses > 1 && !has_two_clusters) {
             fail("two have the address");
         }
         if (!writers.empty()) {
@@ -422,8 +436,9 @@ inline void Machine::start_process() {
     process_++;
     ends_.reset();
     paused_until_us_ = 0;
-    core_ = std::make_unique<WatchdogCore>(WatchdogCore::Start{.config = config_, .record = record_, .agreed = agreed_},
-                                           shared_, static_cast<Environment &>(*this));
+    core_ = std::make_unique<WatchdogCore>(
+        WatchdogCore::Start{.config = config_, .record = record_, .agreed = agreed_, .has_joined = has_joined_},
+        shared_, static_cast<Environment &>(*this));
     core_->use(*this);
     tick();
 }
@@ -468,7 +483,7 @@ inline void Machine::in_process(int64_t delay_us, std::function<void()> call) {
                               const Exit how = *ends_;
                               kill_process();
                               if (how == Exit::reset) {
-                                  lose_disk();
+                                  lose_directory();
                               }
                               if (how == Exit::normal) {
                                   up_ = false;
@@ -513,9 +528,14 @@ inline bool Machine::send(int peer, std::string_view message) {
     if (peer >= simulation_.size() || peer == number_ || !is_connected(peer)) {
         return false;
     }
+    std::string sent(message);
+    if (auto heartbeat = simulation_.remembers ? std::nullopt : PeerHeartbeat::from_text(message)) {
+        heartbeat->progress = {};
+        sent = heartbeat->text();
+    }
     simulation_.carry(
         number_, peer,
-        [&there = simulation_[peer], from = number_, text = std::string(message)] {
+        [&there = simulation_[peer], from = number_, text = std::move(sent)] {
             there.in_process(0, [&there, from, text] { there.core_->on_message(from, text); });
         },
         true);

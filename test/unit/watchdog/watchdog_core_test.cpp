@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <fmt/core.h>
 
 #include "unit/test.h"
 
@@ -82,8 +83,16 @@ void disturb(Simulation &world) {
         break;
     case 9: // of more at a time nobody could know what was agreed
         if (world.is_whole() && has_voters(world, (Voters{1} << world.size()) - 1)) {
+            const bool restores = pick(2) == 0;
+            const Machine::Snapshot snapshot = world[machine].snapshot();
+            const int before = world.promotions;
+            const auto has_moved_on = [&] { return world.promotions > before && world.is_whole(); };
+            const bool is_old = restores && world.until(has_moved_on, 5 * kSecondUs);
             world[machine].kill();
             world[machine].lose_disk();
+            if (is_old) {
+                world[machine].restore(snapshot);
+            }
             world[machine].start();
             world.until([&] { return world.is_whole(); }, 10 * kSecondUs);
         }
@@ -302,6 +311,28 @@ TEST(a_stopped_peer_waits_for_the_peer_that_continued) {
     assert_true(all_gone && waits && back);
 }
 
+// A member that seems lost may only be cut off. As one of two voters it still writes, so no other member may lead.
+TEST(a_stopped_peer_does_not_replace_one_of_two_voters) {
+    Simulation world(3, 2);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    world.promotes = false;
+    world[2].leave();
+    world.until([&] { return !world[2].is_up() && world.is_whole() && has_voters(world, 0b011); });
+    world.run_for(kSecondUs);
+    world.separate(voter(1), true);
+    world.run_for(2 * kSecondUs);
+    world.promotes = true;
+    world[2].start();
+    const bool leads = world.until([&] { return world.leader() >= 0; }, 10 * kSecondUs);
+    const bool both_write = world[0].writes_to() >= 0 && world[1].writes_to() >= 0;
+    world[1].kill();
+    (void)world[0].ask(RequestKind::remove_peer, 1, true);
+    const bool whole = world.until([&] { return world.is_whole() && has_voters(world, 0b101); });
+    assert_false(leads);
+    assert_true(both_write && whole);
+}
+
 TEST(the_agreed_state_survives_the_loss_of_all_peers) {
     Simulation world(3, 3);
     world.start_all();
@@ -355,6 +386,77 @@ TEST(new_members_found_no_second_cluster_while_the_leader_is_still_connecting) {
     assert_true(joined);
 }
 
+// Stops all but the first `staying` members, and starts them again with empty directories, cut off from the others.
+void empty_the_majority(Simulation &world, int staying, void (Machine::*lose)()) {
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, voter(world.size()) - 1); });
+    for (int peer = staying; peer < world.size(); peer++) {
+        world[peer].leave();
+        world.until([&] { return !world[peer].is_up() && world.is_whole(); });
+        (world[peer].*lose)();
+    }
+    world.separate(voter(staying) - 1, true);
+    for (int peer = staying; peer < world.size(); peer++) {
+        world[peer].start();
+    }
+}
+
+TEST(former_members_found_no_second_cluster) {
+    Simulation world(3, 1);
+    empty_the_majority(world, 1, &Machine::lose_directory);
+    world.run_for(10 * kSecondUs);
+    world.heal();
+    const bool joined = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 10 * kSecondUs);
+    assert_string_equal(world.problem.c_str(), "");
+    assert_true(joined);
+}
+
+TEST(one_of_two_clusters_stops_when_they_meet) {
+    std::string problems;
+    for (int seed = 0; seed < 8; seed++) {
+        const int staying = 1 + seed % 2;
+        Simulation world(2 * staying + 1, static_cast<uint64_t>(seed));
+        world.has_two_clusters = true;
+        empty_the_majority(world, staying, &Machine::lose_disk);
+        const int last = world.size() - 1;
+        const auto writes = [&](int peer) { return world[peer].writes_to() >= 0; };
+        const bool two =
+            world.until([&] { return writes(last) && world.leader() >= staying; }) && world.run_for(2 * kSecondUs);
+        if (seed % 4 >= 2) { // the clusters are equally large
+            world[staying].leave();
+            world.until([&] { return !world[staying].is_up(); });
+        }
+        const bool both_write = world.run_for(kSecondUs) && writes(0) && writes(last);
+        world.heal();
+        world.run_for(3 * kSecondUs);
+        const bool old_goes_on = writes(0);
+        const auto is_wrong = [&] {
+            bool wrong = false;
+            for (int i = 0; i < world.size(); i++) {
+                const bool goes_on = (i < staying) == old_goes_on;
+                wrong = wrong || (world[i].is_up() && (writes(i) != goes_on || (world[i].leads() && !goes_on)));
+            }
+            return wrong;
+        };
+        bool wrong = world.until(is_wrong, 3 * kSecondUs) || (old_goes_on && seed % 4 < 2);
+        world.separate(voter(staying) - 1, true);
+        wrong = wrong || world.until(is_wrong, 5 * kSecondUs);
+        // The operator may also discard the cluster that went on.
+        world.heal();
+        for (int i = staying; i < world.size(); i++) {
+            world[i].kill();
+            world[i].lose_directory();
+            world[i].start();
+        }
+        const bool whole = world.until([&] { return world.is_whole() && has_voters(world, voter(world.size()) - 1); });
+        if (!two || !both_write || wrong || !whole) {
+            problems += fmt::format("seed {}: {} {} {} {}\n", seed, two, both_write, wrong, whole);
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
 // A follower's disk is set back by two promotions. Returns its number.
 int restore_a_follower(Simulation &world) {
     world.start_all();
@@ -371,8 +473,9 @@ int restore_a_follower(Simulation &world) {
 
 TEST(a_member_with_an_old_disk_joins_anew) {
     std::string problems;
-    for (int seed = 0; seed < 8; seed++) {
+    for (int seed = 0; seed < 16; seed++) {
         Simulation world(2 + seed % 4, static_cast<uint64_t>(seed));
+        world.remembers = seed >= 8;
         restore_a_follower(world);
         const Voters all = (Voters{1} << world.size()) - 1;
         if (!world.until([&] { return world.is_whole() && has_voters(world, all); })) {
@@ -385,6 +488,7 @@ TEST(a_member_with_an_old_disk_joins_anew) {
 // Its vote could make a leader of the third, which lacks what was agreed last.
 TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
     Simulation world(3, 1);
+    world.remembers = false; // otherwise the member has joined again before the third is lost
     const int old = restore_a_follower(world);
     const int leader = world.leader();
     const int third = 3 - old - leader;
@@ -401,6 +505,68 @@ TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
     assert_true(waits && says_why);
     assert_false(elects);
     assert_true(whole);
+}
+
+// No leader runs when the restored member returns, and the third member has missed the last promotion.
+TEST(a_member_with_an_old_disk_is_recognized_without_a_leader) {
+    Simulation world(3, 1);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int leader = world.leader();
+    const int old = (leader + 1) % 3;
+    const int third = (leader + 2) % 3;
+    const auto promote = [&] {
+        const int before = world.promotions;
+        world.promotes = true;
+        world.until([&] { return world.promotions > before; });
+        world.promotes = false;
+        world.run_for(kSecondUs);
+    };
+    const Machine::Snapshot snapshot = world[old].snapshot();
+    promote();
+    world[third].kill();
+    promote();
+    world[leader].kill();
+    world[old].kill();
+    world[old].restore(snapshot);
+    world[old].start();
+    world[third].start();
+    const bool elects = world.until([&] { return world.leader() >= 0; }, 10 * kSecondUs);
+    world[leader].start();
+    const bool whole = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    assert_string_equal(world.problem.c_str(), "");
+    assert_false(elects);
+    assert_true(whole);
+}
+
+// The snapshot is of the member that stopped last, which needs no vote to lead.
+TEST(a_sole_voter_with_an_old_disk_does_not_lead) {
+    std::string problems;
+    for (int seed = 0; seed < 4; seed++) {
+        Simulation world(2 + seed % 2, static_cast<uint64_t>(seed));
+        const auto is_complete = [&] { return world.is_whole() && has_voters(world, voter(world.size()) - 1); };
+        world.start_all();
+        world.until(is_complete);
+        for (int i = world.size() - 1; i >= 0; i--) {
+            world[i].leave();
+            world.until([&] { return !world[i].is_up(); });
+        }
+        const Machine::Snapshot snapshot = world[0].snapshot();
+        const int before = world.promotions;
+        world.start_all();
+        world.until([&] { return world.promotions >= before + 2 && is_complete(); });
+        world[0].kill();
+        world.run_for(3 * kSecondUs);
+        world[0].restore(snapshot);
+        world.separate(voter(0), true); // the others take a second to connect
+        world[0].start();
+        world.run_for(kSecondUs);
+        world.heal();
+        if (!world.until(is_complete)) {
+            problems += fmt::format("seed {}: {}\n", seed, world.problem);
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
 }
 
 TEST(a_member_of_a_former_cluster_is_kept_apart) {
@@ -508,6 +674,35 @@ TEST(a_leader_that_alone_reaches_the_primary_steps_down) {
     const bool hands_over = world.until([&] { return world.leader() >= 0 && world.leader() != first; }, 3 * kSecondUs);
     const bool stays = world.run_for(40 * kSecondUs) && world.leader() != first;
     assert_true(waits && hands_over && stays);
+}
+
+// The leader has lost the primary. The third member sees it, and only the member without nodes may hear the third.
+TEST(a_member_that_does_not_list_the_primary_abstains_while_another_sees_it) {
+    Simulation world(3, 6);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int leader = world.leader();
+    const int lacking = (leader + 1) % 3;
+    const int third = (leader + 2) % 3;
+    const auto agrees = [&] {
+        const PeerVotesShm &vote = world[leader].shm().votes[static_cast<size_t>(lacking)];
+        return vote.counts() && !vote.sees_primary && !vote.abstains;
+    };
+    world[leader].find_primary(false);
+    world[third].find_primary(false);
+    world.run_for(kSecondUs);
+    world[leader].find_primary(true);
+    world.cut(leader, third, true);
+    world.cut(third, leader, true);
+    const bool too_early = world.until(agrees, 5 * kSecondUs);
+    world[third].find_primary(true);
+    const bool in_time = world.until(agrees, kSecondUs);
+    world[third].find_primary(false);
+    world.heal();
+    const bool hands_over = world.until([&] { return world.leader() == third; });
+    assert_false(too_early);
+    assert_true(in_time && hands_over);
 }
 
 TEST(an_unfit_peer_leads_only_if_no_other_can) {
