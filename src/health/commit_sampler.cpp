@@ -35,20 +35,36 @@ constexpr int64_t kIdleProcessUs = 5'000'000;
 const char *const kProcessesQuery =
     "SELECT pid, datname, state, wait_event_type, backend_type, usesysid, backend_xid, backend_xmin, client_addr, "
     "pg_catalog.inet_client_addr(), "
-    "pg_catalog.date_part('epoch', pg_catalog.now() OPERATOR(pg_catalog.-) backend_start) "
-    "FROM pg_catalog.pg_stat_activity WHERE datid IS NOT NULL";
+    "pg_catalog.date_part('epoch', pg_catalog.now() OPERATOR(pg_catalog.-) LEAST(xact_start, query_start)), "
+    "virtualtransaction FROM pg_catalog.pg_stat_activity LEFT JOIN (SELECT DISTINCT pid, virtualtransaction "
+    "FROM pg_catalog.pg_locks) l USING (pid) WHERE datid IS NOT NULL";
 
 struct ListedProcess {
     std::string database;
+    std::string transaction; // its virtual ID, only if the start of the transaction is hidden
     bool is_idle = false;
-    bool is_at_work = false;      // it may commit without a further message from its client
+    bool is_at_work = false;      // it may commit work from before the start, without a further message from its client
     bool may_be_orphaned = false; // it may have served a pgbalancer that ran before this one
 };
 
 // Returns the processes by their ID; none if the query has failed. A user without pg_monitor sees of another user's
 // process only the database, the user, and whether it has a snapshot or a transaction ID.
 std::map<uint32_t, ListedProcess> parse_processes(const PGresult &answer, int64_t uptime_us) {
-    enum Column { kPid, kDatabase, kState, kWait, kType, kUser, kXid, kXmin, kAddress, kOwnAddress, kAge, kColumns };
+    enum Column {
+        kPid,
+        kDatabase,
+        kState,
+        kWait,
+        kType,
+        kUser,
+        kXid,
+        kXmin,
+        kAddress,
+        kOwnAddress,
+        kAge,
+        kVxid,
+        kColumns
+    };
     std::map<uint32_t, ListedProcess> processes;
     for (int row = 0; row < PQntuples(&answer) && PQnfields(&answer) == kColumns; row++) {
         const auto text = [&](Column column) { return result_value(answer, row, column); };
@@ -57,14 +73,15 @@ std::map<uint32_t, ListedProcess> parse_processes(const PGresult &answer, int64_
         if (text(kState).empty()) {
             process.is_at_work = !text(kXid).empty() || !text(kXmin).empty();
             process.may_be_orphaned = !text(kUser).empty();
+            process.transaction = text(kVxid);
             continue;
         }
         process.is_idle = text(kState).starts_with("idle");
-        process.is_at_work = !process.is_idle && text(kWait) != "Client";
+        process.is_at_work = !process.is_idle && text(kWait) != "Client" &&
+                             number_or_zero<double>(text(kAge)) * 1e6 > static_cast<double>(uptime_us);
         // A report from another machine must not keep reads on the primary. But pgbalancer's address may have changed.
-        process.may_be_orphaned = text(kType) == "client backend" &&
-                                  number_or_zero<double>(text(kAge)) * 1e6 > static_cast<double>(uptime_us) &&
-                                  (text(kAddress) == text(kOwnAddress) || !text(kXid).empty());
+        process.may_be_orphaned =
+            text(kType) == "client backend" && (text(kAddress) == text(kOwnAddress) || !text(kXid).empty());
     }
     return processes;
 }
@@ -204,18 +221,21 @@ void CommitSampler::inherit_commits() {
         for (int row = 0; row < PQntuples(&gids) && PQnfields(&gids) == 1; row++) { // each may have run DDL
             shared_.prepared_ddl().add(PreparedDdlShm::key_of(result_value(gids, row, 0)));
         }
-        servers.ask(kProcessesQuery, [this, &servers](const PGresult &answer) {
-            inherit_running_statements(answer);
+        servers.ask(kProcessesQuery, [this, &servers, uptime = uptime_us()](const PGresult &answer) {
+            inherit_running_statements(answer, uptime);
             marks_.has_inherited.store(true);
             servers.sample_positions();
         });
     });
 }
 
+int64_t CommitSampler::uptime_us() const { return wall_now_us() - shared_.start_time_us(); }
+
 // A statement keeps running when its pgbalancer ends. Its text is unknown, so it counts as a lost commit of any DDL.
-void CommitSampler::inherit_running_statements(const PGresult &answer) {
-    for (const auto &[pid, process] : parse_processes(answer, wall_now_us() - shared_.start_time_us())) {
+void CommitSampler::inherit_running_statements(const PGresult &answer, int64_t uptime) {
+    for (const auto &[pid, process] : parse_processes(answer, uptime)) {
         if (process.is_at_work && process.may_be_orphaned) {
+            inherited_[pid] = process.transaction;
             const CatalogFacts facts(0, process.database);
             CommitShm commit{};
             commit.server_pid = pid;
@@ -234,12 +254,18 @@ void CommitSampler::end_lost_commits() {
     if (lost.empty()) {
         return;
     }
-    const auto on_answer = [this, lost = std::move(lost), asked_us = monotonic_now_us()](const PGresult &answer) {
-        const std::map<uint32_t, ListedProcess> processes = parse_processes(answer, 0);
+    const auto on_answer = [this, lost = std::move(lost), asked_us = monotonic_now_us(),
+                            uptime = uptime_us()](const PGresult &answer) {
+        const std::map<uint32_t, ListedProcess> processes = parse_processes(answer, uptime);
+        // Another client's process may never be seen idle. But its next transaction shows that the client is alive.
+        const auto continues = [this](uint32_t pid, const ListedProcess &process) {
+            return process.is_at_work &&
+                   inherited_.try_emplace(pid, process.transaction).first->second == process.transaction;
+        };
         for (const LostCommit &commit : lost) {
             const auto found = processes.find(commit.server_pid);
             if (found != processes.end() &&
-                (commit.is_inherited ? found->second.is_at_work
+                (commit.is_inherited ? continues(found->first, found->second)
                                      : !found->second.is_idle || asked_us - commit.lost_us <= kIdleProcessUs)) {
                 continue;
             }

@@ -16,7 +16,9 @@
 #include "shm/shared_state.h"
 
 #include <cstdint>
+#include <map>
 #include <memory>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
@@ -54,7 +56,8 @@ class CommitSampler {
     void ask(size_t node, int64_t now_us);
     bool has_strict_reads(int64_t now_us) const;
     void flush_awaited_wal();
-    void inherit_running_statements(const PGresult &answer);
+    int64_t uptime_us() const;
+    void inherit_running_statements(const PGresult &answer, int64_t uptime);
     void end_lost_commits();
     NodeServers &primary() const { return *servers_[static_cast<size_t>(table_.primary())]; }
 
@@ -75,6 +78,8 @@ class CommitSampler {
     bool asks_for_commits_ = false;  // this field and the next tell why the primary was last asked
     bool asks_for_reads_ = false;
     bool are_all_reads_strict_ = false;
+    // The virtual ID of each inherited transaction, by server process. Empty with pg_monitor, which shows the age.
+    std::map<uint32_t, std::string> inherited_;
 };
 
 } // namespace pgbalancer

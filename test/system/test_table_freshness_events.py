@@ -271,6 +271,18 @@ def test_a_transaction_that_waits_for_its_client_holds_no_reads_after_a_start(se
         service.catch_up()
 
 
+@pytest.mark.parametrize("settings", [{}, WITHOUT_PG_MONITOR], ids=["pg_monitor", "no_pg_monitor"])
+def test_a_client_that_is_never_idle_holds_no_reads_after_a_start(serve, settings):
+    service = serve(sr_check_period="100ms", **settings)
+    with connected(service.primary, service.dbname) as other:
+        other.send(fe.query("SELECT pg_sleep(0.3) FROM orders") * 200)
+        service.kill_and_start()
+        service.catch_up()
+        pause_replay(service.standby)
+        service.primary.query(FIRE_TRIGGER, dbname=service.dbname)  # now the standby lags, which matters only to a held read
+        await_condition(lambda: all(read(service.reader, fe.query(AT_REST)).role == "standby" for _ in range(200)), 10, "no read is held")
+
+
 def test_ddl_counts_that_was_prepared_before_a_restart(serve):
     service = serve()
     service.writer.rows(f"BEGIN; {NEW_TRIGGER}; PREPARE TRANSACTION 'earlier'")
