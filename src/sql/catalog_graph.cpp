@@ -214,6 +214,8 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         snapshot_.rules = true;
     } else if (row.kind == "deferred") {
         snapshot_.deferrable_triggers = true;
+    } else if (row.kind == "restricted") {
+        snapshot_.restricts_set_config = true;
     }
 }
 

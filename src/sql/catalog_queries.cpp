@@ -24,6 +24,7 @@
 //   names      any                                      a relation whose row type it has; empty for regclass etc.
 //   rules      (the database has a rule that is not a view's own)
 //   deferred   (the database has a user's trigger that can be deferred)
+//   restricted (PUBLIC may not call set_config())
 //
 // Schema, name and text are sent as escaped bytes in the database's encoding, because the connection may have a
 // client_encoding that cannot hold them. The query runs on PostgreSQL 13 to 19; it reaches prosqlbody, which 13 lacks,
@@ -232,6 +233,8 @@ found(kind, object, detail, schema, name, text) AS (
   SELECT 'rules', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_rewrite WHERE ev_type <> '1' AND oid >= 16384)
   UNION ALL
   SELECT 'deferred', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal)
+  UNION ALL
+  SELECT 'restricted', '', '', 0, '', '' WHERE NOT has_function_privilege('public', 2078::oid, 'execute')
   UNION ALL
   SELECT 'uses', 'd', 'f' || refobjid, 0, '', '' FROM dependency
    WHERE classid IN ('pg_attrdef'::regclass, 'pg_constraint'::regclass) AND refclassid = 'pg_proc'::regclass

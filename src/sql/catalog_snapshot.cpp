@@ -15,7 +15,7 @@ template <class Archive, class Snapshot> void for_each_member(Archive &archive, 
             s.sequence_links, s.sequence_uses, s.named_uses, s.table_names, s.custom_settings, s.reset_settings,
             s.causes, s.reads_sequence_values, s.rules, s.deferrable_triggers, s.unnamed, s.defaults, s.event_triggers,
             s.login_trigger, s.login_triggers, s.row_writes, s.reaches_other_databases, s.stable_candidates,
-            s.unreadable_functions);
+            s.unreadable_functions, s.restricts_set_config);
 }
 
 class SnapshotWriter {

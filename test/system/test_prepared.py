@@ -7,6 +7,7 @@ from support import frontend as fe
 from support.balancer import PgBalancer
 from support.comparison import kinds, query, say
 from support.raw_client import connected
+from support.waiting import await_catalog
 
 
 @pytest.fixture(scope="module")
@@ -131,6 +132,40 @@ def test_a_statement_that_fails_under_its_former_settings_leaves_none_of_them(on
         say(run("t"), fe.sync()),
         query("COMMIT"),
     )
+
+
+def test_a_set_that_is_parsed_again_takes_no_snapshot(one_server, same):
+    same(
+        one_server,
+        say(fe.parse("s", "SET LOCAL app.name = 'José'"), fe.sync()),
+        query("SET TimeZone = 'Asia/Tokyo'"),
+        query("DEALLOCATE ALL", who="b"),
+        *[query("BEGIN"), say(run("s"), fe.sync()), query("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"), query("COMMIT")],
+    )
+
+
+@pytest.mark.pooler_only
+def test_a_statement_is_parsed_again_for_a_role_that_may_not_call_set_config(make_balancer, raw, cluster, dbname):
+    cluster.primary.query("REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC; CREATE TABLE items ()", dbname=dbname)
+    balancer = make_balancer(num_init_children=1, max_pool=1)
+    client, other = raw(balancer), raw(balancer)
+    await_catalog(client, "items")
+    client.ask(fe.parse("s", "SELECT 'text'") + fe.sync())
+    client.rows("SET TimeZone = 'Asia/Tokyo'")
+    other.rows("DEALLOCATE ALL")
+    assert shown(client.ask(run("s") + fe.sync())) == [b"text"]
+
+
+@pytest.mark.pooler_only
+def test_a_local_search_path_costs_no_query_for_literals(one_server, raw, cluster):
+    client = raw(one_server, user="postgres", options="-c log_statement=all")
+    before = cluster.primary.log_text().count("_pgb_literals")
+    client.ask(fe.parse("s", "SELECT 'text'") + fe.sync())
+    for schema in "one", "two":
+        client.rows(f"BEGIN; SET LOCAL search_path = {schema}")
+        assert shown(client.ask(run("s") + fe.sync())) == [b"text"]
+        client.rows("COMMIT")
+    assert cluster.primary.log_text().count("_pgb_literals") == before
 
 
 CHANGED = {

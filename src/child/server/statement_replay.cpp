@@ -50,7 +50,14 @@ void send_close(ServerConnection &server, std::string_view name, Purpose purpose
     server.expect(Reply::close, purpose, note);
 }
 
-// Whether a Parse now could give the statement's literals another meaning than the client's own Parse did.
+// Whether two ParameterSet::literal_settings() agree in the settings that decide how the server reads any text.
+bool read_text_alike(std::string_view one, std::string_view other) {
+    const bool has_same_encoding = take_until(one, '\0') == take_until(other, '\0');
+    return has_same_encoding && take_until(one, '\0') == take_until(other, '\0');
+}
+
+// Whether a Parse now could give the statement's literals another meaning than the client's own Parse did. Call this
+// before anything else is sent for the Parse, because an unanswered message makes the present settings uncertain.
 bool needs_former_settings(const ServerConnection &server, const PreparedStatement &statement) {
     const Session &session = *server.session();
     if (statement.literal_settings().empty() || statement.literal_settings() == literal_settings_of(session)) {
@@ -63,7 +70,13 @@ bool needs_former_settings(const ServerConnection &server, const PreparedStateme
     if ((what.effects & kTransactionControl) != 0 || (what.commits_inside && !in_block)) {
         return false;
     }
-    return is_analyzed(what) || std::ranges::any_of(statement.text(), [](char c) { return c == '\\' || !is_ascii(c); });
+    if (session.database().facts.loaded() && session.database().facts.snapshot().restricts_set_config) {
+        return false;
+    }
+    // The query takes a snapshot, unlike SET or LOCK. So it precedes these only if their text would be misread.
+    return is_analyzed(what) ||
+           (!read_text_alike(statement.literal_settings(), session.settings.reported()->literal_settings()) &&
+            std::ranges::any_of(statement.text(), [](char c) { return c == '\\' || !is_ascii(c); }));
 }
 
 // Returns a query whose first rows give kLiteralSettings these values. Its other rows restore the present values, which
@@ -86,8 +99,8 @@ std::string literal_settings_query(std::string_view values) {
 // Like send_parse(), for a statement that the client has prepared earlier. If the session has changed its settings
 // since, a portal sets the former values for this Parse only. That needs no round trip, and works inside a batch.
 void send_parse_again(ServerConnection &server, std::string_view name, const ClientStatement &known, Purpose purpose,
-                      uint32_t note) {
-    if (!needs_former_settings(server, *known.statement)) {
+                      uint32_t note, bool with_former_settings) {
+    if (!with_former_settings) {
         send_parse(server, name, known.statement, purpose, note, known.shape);
         return;
     }
@@ -360,6 +373,7 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
     }
     const bool serves_once = unnamed && here_.other_parse_context(*statement, *server_.settings()) != 0;
     const uint32_t version = serves_once ? 0 : here_.version_of(known);
+    const bool with_former_settings = needs_former_settings(server_, *statement);
     uint32_t note = 0;
     if (unnamed) {
         note = server_.change_unnamed(known, {true, statement, version});
@@ -374,7 +388,7 @@ StatementReplay::Ready StatementReplay::make_ready(std::string_view name, const 
         note = add_statement(server_, statement, version);
     }
     send_parse_again(server_, unnamed ? std::string_view() : statement->server_name(), known,
-                     need == Need::parse ? Purpose::prepare : Purpose::compare, note);
+                     need == Need::parse ? Purpose::prepare : Purpose::compare, note, with_former_settings);
     if (need == Need::parse) {
         return Ready::yes;
     }
@@ -440,7 +454,8 @@ StatementReplay::Made StatementReplay::materialise(const Classification &what) {
         if (!named.has_client_name && !named.closed) {
             ReplyNote note = note_about({}, named.name);
             note.materialise = true;
-            send_parse_again(server_, named.name, named, Purpose::prepare, server_.add_note(std::move(note)));
+            send_parse_again(server_, named.name, named, Purpose::prepare, server_.add_note(std::move(note)),
+                             needs_former_settings(server_, *named.statement));
             named.has_client_name = true;
             made.any = true;
             made.pins_session |= !only_deallocates(what); // DEALLOCATE removes it; see settle_traces()

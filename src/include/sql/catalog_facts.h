@@ -175,6 +175,7 @@ struct CatalogSnapshot {
     bool reaches_other_databases = false; // by a foreign table or dblink
     bool rules = false;                   // some relation has a rule other than the rule that defines a view
     bool deferrable_triggers = false;     // so a COMMIT may run a user's function
+    bool restricts_set_config = false;    // PUBLIC may not call set_config()
     uint32_t defaults = 0; // index in `uses` for all defaults and checks together; a temporary table may use any
     std::optional<uint32_t> event_triggers; // index in `uses` for all event triggers; nullopt if there are none
     bool login_trigger = false;
