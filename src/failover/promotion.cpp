@@ -461,7 +461,10 @@ Status settle_promotion(RunningOperation &op, int node) {
         if (state && state->front() == "f") {
             return Ok{};
         }
-        const std::optional<bool> is_pending = state ? has_request(op, node) : std::nullopt;
+        std::optional<bool> is_pending;
+        if (state) {
+            is_pending = has_request(op, node);
+        }
         const bool is_idle = state && state->back() == "t";
         const bool stays_idle = std::exchange(was_idle, is_idle) && is_idle;
         NodeObservation seen;

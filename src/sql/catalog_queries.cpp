@@ -189,7 +189,7 @@ found(kind, object, detail, schema, name, text) AS (
   UNION ALL
   SELECT 'calls', object, 's', 0, 'now', '' -- current_timestamp and its relatives, and the text 'now'
     FROM stored WHERE CASE WHEN strpos(tree, '{SQLVALUEFUNCTION ') > 0 THEN tree ~ '[{]SQLVALUEFUNCTION :op [0-8] ' END
-                      OR strpos(tree, ' 110 111 119 ]') > 0
+                      OR CASE WHEN strpos(tree, ' 110 111 119 ]') > 0 THEN tree ~ ':constvalue 7 [[]( [0-9]+){4} 110 111 119 ]' END
   UNION ALL
   -- The OIDs are those of regproc, regclass and their relatives, and of the arrays of these. 14 is current_schema.
   SELECT CASE attidentity WHEN '' THEN 'names' ELSE 'calls' END, CASE attidentity WHEN '' THEN 'r' ELSE 'w' END || attrelid,
