@@ -4,6 +4,7 @@
 #include "common/text.h"
 #include "pgclient/conninfo.h"
 #include "pgclient/logins.h"
+#include "pgclient/optional_functions.h"
 
 #include <algorithm>
 #include <fmt/core.h>
@@ -111,19 +112,28 @@ std::optional<StandbyWal> parse_standby_wal(std::span<const std::string> row) {
                       .replay_waits = row[kOwnReplayWaits] == "t"};
 }
 
-// Returns the query for the primary. Its parameters come from primary_wal_values().
-std::string primary_wal_query() {
-    return fmt::format("{}SELECT {}, {}{}, {}, {}, EXISTS (SELECT{}), "
-                       "EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) "
-                       "FROM sizes, (SELECT {} AS own FROM pg_control_checkpoint()) last WHERE NOT pg_is_in_recovery()",
-                       kWalFiles, lsn_number("pg_current_wal_flush_lsn()"), last_bytes_before("$1::int8", "", ""),
-                       kNewestFile, record_at("$2::int8"), record_at("own"), files_at("$3::int8"),
-                       lsn_number("checkpoint_lsn"));
+// Returns the query for the primary. Its parameters come from primary_wal_values(). The address may already lead to
+// another server than the one with the id `server` (0 = not known). That server returns no row.
+std::string primary_wal_query(uint64_t server) {
+    return fmt::format(
+        "{}SELECT {}, {}{}, {}, {}, EXISTS (SELECT{}), "
+        "EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) "
+        "FROM sizes, (SELECT {} AS own FROM pg_control_checkpoint()) last WHERE NOT pg_is_in_recovery(){}",
+        kWalFiles, lsn_number("pg_current_wal_flush_lsn()"), last_bytes_before("$1::int8", "", ""), kNewestFile,
+        record_at("$2::int8"), record_at("own"), files_at("$3::int8"), lsn_number("checkpoint_lsn"),
+        server == 0 ? "" : fmt::format(" AND {} = {}", kServerId, server));
 }
 
 std::vector<std::string> primary_wal_values(const StandbyWal &standby) {
     return {std::to_string(standby.replayed_lsn), std::to_string(standby.checkpoint_lsn),
             std::to_string(next_needed(standby)), standby.slot};
+}
+
+// Returns true if the supervisor has accepted the server that has answered the primary's health check.
+bool is_accepted(const SharedState &shared, int primary, const NodeObservation &seen) {
+    NodeSnapshot node;
+    return seen.server == 0 ||
+           (shared.read_node(primary, node) && node.server == seen.server && node.fault == NodeFault::none);
 }
 
 bool is_reached_at(const BackendConfig &backend, const ServerAddress &address) {
@@ -228,7 +238,7 @@ void HistoryChecker::poll() {
     // Without a primary to compare with, the last result stays.
     if (primary < 0 || primary >= static_cast<int>(config_.backends.size()) || !checker_.concluded() ||
         seen.outcome != CheckOutcome::answered || !seen.in_recovery || !shared_.read_observation(primary, source) ||
-        source.outcome != CheckOutcome::answered || source.in_recovery) {
+        source.outcome != CheckOutcome::answered || source.in_recovery || !is_accepted(shared_, primary, source)) {
         connection_.close();
         return;
     }
@@ -247,7 +257,8 @@ void HistoryChecker::poll() {
         compared_timeline_ = seen.timeline;
         compared_receiving_ = seen.receiving;
         deadline_ = monotonic_now() + config_.backends[static_cast<size_t>(index_)].health_check_timeout;
-        query(index_, standby_wal_query(), {}, [this](const auto &row) { on_standby_row(row); });
+        query(index_, standby_wal_query(), {},
+              [this, server = source.server](const auto &row) { on_standby_row(row, server); });
     }
     // Equal positions may be a coincidence, so the verdict stays unknown until the first WAL comparison has ended.
     history_.verdict = may_compare && compared_us_ == 0 ? HistoryVerdict::unknown : evidence_.verdict();
@@ -292,13 +303,13 @@ void HistoryChecker::query(int node, const std::string &text, const std::vector<
                      [this, text, values, on_result] { connection_.query(text, deadline_, on_result, values); });
 }
 
-void HistoryChecker::on_standby_row(const std::vector<std::string> &row) {
+void HistoryChecker::on_standby_row(const std::vector<std::string> &row, uint64_t primary_server) {
     const std::optional<StandbyWal> standby = parse_standby_wal(row);
     if (!standby) {
         end_comparison();
         return;
     }
-    query(history_.primary, primary_wal_query(), primary_wal_values(*standby),
+    query(history_.primary, primary_wal_query(primary_server), primary_wal_values(*standby),
           [this, wal = *standby](const auto &primary_row) {
               if (const auto comparison = compare_wal(wal, primary_row)) {
                   evidence_.take_comparison(wal, *comparison, monotonic_now_us());

@@ -105,7 +105,7 @@ class HistoryChecker {
     void restart_evidence(int primary, uint32_t timeline);
     bool comparison_is_due(const NodeObservation &seen) const;
     void query(int node, const std::string &text, const std::vector<std::string> &values, const OnRow &on_row);
-    void on_standby_row(const std::vector<std::string> &row);
+    void on_standby_row(const std::vector<std::string> &row, uint64_t primary_server);
     void end_comparison();
     void note_streaming_problem(const StandbyWal &standby, const WalComparison &comparison);
 

@@ -207,6 +207,25 @@ def test_a_primary_whose_address_leads_elsewhere_is_still_alive(moving, guard, s
         balancer.stop()
 
 
+def test_no_standby_diverges_from_a_stranger_at_the_address_of_the_primary(moving, guard, session_directory):
+    """The health check keeps its connection for some seconds, so the comparison of WAL reaches the stranger first."""
+    with contextlib.ExitStack() as stack:
+        stranger = PostgresCluster(session_directory, locale="C")
+        stack.callback(stranger.stop)
+        endpoint = Endpoint(session_directory, SimpleNamespace(servers=[moving.primary, stranger.primary]), moving.primary)
+        stack.callback(endpoint.stop)
+        for _ in range(3):
+            moving.primary.query("INSERT INTO written VALUES (0); SELECT pg_switch_wal()")
+        balancer = guard(backend_port0=endpoint.address[1], failover_confirm_time="1s", startup_grace="1s")
+        await_successor(balancer, 1)
+        endpoint.lead_to(stranger.primary)
+        for standby in moving.standbys:  # a standby is compared again after a new login
+            standby.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgbalancer health'")
+        assert await_outcome(balancer, "failover").startswith("succeeded")
+        assert "diverged" not in balancer.log_text()
+        balancer.stop()
+
+
 def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
     balancer = cut_off(demote_command="false", backend_replication_port0=moving.primary.port)
     assert await_outcome(balancer, "failover").startswith("succeeded")
