@@ -1118,13 +1118,16 @@ TEST(an_expected_promotion_ends_when_another_node_takes_writes) {
     restarted.see(1, {.timeline = 2, .lsn = 102, .promoted_lsn = 100});
     (void)f.table.take_urgency();
     f.see(0, primary_at(110));
+    const bool is_held = f.table.unsettled_promotion() == 1 && (f.shared.hold() & kHoldFailover) != 0;
+    f.table.expect_no_promotion(); // an operation has found no request on the standby
+    f.shared.set_hold(kHoldFailover, false);
     const NodeTable::Urgency urgency = f.table.take_urgency();
     f.see(0, kGone);
     f.see(1, {.timeline = 2, .lsn = 500, .promoted_lsn = 100});
     f.pass(1s);
     assert_int_equal(lacking, -1);
     assert_int_equal(restarted.table.primary(), 1);
-    assert_true(urgency == NodeTable::Urgency::now);
+    assert_true(is_held && urgency == NodeTable::Urgency::now);
     assert_true(f.table.primary() < 0 && f.status(1) == NodeStatus::quarantined);
 }
 
