@@ -1,20 +1,14 @@
 #include "pgclient/connection.h"
 
 #include "common/clock.h"
-#include "common/passwords.h"
 #include "common/privileges.h"
 #include "common/resolv_conf.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>
-#include <array>
-#include <cerrno>
 #include <cstdlib>
-#include <openssl/err.h>
-#include <openssl/ssl.h>
 #include <openssl/x509.h>
 #include <pwd.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -249,43 +243,6 @@ void PgConnection::continue_login() {
     case PGRES_POLLING_WRITING: state_ = State::wants_write; break;
     case PGRES_POLLING_OK: state_ = State::open; break;
     default: state_ = State::failed; break;
-    }
-}
-
-// The request is taken out of the stream before libpq reads it. libpq then sees AuthenticationOk or the server's error,
-// and it sees every other request itself. The formats are in the manual's "Message Formats".
-void PgConnection::continue_login_with_hash(std::string_view md5_hash) {
-    constexpr std::string_view kRequest("R\0\0\0\14\0\0\0\5", 9); // AuthenticationMD5Password, up to its salt
-    constexpr std::string_view kAnswer("p\0\0\0\50md5", 8);       // PasswordMessage, up to its 32 digits
-    if (PQstatus(get()) != CONNECTION_AWAITING_RESPONSE) {
-        continue_login();
-        return;
-    }
-    auto *tls = static_cast<SSL *>(PQsslStruct(get(), "OpenSSL"));
-    std::array<char, kRequest.size() + 4> next{};
-    const int whole = static_cast<int>(next.size());
-    ERR_clear_error();
-    const auto size = static_cast<int>(tls != nullptr ? SSL_peek(tls, next.data(), whole)
-                                                      : recv(socket(), next.data(), next.size(), MSG_PEEK));
-    if (size < 0 && (tls != nullptr ? SSL_get_error(tls, size) == SSL_ERROR_WANT_READ : errno == EAGAIN)) {
-        return; // libpq must not look either, because the request might arrive meanwhile
-    }
-    const std::string_view request(next.data(), next.size());
-    const auto digits = size == whole && request.starts_with(kRequest)
-                            ? md5_hex(md5_hash, request.substr(kRequest.size()))
-                            : std::nullopt;
-    if (!digits) {
-        continue_login();
-        return;
-    }
-    const std::string answer = std::string(kAnswer) + std::string(digits->view()) + '\0';
-    const int length = static_cast<int>(answer.size());
-    const bool is_sent =
-        tls != nullptr ? SSL_read(tls, next.data(), whole) == whole && SSL_write(tls, answer.data(), length) == length
-                       : recv(socket(), next.data(), next.size(), 0) == whole &&
-                             send(socket(), answer.data(), answer.size(), MSG_NOSIGNAL) == length;
-    if (!is_sent) {
-        shutdown(socket(), SHUT_RDWR); // libpq then reports the lost connection
     }
 }
 

@@ -28,7 +28,6 @@ void NodeConnection::open(const NodeTarget &target, Deadline deadline, OnOpen on
     on_open_ = std::move(on_open);
     enter(Stage::connecting, deadline);
     accepted_ = answered_ = false;
-    md5_hash_ = target.md5_hash;
     looked_up_ = target.lookup != NodeTarget::Lookup::not_needed;
     if (looked_up_ && target.addresses.empty()) {
         close_with({.during = Stage::connecting,
@@ -131,10 +130,9 @@ void NodeConnection::peek_for_server_reply() {
 void NodeConnection::continue_login() {
     event_.disarm();
     peek_for_server_reply();
-    if (md5_hash_.empty()) {
+    if (!on_login_input_ || PQstatus(connection_.get()) != CONNECTION_AWAITING_RESPONSE ||
+        !on_login_input_(*connection_.get())) {
         connection_.continue_login();
-    } else {
-        connection_.continue_login_with_hash(md5_hash_);
     }
     // If libpq tries several addresses, accepted_ describes the last one.
     const ConnStatusType status = PQstatus(connection_.get());

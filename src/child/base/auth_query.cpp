@@ -1,6 +1,8 @@
 #include "child/base/auth_query.h"
 
 #include "child/base/worker_state.h"
+#include "child/protocol/tls_stream.h"
+#include "child/protocol/wire.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 
@@ -143,7 +145,9 @@ AuthConnection::AuthConnection(Worker &worker, FetchedSecrets &secrets, AuthServ
     : worker_(worker), loop_(worker.loop()), secrets_(secrets), server_(std::move(server)),
       connection_(
           loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
-          worker.config().pgbouncer_auth || is_plain() ? "" : kFixedSettings) {}
+          worker.config().pgbouncer_auth || is_plain() ? "" : kFixedSettings) {
+    connection_.on_login_input([this](PGconn &connection) { return answer_md5_request(connection); });
+}
 
 bool AuthConnection::is_unused() const {
     return !is_open() && !has_requests() && worker_.now_ms() >= refused_until_ms_;
@@ -247,16 +251,43 @@ NodeTarget AuthConnection::target_of(int node) const {
     }
     target.tls.min_version = config.backend_ssl_min_protocol_version;
     target.tls.max_version = config.backend_ssl_max_protocol_version;
-    if (target.password.empty() && (config.pgbouncer_auth || !config.databases.empty())) {
-        const Secret *listed = worker_.passwords().find(server_.user);
-        if (const auto *plain = std::get_if<PlainSecret>(listed)) {
-            target.password = plain->password.view();
-        } else if (const auto *hash = std::get_if<Md5Secret>(listed);
-                   hash != nullptr && target.password_socket.empty()) {
-            target.md5_hash = hash->hex.view();
-        }
+    if (const auto *listed = std::get_if<PlainSecret>(listed_secret()); listed != nullptr && target.password.empty()) {
+        target.password = listed->password.view();
     }
     return target;
+}
+
+// Returns the user's entry in the password file, or null if there is none or it does not apply.
+const Secret *AuthConnection::listed_secret() const {
+    const Config &config = worker_.config();
+    return config.pgbouncer_auth || !config.databases.empty() ? worker_.passwords().find(server_.user) : nullptr;
+}
+
+// libpq cannot log in with an md5 hash. So the request for an md5 password is taken out of the stream, and libpq sees
+// only the server's verdict. Returns false if the next message is for libpq.
+bool AuthConnection::answer_md5_request(PGconn &connection) const {
+    constexpr std::string_view kRequest("R\0\0\0\14\0\0\0\5", 9); // AuthenticationMD5Password, up to its salt
+    const Secret *secret = listed_secret();
+    if (std::get_if<Md5Secret>(secret) == nullptr || !target_.password.empty() || !target_.password_socket.empty()) {
+        return false;
+    }
+    Md5Salt salt{};
+    const BorrowedStream stream(PQsocket(&connection), PQsslStruct(&connection, "OpenSSL"));
+    const std::optional<std::string> next = stream.peek(kRequest.size() + salt.size());
+    if (!next) {
+        return true; // libpq must not look either, because the request might arrive meanwhile
+    }
+    if (next->size() != kRequest.size() + salt.size() || !next->starts_with(kRequest)) {
+        return false;
+    }
+    std::ranges::copy(next->substr(kRequest.size()), salt.begin());
+    const Result<SecretText> response = md5_response(*secret, server_.user, salt);
+    if (response) {
+        std::string answer;
+        MessageWriter(answer).begin('p').string(response->view()).end();
+        stream.answer(next->size(), answer);
+    }
+    return static_cast<bool>(response);
 }
 
 bool AuthConnection::name_has_moved() {

@@ -59,6 +59,8 @@ class AuthConnection {
     void resume();
     std::vector<LookupNode> candidates();
     NodeTarget target_of(int node) const;
+    const Secret *listed_secret() const;
+    bool answer_md5_request(PGconn &connection) const;
     bool name_has_moved();
     void open(int node, bool others);
     void on_addresses(const DnsClient::Addresses &found);

@@ -80,8 +80,6 @@ struct NodeTarget {
     std::string password_socket = {};
     PasswordTimeout password_timeout = {};
     TcpTimeouts tcp = {};
-    // Used by NodeConnection in place of a password: the 32 digits of the user's md5 hash.
-    std::string md5_hash = {};
     bool operator==(const NodeTarget &) const = default;
 
     // Returns the request for this login's password, to be sent to password_socket.
@@ -153,8 +151,6 @@ class PgConnection {
     // Continues the login when the socket is ready as state() demands. libpq may close the socket and open another,
     // so an event for the socket must be unregistered before the call.
     void continue_login();
-    // Like continue_login(), but answers a request for an md5 password from the user's hash, which libpq cannot use.
-    void continue_login_with_hash(std::string_view md5_hash);
     void close() { *this = {}; }
 
     // The progress of the login. A later failure of an open connection does not change it.

@@ -58,6 +58,11 @@ class NodeConnection {
     using OnNotification = std::function<void(int pid, std::string_view payload)>;
     void on_notification(OnNotification callback) { on_notification_ = std::move(callback); }
 
+    // `callback` is called before libpq reads a message of the server during a login. If it returns true, libpq does
+    // not read until the socket is readable again.
+    using OnLoginInput = std::function<bool(PGconn &)>;
+    void on_login_input(OnLoginInput callback) { on_login_input_ = std::move(callback); }
+
     // Starts a login. The connection must be closed.
     void open(const NodeTarget &target, Deadline deadline, OnOpen on_open);
     // Sends a statement, with text values for $1, $2, … The connection must be idle.
@@ -112,13 +117,13 @@ class NodeConnection {
     OnOpen on_open_;
     OnResult on_result_;
     OnNotification on_notification_;
+    OnLoginInput on_login_input_;
     Stage stage_ = Stage::closed;
     int server_version_ = 0;
     bool looked_up_ = false;
     bool accepted_ = false;
     bool answered_ = false;
     std::string address_;
-    std::string md5_hash_; // NodeTarget::md5_hash
     PgConnection connection_;
     LibpqResult result_; // the running statement's result, until the server is ready for the next
     std::unique_ptr<CommandLogin> command_login_; // null unless a login with password_command is in progress
