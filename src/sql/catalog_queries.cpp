@@ -21,7 +21,8 @@
 //   shows      any                                      a system relation in a stored expression
 //   sets       any     the bytes of set_config()'s first argument in a stored expression; empty if it is no constant
 //   setting    any     the same for current_setting(); of a computed name, the constant with which it begins
-//   names      any                                      a relation whose row type it has; empty for regclass etc.
+//   names      any                                      a relation whose row type the object uses; empty if the object
+//                                                       can name any other object, as a regclass column does
 //   rules      (the database has a rule that is not a view's own)
 //   deferred   (the database has a user's trigger that can be deferred)
 //   restricted (PUBLIC may not call set_config())

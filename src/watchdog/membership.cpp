@@ -20,7 +20,8 @@ constexpr int64_t kJoinTimeoutUs = 5'000'000;
 constexpr int64_t kChoiceUs = 1'000'000;
 // A running peer reconnects within a second. A peer that is still missing after this time is assumed to be down.
 constexpr int64_t kMissingPeerUs = 3'000'000;
-constexpr int64_t kReconnectUs = 1'500'000; // the same for a member, whose clients wait meanwhile
+// A restarted member waits less long for missing peers, because its clients wait meanwhile.
+constexpr int64_t kReconnectUs = 1'500'000;
 constexpr int64_t kDiskRetryUs = 10'000'000;
 // In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
 constexpr int64_t kSurvivorUs = 2'000'000;

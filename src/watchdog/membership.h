@@ -164,9 +164,9 @@ bool can_rejoin(int self, Voters voters, Voters current);
 // operating (`founded` in the agreed state) when a majority of the configured peers votes in it. Each peer belongs to
 // one cluster, so two clusters never operate at once. A cluster that is not yet operating gives way to a better one.
 //
-// A peer whose directory was deleted has forgotten its cluster, which may still operate among the missing peers. So a
-// former member chooses a founder only when it reaches all peers. A peer that lost its whole disk cannot know that it
-// was a member; see is_outranked().
+// If a member's watchdog directory is deleted, its cluster may still operate among the peers that it cannot reach. So a
+// former member (Environment::save_joined()) chooses a founder only when it reaches all peers. If its whole work_dir
+// is lost, a second cluster can arise; is_outranked() then stops one of the two.
 
 class PeerJoin {
   public:

@@ -348,7 +348,8 @@ bool WatchdogCore::can_be_replaced() const {
     return leader_now >= 0 && can_rejoin(peers_.self(), peers_[leader_now].reported.voters, current);
 }
 
-// Returns true if a majority of the voters is alive, not counting peers whose directory is an old copy.
+// Returns true if enough voters are alive to elect a leader. A peer that reports a lower revision than it once did was
+// restored from an old copy, and cannot vote.
 bool WatchdogCore::can_elect() const {
     Voters able = voters() & peers_.alive(now_us_);
     for (int i = 0; i < kPeerNumbers; i++) {

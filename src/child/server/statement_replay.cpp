@@ -79,8 +79,9 @@ bool needs_former_settings(const ServerConnection &server, const PreparedStateme
             std::ranges::any_of(statement.text(), [](char c) { return c == '\\' || !is_ascii(c); }));
 }
 
-// Returns a query whose first rows give kLiteralSettings these values. Its other rows restore the present values, which
-// the server reads before the first row. The changes are local, so they hide no SET or SET LOCAL of the client.
+// Returns a query that is fetched in two halves. The first half sets each of kLiteralSettings to its entry in `values`.
+// The second half restores the present values, which the server has read before the first row. All changes are local to
+// the transaction, so the client's own SET and SET LOCAL keep their effect.
 std::string literal_settings_query(std::string_view values) {
     std::string names;
     std::string former;

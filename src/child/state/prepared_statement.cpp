@@ -21,7 +21,7 @@ uint64_t hash_of(std::string_view text, std::string_view types, std::string_view
     return hash * 0xff51afd7ed558ccd ^ std::hash<std::string_view>{}(settings);
 }
 
-// Whether the text may have a string constant, or a character whose bytes depend on the encoding.
+// Returns true if settings may change the text's meaning: it has a quote, a dollar quote or a non-ASCII character.
 bool may_have_literals(std::string_view text) {
     const auto is_dollar_quote = [](char first, char second) { return first == '$' && (second < '0' || second > '9'); };
     return text.find('\'') != std::string_view::npos || !std::ranges::all_of(text, is_ascii) ||
