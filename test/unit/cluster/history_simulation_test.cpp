@@ -12,7 +12,8 @@
 // 8. No failover begins by itself while the other two pgbalancers use the primary.
 //
 // No policy can prevent the following, so the ledger (model_servers.h) allows it:
-// - A standby that is set back to a snapshot loses commits that it has confirmed. A failover may then give them up.
+// - A standby that is set back to a snapshot loses commits that it has confirmed. A failover may then give up those
+//   after the standby's last saved position.
 // - A pgbalancer whose configuration lacks a synchronous standby warns, and may promote a standby that lacks
 //   commits. Invariant 1 still holds.
 // - A server that is set back to a snapshot, or promoted by hand, may lack commits after the last position that
@@ -80,6 +81,7 @@ class Scenario {
         // Each seed has only some kinds of trouble, so that these meet often.
         servers_.has_slow_restarts = seed % 2 == 0;
         renumbers_ = seed % 4 == 2;
+        has_old_backups_ = seed % 8 == 6;
         for (Machine &machine : machines_) {
             machine.network.misleads = has_peers() && seed % 8 == 0;
         }
@@ -96,6 +98,9 @@ class Scenario {
         TRACE("{} servers, {} pgbalancers; commits wait for {} {}", servers_.count(), instances_.size(),
               servers_.is_quorum ? "ANY" : "FIRST", servers_.num_sync);
         run_until([this] { return commits_ >= 2; }, 10 * kSecond);
+        if (has_old_backups_) {
+            restore_standby_as_primary_fails();
+        }
         is_troubled_ = true;
         run_until([] { return false; }, 30 * kSecond);
         is_troubled_ = false;
@@ -361,6 +366,29 @@ class Scenario {
             commit.is_recorded =
                 commit.is_recorded || now_us - std::max(used_since_us_, commit.acknowledged_us) > 9 * kSecond;
         }
+        note_recorded_standbys(used);
+    }
+
+    // A standby's position is saved in the same way, by each pgbalancer that reaches the standby and the primary.
+    void note_recorded_standbys(int primary) {
+        watched_since_us_.resize(static_cast<size_t>(servers_.count()), now_us);
+        for (int server = 0; server < servers_.count(); server++) {
+            const auto watches = [&](const auto &instance) {
+                if (writes_to(instance.get()) != primary) {
+                    return false;
+                }
+                const Network &network = instance->machine.network;
+                const auto node = std::ranges::find(network.server_of, server) - network.server_of.begin();
+                return node < network.nodes() && network.answers(static_cast<int>(node));
+            };
+            if (primary < 0 || !servers_.streams(server, primary) || !std::ranges::all_of(instances_, watches)) {
+                watched_since_us_[server] = now_us;
+            }
+            for (Commit &commit : servers_.ledger) {
+                const int64_t since_us = std::max(watched_since_us_[server], commit.acknowledged_us);
+                commit.recorded_on |= now_us - since_us > 9 * kSecond ? commit.confirmed_by & 1U << server : 0;
+            }
+        }
     }
 
     Position position_of(int number) const {
@@ -475,6 +503,18 @@ class Scenario {
         servers_.restore(number);
         server.snapshot.reset();
         server.boots_at_us = some_time_later();
+    }
+
+    // The other standbys get no WAL meanwhile, so the restored one has confirmed the last commits alone.
+    void restore_standby_as_primary_fails() {
+        constexpr int64_t kAgeUs = 12 * kSecond;
+        for (int other = 2; other < servers_.count(); other++) {
+            servers_[other].cut_off_until_us = now_us + kAgeUs + kSecond;
+        }
+        use_snapshot(1);
+        run_until([] { return false; }, kAgeUs);
+        use_snapshot(1);
+        crash(0, some_time_later());
     }
 
     void promote_by_hand(int number) {
@@ -637,13 +677,15 @@ class Scenario {
     ModelWatchdog watchdog_;
     std::vector<Trouble> troubles_;
     bool renumbers_ = false; // a pgbalancer's node numbers change whenever it is stopped
+    bool has_old_backups_ = false;
     bool is_troubled_ = false;
     int commits_ = 0;
     int forced_ = -1;             // the server that was attached with --force
     int64_t forced_until_us_ = 0; // until then, another pgbalancer may not know that
     int used_ = -1;               // the server to which the leader sends writes
     int64_t used_since_us_ = 0;
-    std::deque<Position> positions_; // the oldest first
+    std::vector<int64_t> watched_since_us_; // for each server, see note_recorded_standbys()
+    std::deque<Position> positions_;        // the oldest first
 };
 
 unsigned from_environment(const char *name, unsigned otherwise) {

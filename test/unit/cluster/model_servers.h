@@ -117,9 +117,10 @@ struct Commit {
     uint64_t lsn = 0;
     int server = 0;
     int64_t acknowledged_us = 0;
-    unsigned confirmed_by = 0;  // a bit for each standby that the commit has waited for
-    bool is_direct = false;     // written past pgbalancer, on a server that was promoted by hand
-    bool is_recorded = false;   // pgbalancer has had time to save a position after the commit
+    unsigned confirmed_by = 0; // a bit for each standby that the commit has waited for
+    unsigned recorded_on = 0;  // a bit for each standby whose position after the commit pgbalancer has had time to save
+    bool is_direct = false;    // written past pgbalancer, on a server that was promoted by hand
+    bool is_recorded = false;  // pgbalancer has had time to save a position after the commit
     bool may_be_missed = false; // a primary may lack the commit, but its last copy must stay
     bool may_be_lost = false;
 };
@@ -270,12 +271,14 @@ class Servers {
         }
     }
 
-    // Sets a stopped server back to its snapshot. A standby thereby breaks the promise that its confirmations gave.
+    // Sets a stopped server back to its snapshot. A standby thereby breaks the promise that its confirmations gave,
+    // which pgbalancer can notice only if it has recorded the standby's position.
     void restore(int number) {
         const Server before = servers_[number];
         servers_[number].data = *before.snapshot;
         for (Commit &commit : ledger) {
-            if (before.has(commit.index, commit.id) && !holds(number, commit)) {
+            if (before.has(commit.index, commit.id) && !holds(number, commit) &&
+                (commit.recorded_on >> number & 1) == 0) {
                 commit.may_be_missed = true;
                 commit.may_be_lost = commit.may_be_lost || (number != commit.server && copies(commit) <= num_sync);
             }
