@@ -1,5 +1,7 @@
 """Prepared statements of the protocol over shared server connections: each session has its own, whoever carries them."""
 
+import random
+
 import psycopg
 import pytest
 
@@ -119,6 +121,40 @@ def test_a_literal_keeps_its_meaning_when_the_session_changes_a_setting(one_serv
         query("SHOW " + change.split()[0]),
         parameters={"a": {"options": "-c escape_string_warning=off"}},
     )
+
+
+def random_steps_with_literals(chance: random.Random, who: str, prepared: set[str]) -> list:
+    """One transaction of a session that changes the settings of LITERALS in all ways, between Parse and Execute."""
+    change = chance.choice(list(LITERALS))
+    setting, value = change.replace("'", "").split(" = ")
+    name = chance.choice(["p", "q", "r"])
+    if name not in prepared or chance.random() < 0.1:
+        prepared.add(name)
+        text = "SELECT " + ", ".join(chance.sample(list(LITERALS.values()), 2))
+        return [say(fe.close_statement(name), fe.parse(name, text), fe.sync(), who=who)]
+    execute = say(run(name), fe.sync(), who=who)
+    texts = chance.choice(
+        [
+            [execute],
+            [f"SET {change}", execute],
+            [f"RESET {setting}", execute],
+            [f"SELECT set_config('{setting}', '{value}', false)", execute],
+            [f"DO $$ BEGIN EXECUTE 'SE' || $s$T {change}$s$; END $$", execute],
+            ["BEGIN", f"SET LOCAL {change}", execute, "COMMIT", execute],
+            ["BEGIN", f"SET {change}", execute, chance.choice(["COMMIT", "ROLLBACK"])],
+            ["BEGIN; SAVEPOINT s", f"SET {change}", execute, "ROLLBACK TO s", execute, "COMMIT"],
+        ]
+    )
+    forget = [query("DEALLOCATE ALL", who="forgets")] * chance.randrange(2)
+    return forget + [query(text, who=who) if isinstance(text, str) else text for text in [*texts, f"SHOW {setting}"]]
+
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.long] * (seed > 1)) for seed in range(1, 21)])
+def test_literals_keep_their_meaning_while_sessions_change_settings_at_random(one_server, same, seed):
+    chance = random.Random(seed)
+    sessions = {who: set() for who in "abc"}
+    steps = [step for who in chance.choices("abc", k=100) for step in random_steps_with_literals(chance, who, sessions[who])]
+    same(one_server, *steps, parameters={who: {"options": "-c escape_string_warning=off"} for who in sessions})
 
 
 def test_a_statement_that_fails_under_its_former_settings_leaves_none_of_them(one_server, same):
