@@ -412,11 +412,17 @@ def test_a_write_does_not_wait_for_the_catalog_after_another_clients_ddl(logged,
     def pins() -> list[str]:
         return [row["pinned_reason"] for row in watched.balancer.show("POOL_PROCESSES") if row["pinned_reason"]]
 
+    def is_held_up() -> bool:
+        """The read leaves a free connection. Without one, the writer's own connection would have to read the catalog."""
+        watched.reader.rows(f"/*NO LOAD BALANCE*/ {READ}")
+        return logged.primary.scalar("SELECT count(*) FROM pg_locks WHERE NOT granted") > 0
+
     with watched.connect() as migration, watched.connect() as writer, connected(logged.primary, watched.dbname, "postgres") as blocker:
         blocker.rows("BEGIN; LOCK pg_policy")
         began = len(logged.primary.log_text())
         migration.rows("SELECT pg_advisory_lock(1)")
         migration.rows(f"CREATE OR REPLACE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $${sets}$$")
+        await_condition(is_held_up, what="another connection reads the catalog")
         for _ in range(3):
             writer.rows(WRITE)
         assert (writer.value(ask), watched.reader.value(ask)) == ("yes", "")
