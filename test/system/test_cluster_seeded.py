@@ -210,10 +210,10 @@ class Play:
 
     def check(self) -> None:
         await_condition(self.is_settled, 60, "the cluster has settled", 0.05)
+        # The standbys of a restarted primary may be just about to connect.
+        await_condition(lambda: self.commits_go_on() or "commits wait" in self.health()["reason"], 20, "health says that commits wait")
         if self.commits_go_on():
             self.clients.await_more(self.clients.commits, "clients write")
-        else:
-            await_condition(lambda: "commits wait" in self.health()["reason"], 20, "health says that commits wait")
         self.clients.await_more(self.clients.reads, "clients read")
         commits, reads = list(self.clients.commits), list(self.clients.reads)
         primary = self.servers[self.primary]

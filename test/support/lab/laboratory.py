@@ -199,7 +199,8 @@ class Laboratory:
             for number, state in enumerate(states(asked)):
                 if "quarantined" in state and number not in recovering:
                     done = asked.command("ctl", "recover", str(number))
-                    assert "in progress" not in done.stderr, done  # only this refusal is retried
+                    # Only these refusals are retried. A standby that has just reconnected leaves quarantine by itself.
+                    assert "in progress" not in done.stderr and "is receiving WAL" not in done.stderr, done
                     if done.returncode != 0:
                         raise RuntimeError(f"server {number} cannot be recovered: {done}")
                     recovering.add(number)
