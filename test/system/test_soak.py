@@ -22,7 +22,7 @@ from support.busy_application import application, schema
 from support.busy_application.drivers import Programs
 from support.busy_application.oracle import Oracle
 from support.busy_application.plan import Use, plan
-from support.moving_cluster import ADMIN, MovingCluster, end, installed, primary_of, recovery, states
+from support.moving_cluster import ADMIN, MovingCluster, end, installed, pid_in, primary_of, recovery, states
 from support.peers import Peers
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -64,6 +64,16 @@ class Site:
 
         self.peers.wait_for(lambda: sorted(self.cluster.roles()) == ["primary", "standby", "standby"] and are_up(), 60, "all are up")
         self.primary = self.cluster.roles().index("primary")
+
+    def describe(self):
+        """Prints what is needed to find the cause of a failure."""
+        activity = "SELECT pid, application_name, state, wait_event, now() - state_change, left(query, 80) FROM pg_stat_activity"
+        for balancer in self.balancers:
+            print(*balancer.log_text().splitlines()[-80:], balancer.command("ctl", "status").stdout, sep="\n")
+        for server in filter(pid_in, self.cluster.nodes):
+            print(server.port, *server.query(activity), sep="\n")
+        for balancer in self.balancers:
+            print(*balancer.show("POOL_PROCESSES"), sep="\n")
 
     def operate(self, balancer, path):
         rest = RestClient(balancer.rest_port)
@@ -153,7 +163,12 @@ def test_the_application_stays_right_and_no_process_grows(session_directory, sta
     counts, sizes, ends = Counter(), {pid: [] for pid in site.lasting}, time.monotonic() + SECONDS
     with writers.Writers(site.balancers[0], "bank", 2, pause=0.1) as bank:  # these sessions outlast the application's
         for seed in itertools.takewhile(lambda _: time.monotonic() < ends, itertools.count()):
-            counts += play(site, programs, seed)
+            try:
+                counts += play(site, programs, seed)
+            except Exception:
+                print(f"seed {seed} has failed")
+                site.describe()
+                raise
             for pid, samples in sizes.items():
                 samples.append((processes.user_memory_bytes(pid) // 1024, processes.open_descriptors(pid)))
     bank.check_books(site.cluster.nodes[site.primary])
