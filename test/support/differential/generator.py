@@ -26,8 +26,7 @@ _STARTUP = [{}, {}, {}, {"application_name": "fuzz"}, {"work_mem": "7MB"}, {"Dat
 _RESETS = re.compile(r"RESET|TO DEFAULT|DISCARD ALL")
 # What draws a number from a sequence where the text does not show it: asked for the number afterwards, another server may answer.
 _DRAWS_INSIDE = re.compile(r"scribble|sly|logged|writer|commits|fails_late")
-# A documented difference: statements of the protocol that are older than a temporary table, once their names have been asked for,
-# may have been among several statements, or were used with an earlier temporary table.
+# A documented difference: a statement of the protocol that is older than a temporary table of the same name can use either table.
 _HIDES = re.compile(r"CREATE TEMP|INTO TEMP|pg_temp\.|makes_temp")
 _NAMES_PREPARED = re.compile(r"pg_prepared_statements|(PREPARE|EXECUTE|DEALLOCATE)\b.*;|;.*(PREPARE|EXECUTE|DEALLOCATE)\b", re.DOTALL)
 _HIDES_PERMANENT = re.compile(r"CREATE TEMP TABLE [abc]_")
@@ -99,7 +98,7 @@ class Generator:
             text = self._any_statement(session, alone)
             refused = not alone and session.parameters and _RESETS.search(text)
             refused = refused or session.hides and _NAMES_PREPARED.search(text)
-            refused = refused or session.hides and session.prepared and _HIDES_PERMANENT.search(text)
+            refused = refused or session.prepared and _HIDES_PERMANENT.search(text)
             refused = refused or session.has_reset_path and "SET TRANSACTION" in text
             refused = refused or self._readers and _LEXICAL_SETTINGS.search(text)
             if not refused and not (self._weights["sequence"] and _DRAWS_INSIDE.search(text)):
