@@ -238,12 +238,12 @@ def test_off(balanced, routes):
         assert routes.nodes(word) != [0]
 
 
-@pytest.mark.long  # what is changed past pgbalancer is not noticed in time now and then
+@pytest.mark.long
 def test_a_session_does_not_read_backwards(balanced, trio, routes):
-    """From a standby that is up to date to one that is late, time would run backwards."""
-    balancer = balanced(statement_level_load_balance="on")
-    with trio.primary.connect(dbname="routing") as writer:
-        writer.execute("CREATE TABLE clock AS SELECT 0 AS n; GRANT ALL ON clock TO app")
+    """From a standby that is up to date to one that is late, time would run backwards. No table's mark prevents that here."""
+    balancer = balanced(statement_level_load_balance="on", read_your_writes="session")
+    with balancer.connect(dbname="routing") as writer:
+        writer.execute("CREATE TABLE clock AS SELECT 0 AS n")
         trio.await_replay()
 
         def late_standby_is_behind():
@@ -254,7 +254,7 @@ def test_a_session_does_not_read_backwards(balanced, trio, routes):
         routes.await_standby_reads(balancer, f"{COUNT} 0", dbname="routing")
         last, sessions = 0, 0
         end = time.monotonic() + 2 * DELAY
-        while time.monotonic() < end:
+        while time.monotonic() < end or sessions <= 3:
             sessions += 1
             with connected(balancer, "routing") as client:
                 last = 0
@@ -263,7 +263,6 @@ def test_a_session_does_not_read_backwards(balanced, trio, routes):
                     value = int(client.value("SELECT max(n) FROM clock"))
                     assert value >= last
                     last = value
-        assert sessions > 3
         writer.execute("DROP TABLE clock")
 
 
