@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import threading
 import time
 
@@ -9,9 +10,10 @@ import psycopg
 import pytest
 
 from support import frontend as fe
+from support import processes
 from support.peers import Peers
 from support.postgres import PostgresCluster
-from support.raw_client import RawClient, cancel
+from support.raw_client import RawClient, cancel, connected
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -194,3 +196,31 @@ def test_the_last_of_three_reads_and_does_not_write(ordinary_peers):
         assert last.query("SELECT count(*) FROM written WHERE n = -1", dbname="postgres") == [(0,)], "also who comes now"
         others[0].start()
         wait_for(lambda: refusal(last) is None, 30, "it writes again")
+
+
+def test_a_transaction_continues_after_a_large_reply_was_held_for_the_peers(session_directory, trio, stack):
+    """The worker reads such a reply in two parts. It yields its processor to the watchdogs, so that these agree between the parts."""
+    pair = Peers(session_directory, trio, 2, num_init_children=1, read_your_writes="global")
+    stack.callback(pair.stop)
+    pair.start()
+    pair.wait_for(lambda: all(map(has_joined, pair.balancers)), 20, "both have the cluster state")
+    for pid in (pid for balancer in pair.balancers for pid in processes.children(balancer.pid)):
+        os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
+    (worker,) = pair.balancers[0].worker_pids()
+    clients = [stack.enter_context(connected(pair.balancers[0], "postgres")) for _ in range(2)]
+    for client in clients:
+        client.query("BEGIN; INSERT INTO written VALUES (-5)")
+    os.sched_setscheduler(worker, os.SCHED_IDLE, os.sched_param(0))
+    holder = stack.enter_context(trio.primary.connect(dbname="postgres"))
+    large = "SELECT pg_advisory_xact_lock_shared({}), pg_sleep(0.2), repeat('x', 20000)"
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE query = %s AND wait_event = %s"
+    for key in range(5):
+        holder.execute(f"SELECT pg_advisory_lock({key})")
+        for client in clients:
+            client.send(fe.query(large.format(key)))
+        await_condition(lambda: trio.primary.scalar(waiting, [large.format(key), "advisory"]) == 2)
+        with processes.stopped(worker):  # both replies then arrive in one turn
+            holder.execute(f"SELECT pg_advisory_unlock({key})")
+            await_condition(lambda: trio.primary.scalar(waiting, [large.format(key), "ClientRead"]) == 2)
+        assert [client.receive_ready()[-1].status for client in clients] == ["T", "T"]
+        assert [client.value("SELECT 1") for client in clients] == ["1", "1"]

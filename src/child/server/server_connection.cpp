@@ -216,13 +216,13 @@ bool ServerConnection::must_await_announcement() {
 
 void ServerConnection::resume() {
     const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in on_input()
-    if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_await_announcement()) {
+    if (state_ == State::closed || frozen() || awaits_cancel || (!in_.empty() && must_await_announcement())) {
         return;
     }
-    read_buffered({});
-    if (state_ != State::closed) {
-        resume_reading();
+    if (!in_.empty()) { // on_input() may have handled the held bytes, together with the rest of a large reply
+        read_buffered({});
     }
+    resume_reading();
     worker_.to_clients().flush();
     worker_.to_servers().flush();
 }
