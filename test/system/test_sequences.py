@@ -7,6 +7,7 @@ import pytest
 
 from support import frontend as fe
 from support.backend import sqlstates
+from support.balancer import PgBalancer
 from support.comparison import query, say
 from support.raw_client import cancel, connected
 from support.waiting import await_catalog, await_condition
@@ -708,6 +709,35 @@ def test_a_cancel_request_while_values_are_fetched_hits_the_waiting_statement(ma
         if begin:
             client.query("ROLLBACK")
         assert client.value("SELECT concat_ws(' ', lastval(), current_setting('work_mem'), count(*)) FROM serials") == "1 7MB 0"
+
+
+@pytest.mark.parametrize("settings", [{}, {"sequence_pin": "off"}, {"sequence_pin": "off", "server_reset_query_always": "on"}], ids=str)
+def test_a_session_continues_while_the_pool_uses_the_connection_with_its_values(session_directory, stack, pair, settings):
+    """After a server's reload, the pool reads the defaults on the next free connection. No other client ends a wait by chance."""
+    dbname = stack.enter_context(pair.database("reloaded"))
+    pair.primary.query(TABLES, dbname=dbname, user="app")
+    pair.primary.query(f"ALTER DATABASE {dbname} SET log_statement = 'all'")
+    balancer = PgBalancer(session_directory, pair, num_init_children=1, **settings)
+    stack.callback(balancer.stop)
+    client = stack.enter_context(connected(balancer, dbname))
+    await_catalog(client, "lines")
+    client.query("BEGIN; INSERT INTO lines VALUES (0, 0)")
+    balancer.query("INSERT INTO lines VALUES (0, 0)", dbname=dbname)  # opens a second server connection
+    client.query("COMMIT")
+
+    def count_readings():
+        return pair.primary.log_text().count("SHOW default_transaction_isolation")
+
+    def insert_and_count():
+        # The last INSERT asks for a connection at the moment at which the transaction returns its own.
+        insert = "INSERT INTO serials (a) VALUES (0)"
+        client.send(fe.query("BEGIN"), fe.query(f"{insert}; COMMIT"), fe.query(insert))
+        assert [sqlstates(client.receive_ready()) for _ in range(3)] == [[], [], []]
+        pair.primary.reload()
+        return count_readings()
+
+    before = count_readings()
+    await_condition(lambda: insert_and_count() >= before + 2, 20, "the pool reads the defaults twice", 0.1)
 
 
 @pytest.mark.parametrize("change", ["user", "role", "revoke"])

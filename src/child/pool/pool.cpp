@@ -165,7 +165,7 @@ void Pools::take_back(ServerConnection &server) {
 }
 
 void Pools::give_back(ServerConnection &server) {
-    if (!server.is_free()) {
+    if (!server.is_free() || (server.inspection().sequences_wanted && sequences_.finish_fetch(server))) {
         return; // give_back() is called again when the connection is ready
     }
     Subpool &subpool = subpool_of(server);

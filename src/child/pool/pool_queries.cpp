@@ -171,9 +171,7 @@ void Pools::on_server_checked(ServerConnection &server, bool has_failed) {
     if (has_failed) {
         server.mark_stale("test query failed");
     }
-    if (!std::exchange(server.inspection().sequences_wanted, false) || !sequences_.save(server)) {
-        give_back(server);
-    }
+    give_back(server);
     open_for(subpool);
 }
 
@@ -218,9 +216,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     Subpool &subpool = subpool_of(server);
     end_inspection(server);
     server.end_inspection();
-    if (!std::exchange(inspection.sequences_wanted, false) || !sequences_.save(server)) {
-        give_back(server);
-    }
+    give_back(server);
     open_for(subpool);
 }
 

@@ -20,6 +20,11 @@ std::vector<PreparedStatementRef> quick_sequence_statements(Worker &worker, cons
     return {worker.own_statement(quick_sequence_query(query.sequences)), discard};
 }
 
+// Unlike need_saving(), this ignores sequence_pin: a session that has called fetch() waits in any case.
+bool has_unsaved_values(const Session &session) {
+    return session.logged_in() && session.sequences.values() != nullptr && session.sequences.values()->has_unsaved();
+}
+
 std::optional<SavedSequenceValues> parse_answer(const SequenceQuery &query, std::string_view text) {
     return query.saving == SequenceSaving::nothing ? SavedSequenceValues()
            : query.sure                            ? parse_quick_values(text, query.sequences)
@@ -110,7 +115,7 @@ Session *SequenceSaver::owner_of(const SequenceQuery &question) const {
     Session *owner = worker_.session(question.owner.index);
     const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
                       owner->sequences.user(*owner).draws == question.owner.draws;
-    return same && owner->sequences.need_saving(*owner) ? owner : nullptr;
+    return same && has_unsaved_values(*owner) ? owner : nullptr;
 }
 
 void SequenceSaver::on_answer_ahead(ServerConnection &server, const SequenceQuery &answered) {
@@ -207,10 +212,21 @@ bool SequenceSaver::fetch(const Session &waiter) {
             std::erase(subpool_of(*server).idle, server);
             read(*server, waiter, waiter.sequences.values()->from);
         }
-        server->inspection().sequences_wanted = server->inspection().under_way;
-        return server->is_internal();
+        const bool are_coming = server->is_internal() && !server->expected().owes(Purpose::discard);
+        server->inspection().sequences_wanted = are_coming;
+        return are_coming;
     }
     return false;
+}
+
+bool SequenceSaver::finish_fetch(ServerConnection &server) {
+    server.inspection().sequences_wanted = false;
+    const Session *owner = owner_of(server);
+    if (owner == nullptr || !has_unsaved_values(*owner)) {
+        return false;
+    }
+    read(server, *owner, owner->sequences.values()->from);
+    return true;
 }
 
 bool SequenceSaver::on_answer(ServerConnection &server, const std::string *text) {

@@ -19,6 +19,8 @@ class SequenceSaver {
     bool save(ServerConnection &server, const Session *next = nullptr) {
         return server.sequence_state().any() && save_for_owner(server, next);
     }
+    // Like save(), for a connection that was running a query of the pool when fetch() asked for its values.
+    bool finish_fetch(ServerConnection &server);
     bool is_running() const { return running_ > 0; }
 
     // -- For sessions.

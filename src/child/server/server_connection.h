@@ -45,7 +45,7 @@ struct Inspection {
     int64_t next_ms = 0;        // until this time the connection is lent without checking whether an inspection is due
     int64_t digest_sent_ms = 0; // when the running check of the catalog's digest was sent; 0 if none is running
     bool under_way = false;     // the pool waits for an answer
-    bool sequences_wanted = false;         // a session asked for the connection's sequence values during the inspection
+    bool sequences_wanted = false;         // a session waits for the sequence values on this connection
     int64_t replace_ms = INT64_MAX;        // at this time the connection is closed, as if by connection_max_age
     bool discard_due = false;              // a changed function may have left state on the connection
     bool reset_due = false;                // the settings and the role are to be reset
