@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from support import frontend as fe
+from support import processes
 from support.backend import sqlstates
 from support.balancer import PgBalancer
 from support.comparison import query, say
@@ -709,6 +710,17 @@ def test_a_cancel_request_while_values_are_fetched_hits_the_waiting_statement(ma
         if begin:
             client.query("ROLLBACK")
         assert client.value("SELECT concat_ws(' ', lastval(), current_setting('work_mem'), count(*)) FROM serials") == "1 7MB 0"
+
+
+def test_a_request_is_answered_while_the_next_one_waits_for_values(make_balancer, cluster, tables):
+    balancer = make_balancer(num_init_children=1)
+    with connected(balancer, tables, work_mem="7MB") as client:
+        await_catalog(client, "lines")
+        with processes.stopped(int(client.value("INSERT INTO serials (a) VALUES (1) RETURNING pg_backend_pid()"))):
+            client.rows("RESET work_mem; SELECT 1")  # moves the session to a connection that was started with its settings
+            client.send(fe.query("SELECT 1"), fe.query(ASK))
+            assert sqlstates(client.receive_ready()) == []
+        assert told(client) == "1"
 
 
 @pytest.mark.parametrize("settings", [{}, {"sequence_pin": "off"}, {"sequence_pin": "off", "server_reset_query_always": "on"}], ids=str)

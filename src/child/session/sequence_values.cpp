@@ -129,6 +129,9 @@ SequenceAccess SessionSequences::access_values(Session &session, uint32_t effect
     }
     const bool here = lease.used_sequence || session.server()->has_sequences_of(session);
     if (values_ && values_->has_unsaved() && !here) {
+        if (awaits_answers(session)) { // an earlier request could end the lease or begin a probe during the fetch
+            return SequenceAccess::wait;
+        }
         if (!lease.discards_sequences && session.worker.pools().sequences().fetch(session)) {
             lease.own_query.set_goal(OwnQuery::Goal::sequences);
             session.buffer.await(Wait::own_query);
