@@ -22,7 +22,7 @@ AREAS: dict[str, str] = {
         cancel late_cancel failed_waits backend_signals abandoned_statements database_in_use replication_connection psql psycopg node_pg
         pg_dump pgbench support newer_servers server_proxies""",
     "pools": """limits pool_sizes pool_scale fair_pools handover idle_session_timeout refused_logins login_checks administrator_login
-        descriptor_shortage silent_peers many_names""",
+        descriptor_shortage silent_peers many_names waits*""",
     "access": """auth* login_matrix pool_hba passwd password_command rotated_password revoked_rights server_users ldap pam
         directory_logins login_limits known_vulnerabilities masking proxy_protocol tls* kernel_tls server_certificates""",
     "api": "rest_* patroni_* bctl* dashboard* sessions why* pool_metrics show_commands top advice*",
@@ -63,7 +63,7 @@ NO_SECOND_TRY = """
     listeners_seeded job_queues schema_change_schedules answers_as_direct::no_notification_is_lost* moving_names::a_former_primary*
     moving_names::a_failover_under_load* listeners::*lost* positions *::reads_stay_fresh* bctl_local::*login* top::only_operators*
     top::no_value* sessions::viewers* rest_openapi::403* sleeping_servers::*revoked* tls_files::*required* tls_servers
-    replication_connection::roles_without* settings::*role* rest_sql::*leak*
+    replication_connection::roles_without* settings::*role* rest_sql::*leak* waits*
 """
 
 

@@ -344,7 +344,11 @@ void Session::give_up_waiting(ClientError error) {
         return;
     }
     stop_waiting();
-    buffer.end_wait(Wait::hold);
+    if (buffer.end_wait(Wait::hold) && pins_ == kNotPinned) { // the lease is unused, so no reply would end it
+        detach()->abandon();
+        buffer.forget_server();
+        this_lease.reset();
+    }
     // The detail may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
     if (phase_ == Phase::ready) {
         error.detail = in_client_encoding(error.detail, settings.client_encoding());

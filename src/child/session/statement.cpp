@@ -551,7 +551,7 @@ bool Session::relay(char status) {
     this_lease.traces.forget_running();
     this_lease.traces.end_batch();
     on_ready_in_block(*this, status);
-    this_lease.resume_after_ready = barred && this_lease.own_query.held_ready() == 0;
+    this_lease.resume_after_ready = (barred || this_lease.resume_after_ready) && this_lease.own_query.held_ready() == 0;
     return this_lease.own_query.held_ready() == 0;
 }
 
@@ -576,6 +576,8 @@ void Session::finish_lease() {
     if (server == nullptr) {
         return;
     }
+    buffer.end_wait(Wait::server); // the connection no longer resumes this session
+    buffer.end_wait(Wait::queue);
     if (node_choice.is_refused()) {
         run_on_primary(*this, *server);
     } else {

@@ -1,0 +1,100 @@
+"""A session that was waiting for its server connection continues when an error ends the statement."""
+
+import re
+import select
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from support import frontend as fe
+from support import processes
+from support.backend import sqlstates
+from support.inspection import ctl
+from support.raw_client import cancel
+from support.waiting import await_catalog, await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+
+@pytest.fixture
+def single(make_balancer, raw):
+    """A pgbalancer with one server connection."""
+    balancer = make_balancer(num_init_children=1, max_pool=1)
+    client = raw(balancer)
+    client.rows("CREATE TABLE t (n int PRIMARY KEY)")
+    await_catalog(client, "t")
+    return balancer
+
+
+@pytest.fixture
+def await_server(cluster, dbname):
+    """Waits until that many of the database's server processes meet an SQL condition."""
+    query = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND "
+    return lambda condition, count=1: await_condition(lambda: cluster.primary.scalar(query + condition, [dbname]) == count)
+
+
+def test_a_copy_fails_while_the_servers_socket_is_full(single, cluster, raw, await_server):
+    client, rival = raw(single), raw(cluster.primary)
+    row = fe.copy_data(b"0000000001\n")  # 16 bytes, so that most reads end with a whole message
+    for _ in range(4):
+        rival.rows("DELETE FROM t")
+        rival.rows("BEGIN; INSERT INTO t VALUES (1)")
+        client.send(fe.query("COPY t FROM STDIN"))
+        client.receive_until(b"G")
+        with ThreadPoolExecutor() as thread:
+            sending = thread.submit(client.send, row * 1_000_000, fe.copy_done())
+            await_server("wait_event_type = 'Lock'")
+            await_condition(lambda: sending.done() or not select.select([], [client.socket], [], 0.1)[1])
+            rival.rows("COMMIT")
+            sending.result()
+        assert sqlstates(client.receive_ready()) == ["23505"]
+        assert client.value("SELECT 1") == "1"
+
+
+def test_a_batch_fails_whose_sync_has_filled_the_queue_of_replies(single, cluster, raw, await_server):
+    client, rival = raw(single), raw(cluster.primary)
+    rival.rows("BEGIN; INSERT INTO t VALUES (1)")
+    client.send(fe.parse("", "INSERT INTO t VALUES (1)"), (fe.bind() + fe.execute()) * 2047, fe.sync())  # 4,096 messages
+    await_server("wait_event_type = 'Lock'")
+    assert client.is_silent(0.1)
+    with processes.stopped(single.worker_pids()[0]):  # all replies then arrive in one read
+        rival.rows("COMMIT")
+        await_server("state <> 'idle'", 0)
+    assert sqlstates(client.receive_ready()) == ["23505"]
+    assert client.value("SELECT 1") == "1"
+
+
+def test_a_copy_fails_at_its_start_after_it_has_waited_for_a_connection(single, cluster, raw, await_server):
+    client, other, rival = raw(single), raw(single), raw(cluster.primary)
+    rival.rows("BEGIN; LOCK t")
+    other.rows("BEGIN; SELECT 1")
+    client.rows("BEGIN")
+    client.send(fe.query("COPY t FROM STDIN (FREEZE)"))
+    await_condition(lambda: "waiting" in ctl(single, "sessions"))
+    other.rows("COMMIT")
+    await_server("wait_event_type = 'Lock'")
+    with processes.stopped(single.worker_pids()[0]):  # all replies then arrive in one read
+        rival.rows("COMMIT")
+        await_server("state = 'idle in transaction (aborted)'")
+    assert sqlstates(client.receive_ready()) == ["55000"]
+    assert client.ask(fe.copy_done(), fe.query("ROLLBACK"))[-1].status == "I"
+
+
+@pytest.mark.parametrize("first", ["SELECT 1", "BEGIN"])
+def test_a_statement_that_is_cancelled_in_a_pause_returns_its_unused_connection(single, raw, first):
+    """The pause begins while the connection gets the session's settings."""
+    client, other = raw(single), raw(single)
+    client.rows("SET client_encoding TO LATIN1")
+    client.rows(first)
+    with processes.stopped(int(other.value("SELECT pg_backend_pid()"))):
+        client.send(fe.query("SELECT 1"))
+        await_condition(lambda: re.search("active|waiting", ctl(single, "sessions")))
+        single.command("ctl", "pause", "--wait", "0")
+    ctl(single, "pause")  # returns when the settings are applied
+    cancel(single, client.key)
+    reply = client.receive_ready()
+    assert (sqlstates(reply), reply[-1].status) == (["57014"], "E" if first == "BEGIN" else "I")
+    ctl(single, "resume")
+    assert other.value("SHOW client_encoding") == "UTF8"
+    client.rows("ROLLBACK")
+    assert client.value("SHOW client_encoding") == "LATIN1"
