@@ -69,7 +69,8 @@ class Site:
         """Prints what is needed to find the cause of a failure."""
         activity = "SELECT pid, application_name, state, wait_event, now() - state_change, left(query, 80) FROM pg_stat_activity"
         for balancer in self.balancers:
-            print(*balancer.log_text().splitlines()[-80:], balancer.command("ctl", "status").stdout, sep="\n")
+            print(*balancer.log_text().splitlines()[-80:], sep="\n")
+            print(*(balancer.command("ctl", report).stdout for report in ("status", "sessions")), sep="\n")
         for server in filter(pid_in, self.cluster.nodes):
             print(server.port, *server.query(activity), sep="\n")
         for balancer in self.balancers:
@@ -89,6 +90,10 @@ class Site:
     def reload(self, balancer):
         balancer.write_conf(prepared_statement_cache_size=None if balancer.settings.get("prepared_statement_cache_size") else 3)
         assert balancer.command("ctl", "reload").returncode == 0
+
+    def reload_servers(self, balancer):
+        for server in self.cluster.nodes:
+            server.query("SELECT pg_reload_conf()")
 
     def pause(self, balancer):
         assert [balancer.command("ctl", command).returncode for command in ("pause", "resume")] == [0, 0]
@@ -111,6 +116,7 @@ class Site:
 # The errors that each disturbance may cause.
 DISTURBANCES = {
     Site.reload: set(),
+    Site.reload_servers: set(),
     Site.pause: set(),
     Site.kill_worker: CONNECTION_LOST,
     Site.switch_over: set(),
