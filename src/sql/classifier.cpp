@@ -299,7 +299,7 @@ void StatementClassifier::copy(const PgQuery__CopyStmt &stmt) {
     read_content(stmt.base, ContentUse::runs);
     what_.runs_query = !stmt.is_from;
     if (stmt.is_from) {
-        set_kind(StatementKind::copy_from);
+        set_kind(text_of(stmt.filename).empty() ? StatementKind::copy_from : StatementKind::write);
         what_.writes_relations = true;
     } else if (stmt.is_program || !text_of(stmt.filename).empty()) {
         set_kind(StatementKind::write); // writes a file on the server

@@ -595,6 +595,17 @@ def test_cached_plan_must_not_change_result_type(target, same):
     assert replies[3][0].sqlstate == "0A000"
 
 
+def test_close_and_flush_behind_a_slow_statement(target, same):
+    same(target, say(fe.extended("SELECT pg_sleep(1)", statement="s"), fe.close_statement("s"), fe.flush(), until="3"), say(fe.sync()))
+
+
+@pytest.mark.parametrize("first", [b"", fe.extended("SELECT 1")], ids=["alone", "behind a statement"])
+def test_one_batch_closes_thousands_of_statements(target, same, first):
+    names = [f"s{number}" for number in range(4200)]
+    parses = [fe.parse(name, "SELECT 1") for name in names]
+    same(target, query("BEGIN"), say(*parses, fe.sync()), say(first, *map(fe.close_statement, names), fe.sync()), query("COMMIT"))
+
+
 # COPY
 
 
@@ -620,6 +631,18 @@ def test_copy_fail(target, same, extended):
         setup=ITEMS,
     )
     assert replies[1][0].sqlstate == "57014" and counted(replies[2]) == 0
+
+
+@pytest.mark.pooler_only
+@pytest.mark.parametrize("is_pipelined", [False, True])
+def test_a_copy_that_fails_before_it_reads_the_early_sync_gets_one_ready_for_query(balancer, raw, is_pipelined):
+    client = raw(balancer)
+    client.rows("CREATE VIEW one AS SELECT 1")
+    client.send(fe.extended("COPY one FROM STDIN"), fe.sync())
+    replies = [] if is_pipelined else client.receive_until(b"E")
+    replies += client.ask(fe.copy_data(b"1\n"), fe.copy_done(), fe.sync())
+    assert kinds(replies).endswith("GEZ") and replies[-2].sqlstate == "42809"
+    assert client.value("SELECT 2") == "2"
 
 
 def test_copy_data_after_an_error_is_thrown_away(target, same):

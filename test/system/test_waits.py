@@ -1,4 +1,4 @@
-"""A session that was waiting for its server connection continues when an error ends the statement."""
+"""A statement fails, or its client leaves, while the session waits for its server connection."""
 
 import re
 import select
@@ -98,3 +98,29 @@ def test_a_statement_that_is_cancelled_in_a_pause_returns_its_unused_connection(
     assert other.value("SHOW client_encoding") == "UTF8"
     client.rows("ROLLBACK")
     assert client.value("SHOW client_encoding") == "LATIN1"
+
+
+def test_a_copy_fails_within_a_message_of_a_session_that_reports_tickets(single, raw):
+    client, message = raw(single), fe.copy_data(b"1\n" * 100)
+    client.rows("SET pgbalancer.report_ticket = on")
+    client.send(fe.query("COPY t FROM STDIN"), fe.copy_data(b"x\n"), message[:20])
+    assert sqlstates(client.receive_until(b"E")) == ["22P02"]
+    assert client.is_silent(0.1)
+    assert client.ask(message[20:], fe.copy_done())[-1].status == "I"
+    assert client.value("SELECT 1") == "1"
+
+
+WRITES = {
+    "COPY": fe.query("COPY t FROM STDIN") + fe.copy_data(b"1\n") + fe.copy_done(),
+    "INSERT and Close": fe.extended("INSERT INTO t VALUES (1)") + fe.sync() + fe.close_statement("s"),
+}
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_a_complete_write_is_committed_although_its_client_leaves(single, cluster, raw, write):
+    client, direct = raw(single), raw(cluster.primary)
+    direct.rows("ALTER TABLE t ADD CHECK (pg_sleep(0.7) IS NOT NULL)")
+    client.ask(fe.parse("s", "SELECT 1"), fe.sync())
+    client.send(write, fe.terminate())
+    client.receive_to_end()
+    await_condition(lambda: direct.value("SELECT count(*) FROM t") == "1")

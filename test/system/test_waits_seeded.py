@@ -64,7 +64,8 @@ ROUNDS = 80
 
 def request(random: Random, sql: str) -> bytes:
     if sql.startswith("COPY"):
-        return fe.query(sql) + fe.copy_data(b"1\n") + fe.copy_done()
+        data = fe.copy_data(b"1\n") + fe.copy_done()
+        return random.choice([fe.query(sql) + data, fe.extended(sql) + fe.sync() + data + fe.sync()])
     return fe.query(sql) if ";" in sql or random.random() < 0.5 else fe.extended(sql) + fe.sync()
 
 

@@ -143,8 +143,22 @@ class ExpectationQueue : public Ring<Expectation> {
         }
         return false;
     }
-    // True if the reply to the last message sent ends with ReadyForQuery.
-    bool ends_with_ready() const { return pgbalancer::ends_with_ready(back().reply); }
+    bool owes_ready() const {
+        for (size_t i = 0; i < size(); i++) {
+            if (pgbalancer::ends_with_ready(at(i).reply)) {
+                return true;
+            }
+        }
+        return false;
+    }
+    // True if the last reply ends with ReadyForQuery. The queue must not be empty.
+    bool ends_with_ready() const {
+        size_t last = size() - 1;
+        while (last > 0 && at(last).reply == Reply::copy_end) {
+            last--;
+        }
+        return pgbalancer::ends_with_ready(at(last).reply);
+    }
 };
 
 // ---- Extended-protocol batches ----

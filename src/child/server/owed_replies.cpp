@@ -32,10 +32,10 @@ uint32_t OwedReplies::add_note(ReplyNote note) {
 
 void OwedReplies::copy_in_ended() {
     // The server ignores Sync up to the end of the COPY. Mark that position, in case CopyInResponse is still to come.
-    copying_in_ = false;
-    expected_.push({Reply::copy_end, Purpose::client, 0});
-    if (expected_.size() == 1) {
-        expected_.pop();
+    // The running COPY of a Query gets no mark, because the Query's next COPY would take the mark for its own end.
+    const bool has_begun = std::exchange(copying_in_, false);
+    if (!expected_.empty() && !(has_begun && expected_.front().reply == Reply::query)) {
+        expected_.push({Reply::copy_end, Purpose::client, 0});
     }
 }
 
@@ -165,8 +165,12 @@ bool OwedReplies::begin_copy_in() {
         end++;
     }
     copying_in_ = end == expected_.size();
+    if (!copying_in_ && expected_.front().reply == Reply::query) {
+        expected_.erase(end); // see copy_in_ended()
+    }
     for (size_t i = end; i-- > 1;) {
         if (expected_.at(i).reply == Reply::sync) {
+            has_unowed_sync_ = true;
             expected_.erase(i);
         }
     }

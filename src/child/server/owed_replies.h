@@ -122,6 +122,8 @@ class OwedReplies {
     size_t take_local(ClientStatements *client);
     // Handles CopyInResponse. Returns false if the client has already sent all of the COPY data.
     bool begin_copy_in();
+    // Whether begin_copy_in() has removed a Sync. The server still answers it if the COPY fails before reading it.
+    bool has_unowed_sync() const { return has_unowed_sync_; }
     // Returns true if the client's batch that has just ended finished a transaction with a rollback.
     bool take_rolled_back();
 
@@ -175,6 +177,7 @@ class OwedReplies {
     bool open_batch_ = false;
     bool skipping_ = false;
     bool copying_in_ = false;
+    bool has_unowed_sync_ = false;
     bool rolled_back_ = false; // the client's transaction has failed, or the client has sent ROLLBACK
 };
 

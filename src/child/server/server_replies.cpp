@@ -77,6 +77,9 @@ size_t ServerConnection::process(std::string_view data) {
         }
         pos += taken;
     }
+    if (local_due() && rest_bytes_ == 0) { // no further message of the server may follow
+        settle_local_replies();
+    }
     worker_.to_clients().flush();
     if (session_ != nullptr) {
         session_->on_replies_drained();
@@ -238,6 +241,10 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case 'G':
         if (begin_copy_in() && session_ != nullptr) {
             session_->on_server_needs_input();
+            session_->resume(Wait::outcome); // a waiting Sync is dropped, even if an error follows in this read
+        }
+        if (has_unowed_sync()) {
+            mark_stale("a Sync during COPY may still be answered");
         }
         return for_client;
     case 'H':

@@ -269,6 +269,14 @@ ClientStatement *statement_named(Session &session, std::string_view name, bool &
     return known;
 }
 
+// Whether the server may be about to ask for COPY data. It ignores a Sync during the COPY, but answers that Sync if the
+// COPY fails first, and no reply tells which has happened. So on_sync() waits, and sends no Sync during a COPY.
+bool may_begin_copy_in(const Session &session) {
+    const ExpectationQueue &owed = session.server()->expected();
+    return session.last_statement() && session.last_statement()->what().kind == StatementKind::copy_from &&
+           !owed.empty() && (owed.back().reply == Reply::execute || owed.back().reply == Reply::query);
+}
+
 bool describe_statement(Session &session, std::string_view name, std::string_view message) {
     ServerConnection &server = *session.server();
     bool wait = false;
@@ -603,8 +611,11 @@ bool on_sync(Session &session, std::string_view message) {
         return true;
     }
     session.errors.skip_to_sync(false); // the wait of a pinned session may have failed
-    session.server()->send(message);
+    if (may_begin_copy_in(session) && awaits_answers(session)) {
+        return false;
+    }
     if (!session.server()->copying_in()) {
+        session.server()->send(message);
         if (RouteReport *report = session.options.report()) {
             report->note_reason(route_reason(session));
         }

@@ -344,8 +344,8 @@ void Session::give_up_waiting(ClientError error) {
         return;
     }
     stop_waiting();
-    if (buffer.end_wait(Wait::hold) && pins_ == kNotPinned) { // the lease is unused, so no reply would end it
-        detach()->abandon();
+    if (buffer.end_wait(Wait::hold) && pins_ == kNotPinned && !this_lease.may_leave_state()) {
+        detach()->abandon(); // the lease is unused, so no reply would end it
         buffer.forget_server();
         this_lease.reset();
     }
@@ -483,7 +483,8 @@ bool Session::should_finish_after_disconnect(const ServerConnection &server) con
     }
     const bool in_block =
         server.transaction_status() != 'I' || this_lease.traces.has_sent(sent_kind(StatementKind::begin));
-    return will_be_committed(this_lease.traces.sent(), in_block, server.ends_by_itself() && !buffer.forwards());
+    const bool is_complete = server.expected().owes_ready() && !server.copying_in() && !buffer.forwards();
+    return will_be_committed(this_lease.traces.sent(), in_block, is_complete);
 }
 
 bool Session::leaves_unknown_state() const {

@@ -195,7 +195,11 @@ size_t Session::next_message(MessageHeader header, std::string_view data) {
     default: handled = on_copy_end(*this, message); break; // CopyDone or CopyFail
     }
     if (handled && server_ != nullptr && server_->queue_full()) {
-        buffer.await(Wait::queue);
+        server_->deliver_local_replies(); // these need no server, and may be all that is owed
+        if (server_->queue_full()) {
+            server_->send_flush();
+            buffer.await(Wait::queue);
+        }
     }
     return handled ? header.total() : 0;
 }

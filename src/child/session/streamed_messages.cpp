@@ -52,6 +52,7 @@ void on_streamed(Session &session) {
         session.worker.to_servers().flush();
         const char status = lease.own_query.release();
         if (session.relay(status)) {
+            lease.ends = false; // release_ready() ends the lease, perhaps after a query for the ticket
             lease.own_query.hold(status);
             release_ready(session);
         }

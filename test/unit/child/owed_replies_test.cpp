@@ -131,7 +131,7 @@ TEST(syncs_sent_before_a_copy_are_not_answered) {
         bool copying; // the client has not sent its end
         std::string_view left;
     } cases[] = {
-        {"Q", true, "Q"}, {"ES", true, "E"}, {"ESS", true, "E"}, {"EScS", false, "EcS"}, {"QcQ", false, "QcQ"},
+        {"Q", true, "Q"}, {"ES", true, "E"}, {"ESS", true, "E"}, {"EScS", false, "EcS"}, {"QcQ", false, "QQ"},
     };
     for (const auto &c : cases) {
         Server server;
@@ -168,6 +168,7 @@ TEST(the_last_message_decides_whether_the_batch_is_open) {
     } cases[] = {
         {"", true, false, false, 0},    {"Q", false, false, true, 1},    {"PB", false, true, false, 0},
         {"PBS", false, false, true, 1}, {"PBSP", false, true, false, 1}, {"QfS", false, false, true, 3},
+        {"Qc", false, false, true, 1},
     };
     for (const auto &c : cases) {
         Server server;

@@ -188,7 +188,7 @@ const Row kRows[] = {
     {"TRUNCATE a, s.b RESTART IDENTITY CASCADE", "write writes R:a,s.b"},
     {"COPY t FROM STDIN", "copy_from writes R:t"},
     {"COPY t (a, b) FROM STDIN WITH (FORMAT csv, NULL 'x')", "copy_from writes R:t"},
-    {"COPY t FROM '/tmp/x' WHERE f(a) > 1", "copy_from writes F:f R:t"},
+    {"COPY t FROM '/tmp/x' WHERE f(a) > 1", "write writes F:f R:t"},
     {"COPY t TO STDOUT", "copy_to R:t"},
     {"COPY (SELECT f(a) FROM t) TO STDOUT", "copy_to F:f R:t"},
     {"COPY (INSERT INTO t VALUES (1) RETURNING a) TO STDOUT", "copy_to writes R:t"},
