@@ -124,3 +124,10 @@ def test_a_complete_write_is_committed_although_its_client_leaves(single, cluste
     client.send(write, fe.terminate())
     client.receive_to_end()
     await_condition(lambda: direct.value("SELECT count(*) FROM t") == "1")
+
+
+def test_a_write_without_sync_is_cancelled_when_its_client_leaves(single, raw):
+    client = raw(single)
+    client.send(fe.query("SELECT 1"), fe.extended("INSERT INTO t SELECT 1 FROM pg_sleep(60)"), fe.flush(), fe.terminate())
+    client.receive_to_end()
+    assert raw(single).value("SELECT count(*) FROM t") == "0"

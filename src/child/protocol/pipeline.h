@@ -143,10 +143,12 @@ class ExpectationQueue : public Ring<Expectation> {
         }
         return false;
     }
-    bool owes_ready() const {
-        for (size_t i = 0; i < size(); i++) {
-            if (pgbalancer::ends_with_ready(at(i).reply)) {
-                return true;
+    // True if a ReadyForQuery is owed, and no later message can run a statement.
+    bool has_only_complete_work() const {
+        for (size_t i = size(); i-- > 0;) {
+            const Reply reply = at(i).reply;
+            if (reply != Reply::copy_end && reply != Reply::close && reply != Reply::close_locally) {
+                return pgbalancer::ends_with_ready(reply);
             }
         }
         return false;

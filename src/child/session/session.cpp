@@ -483,7 +483,7 @@ bool Session::should_finish_after_disconnect(const ServerConnection &server) con
     }
     const bool in_block =
         server.transaction_status() != 'I' || this_lease.traces.has_sent(sent_kind(StatementKind::begin));
-    const bool is_complete = server.expected().owes_ready() && !server.copying_in() && !buffer.forwards();
+    const bool is_complete = server.expected().has_only_complete_work() && !server.copying_in() && !buffer.forwards();
     return will_be_committed(this_lease.traces.sent(), in_block, is_complete);
 }
 
