@@ -20,11 +20,6 @@ std::vector<PreparedStatementRef> quick_sequence_statements(Worker &worker, cons
     return {worker.own_statement(quick_sequence_query(query.sequences)), discard};
 }
 
-// Unlike need_saving(), this ignores sequence_pin: a session that has called fetch() waits in any case.
-bool has_unsaved_values(const Session &session) {
-    return session.logged_in() && session.sequences.values() != nullptr && session.sequences.values()->has_unsaved();
-}
-
 std::optional<SavedSequenceValues> parse_answer(const SequenceQuery &query, std::string_view text) {
     return query.saving == SequenceSaving::nothing ? SavedSequenceValues()
            : query.sure                            ? parse_quick_values(text, query.sequences)
@@ -115,7 +110,7 @@ Session *SequenceSaver::owner_of(const SequenceQuery &question) const {
     Session *owner = worker_.session(question.owner.index);
     const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
                       owner->sequences.user(*owner).draws == question.owner.draws;
-    return same && has_unsaved_values(*owner) ? owner : nullptr;
+    return same && owner->sequences.has_unsaved(*owner) ? owner : nullptr;
 }
 
 void SequenceSaver::on_answer_ahead(ServerConnection &server, const SequenceQuery &answered) {
@@ -222,7 +217,7 @@ bool SequenceSaver::fetch(const Session &waiter) {
 bool SequenceSaver::finish_fetch(ServerConnection &server) {
     server.inspection().sequences_wanted = false;
     const Session *owner = owner_of(server);
-    if (owner == nullptr || !has_unsaved_values(*owner)) {
+    if (owner == nullptr || !owner->sequences.has_unsaved(*owner)) { // the owner waits even if sequence_pin has changed
         return false;
     }
     read(server, *owner, owner->sequences.values()->from);

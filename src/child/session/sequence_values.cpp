@@ -276,7 +276,11 @@ void SessionSequences::on_discarded(Session &session) {
 
 // Whether the values on the session's last server connection must be read before they are discarded.
 bool SessionSequences::need_saving(const Session &session) const {
-    return session.pool()->saves_sequences() && session.phase() == Phase::ready && values_ && values_->has_unsaved();
+    return session.pool()->saves_sequences() && has_unsaved(session);
+}
+
+bool SessionSequences::has_unsaved(const Session &session) const {
+    return session.logged_in() && values_ && values_->has_unsaved();
 }
 
 // Takes the values that were read from a server connection and then discarded there.

@@ -63,6 +63,7 @@ class SessionSequences {
     // -- For the pools.
     SequenceUser user(const Session &session) const;
     bool will_be_read(const Session &session) const;
+    bool has_unsaved(const Session &session) const;
     bool need_saving(const Session &session) const;
     void on_saved(Session &session, SequenceValueSet values);
     void on_lost(Session &session, std::optional<int64_t> last = {});
