@@ -159,7 +159,7 @@ void ClusterOperations::check_promotion() {
     promotion_timer_.arm<&ClusterOperations::check_promotion>(parts_.loop, kPromotionWait, this);
 }
 
-// Returns the node whose promotion must be resumed, or -1. With the watchdog, that is the node which the pgbalancers
+// Returns the node whose promotion must be resumed, or -1. With the watchdog, returns the node that the pgbalancers
 // have agreed to promote. This function also ends that agreement if the node has become the primary, or is lost.
 int ClusterOperations::unfinished_promotion() {
     if (watchdog_ == nullptr) {
