@@ -126,6 +126,27 @@ def test_a_complete_write_is_committed_although_its_client_leaves(single, cluste
     await_condition(lambda: direct.value("SELECT count(*) FROM t") == "1")
 
 
+@pytest.mark.parametrize("cancel_abandoned", ["off", "on"])
+def test_a_pipelined_copy_waits_for_a_lock_after_its_client_has_left(single, cluster, raw, await_server, cancel_abandoned):
+    client, rival = raw(single), raw(cluster.primary)
+    client.rows(f"SET pgbalancer.cancel_abandoned = {cancel_abandoned}")
+    rival.rows("BEGIN; LOCK t")
+    client.send(fe.extended("COPY t FROM STDIN"), fe.sync(), fe.copy_data(b"1\n"), fe.copy_done(), fe.sync(), fe.terminate())
+    await_server("wait_event_type = 'Lock'")
+    client.close()
+    await_server("wait_event_type = 'Lock' AND query_start > now() - interval '3 s'", 0)
+    rival.rows("COMMIT")
+    assert raw(single).value("SELECT count(*) FROM t") == {"off": "1", "on": "0"}[cancel_abandoned]
+
+
+def test_the_next_client_gets_no_reply_to_a_sync_that_was_sent_behind_a_failed_copy(single, raw):
+    client = raw(single)
+    pid = client.value("SELECT pg_backend_pid()")
+    client.send(fe.query("SELECT 1; COPY t FROM STDIN (FREEZE)"), fe.sync())
+    assert sqlstates(client.receive_ready()) == ["55000"]
+    assert raw(single).value("SELECT pg_backend_pid()") != pid
+
+
 def test_a_write_without_sync_is_cancelled_when_its_client_leaves(single, raw):
     client = raw(single)
     client.send(fe.query("SELECT 1"), fe.extended("INSERT INTO t SELECT 1 FROM pg_sleep(60)"), fe.flush(), fe.terminate())

@@ -593,6 +593,12 @@ bool on_close(Session &session, std::string_view message) {
     return true;
 }
 
+// Whether on_sync() waits for a COPY to begin, and the client has sent CopyData behind that Sync.
+bool has_pipelined_copy_data(const Session &session) {
+    return session.server() != nullptr && may_begin_copy_in(session) && session.buffer.size() > kHeaderBytes &&
+           session.buffer.kept()[kHeaderBytes] == 'd';
+}
+
 bool on_sync(Session &session, std::string_view message) {
     if (session.server() == nullptr) {
         if (message.size() != kHeaderBytes) {

@@ -46,6 +46,7 @@ size_t on_bind(Session &session, MessageHeader header, std::string_view data);
 bool on_describe(Session &session, std::string_view message, std::string_view data);
 bool on_execute(Session &session, std::string_view message);
 bool on_close(Session &session, std::string_view message);
+bool has_pipelined_copy_data(const Session &session);
 bool on_sync(Session &session, std::string_view message);
 bool on_flush(Session &session, std::string_view message);
 StatementReplay replay_for(Session &session); // call only during a lease

@@ -185,6 +185,12 @@ bool awaits_rest_of_batch(const Session &session) {
            session.buffer.size() >= read_header(session.buffer.kept().data()).total();
 }
 
+// Whether to test that the client is still connected. A pipelined COPY needs its session until the data is forwarded.
+bool should_check_client(const Session &session) {
+    return (session.server() != nullptr || session.buffer.is_waiting_for(Wait::replay)) &&
+           (session.options.now().cancel_abandoned || !has_pipelined_copy_data(session));
+}
+
 // Acts on a session that has had no traffic with its client for some time.
 void limit_idle_time(Session &session, int64_t now_ms) {
     const auto lasts = [&](std::chrono::milliseconds limit) { return is_over(now_ms, session.activity_ms(), limit); };
@@ -210,8 +216,7 @@ void limit_idle_time(Session &session, int64_t now_ms) {
             count_timeout(session, Timeout::client_idle);
             session.end({"57P05", "terminating connection due to idle-session timeout"}, "client_idle_timeout");
         }
-    } else if ((session.server() != nullptr || session.buffer.is_waiting_for(Wait::replay)) &&
-               lasts(kCheckClientAfter) && session.has_disconnected()) {
+    } else if (should_check_client(session) && lasts(kCheckClientAfter) && session.has_disconnected()) {
         log_at(LogLevel::info, "session {}: client disconnected while a statement was running", session.index());
         session.close();
     } else if (in_open_batch(session) && lasts(kFlushAfter)) {
