@@ -381,6 +381,16 @@ def test_the_gap_by_default(session_directory):
 
 
 @pytest.mark.long
+@pytest.mark.timed
+def test_the_gap_when_the_primary_stops_answering(cluster, before):
+    """The limit is the sum of the default period, timeout and confirmation time, and two seconds for the promotion."""
+    balancer = before(health_check_period=None, health_check_timeout=None, sr_check_period=None)
+    writers, new, lost = lose_primary(cluster, balancer, cluster.primary.freeze)
+    writers.check_books(new)
+    assert writers.longest_gap(since=lost - 1) <= 2 + 5 + 3 + 2
+
+
+@pytest.mark.long
 def test_the_latency_of_reads_when_a_standby_is_lost(cluster, before):
     """Of all reads, those that were under way there included."""
     balancer = before()
