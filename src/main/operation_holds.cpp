@@ -159,8 +159,8 @@ void ClusterOperations::check_promotion() {
     promotion_timer_.arm<&ClusterOperations::check_promotion>(parts_.loop, kPromotionWait, this);
 }
 
-// Returns the node whose promotion must be resumed, or -1. With the watchdog, returns the node that the pgbalancers
-// have agreed to promote. This function also ends that agreement if the node has become the primary, or is lost.
+// Returns the standby whose promotion has begun but not finished, or -1.
+// Also clears the watchdog's record of a promotion that has succeeded or whose standby is down.
 int ClusterOperations::unfinished_promotion() {
     if (watchdog_ == nullptr) {
         apply_holds(); // the node table may have begun the hold, or removed its reason
