@@ -204,7 +204,15 @@ class Play:
         before = {node: questions(node) for node in NODES if node not in self.down()}
         self.balancer.reload()
         await_condition(lambda: all(questions(node) > count for node, count in before.items()), 20, "every server was asked")
-        return forecast(self.balancer)
+        return await_condition(self.stable_forecast, 20, "former synchronous standbys no longer block a failover")
+
+    def stable_forecast(self) -> dict:
+        """A promoted or lost standby blocks a failover only until pgbalancer has seen its WAL on a connected synchronous standby."""
+        told = forecast(self.balancer)
+        blockers = (told["obstacle"] or "").partition("confirmed only by ")[2].partition(";")[0]
+        if self.commits_go_on():
+            assert not any(f"node {node} " in blockers for node in (self.primary, *self.down())), told["obstacle"]
+        return told
 
     # What must hold
 
