@@ -10,6 +10,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <functional>
 #include <memory>
 #include <string>
 #include <sys/resource.h>
@@ -87,10 +88,12 @@ class Peer final : public Consensus::Observer {
         const Status created = create();
         return created ? engine->start() : created;
     }
-    void stop() {
+    // Calls `meanwhile` when the engine no longer answers, but has not yet closed its files.
+    void stop(const std::function<void()> &meanwhile = [] {}) {
         if (engine) {
             bool stopped = false;
             engine->stop([&] { stopped = true; });
+            meanwhile();
             loop_.run_until([&] { return stopped; });
             engine.reset();
             raft_uv_tcp_close(&transport_);
@@ -322,8 +325,9 @@ TEST(leadership_is_handed_over) {
 TEST(without_a_majority_nothing_is_agreed) {
     Cluster cluster(2);
     const auto &peers = cluster.peers;
-    peers[1]->stop();
-    const Outcome lost = peers[0]->propose("lost");
+    // On a slow disk, the leader steps down before stop() returns.
+    Outcome lost = Outcome::committed;
+    peers[1]->stop([&] { lost = peers[0]->propose("lost"); });
     const bool steps_down = cluster.loop.run_until([&] { return !peers[0]->leads(); });
     const Outcome refused = peers[0]->propose("refused");
     const Outcome unconfirmed = peers[0]->confirm();
