@@ -268,6 +268,18 @@ class Play:
     def lose_primary_and_standby(self) -> None:
         self.lose_primary(self.lose_standby)
 
+    def lose_primary_and_successor(self) -> None:
+        """The successor fails as soon as the last standby follows it, often before the next replication check."""
+        self.fresh_forecast()
+        end(self.servers[self.primary])
+        ended = await_condition(lambda: outcomes(self.balancer, "failover"), 60, "the first failover has ended", 0.01)[0]
+        assert ended.startswith("succeeded"), ended
+        self.primary = self.health()["primary_node"]
+        await_condition(self.followers, 20, "the last standby follows the successor", 0.01)
+        self.lose_primary(together=lambda: None)  # does not wait for a forecast
+        ended = outcomes(self.balancer, "failover")[1]
+        assert ended.startswith("succeeded") or "may lack commits" in ended, ended
+
     def lose_primary_and_restore_standby(self) -> None:
         """The standby returns without commits that it has confirmed, and that the other standby may lack."""
         node = self.pick(self.followers())
@@ -368,15 +380,15 @@ class Play:
         step()
 
 
-def play(session_directory, seed: int) -> None:
+def play(session_directory, seed: int, steps=(Play.step,) * STEPS) -> None:
     choose = random.Random(seed)
     cluster, settings = make_cluster(session_directory, choose)
     balancer = PgBalancer(session_directory, cluster, **settings)
     game = Play(cluster, balancer, choose)
     try:
         game.check()
-        for _ in range(STEPS):
-            game.step()
+        for step in steps:
+            step(game)
             game.check()
     except Exception:
         print(balancer.log_text())
@@ -396,3 +408,9 @@ def test_random_losses_and_operations(session_directory, seed):
 @pytest.mark.parametrize("seed", range(300), ids="seed{}_".format)
 def test_random_losses_and_operations_long(session_directory, seed):
     play(session_directory, seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(20), ids="seed{}_".format)
+def test_the_new_primary_fails_right_after_its_promotion(session_directory, seed):
+    play(session_directory, seed, [Play.lose_primary_and_successor])
