@@ -126,12 +126,13 @@ def test_a_complete_write_is_committed_although_its_client_leaves(single, cluste
     await_condition(lambda: direct.value("SELECT count(*) FROM t") == "1")
 
 
-@pytest.mark.parametrize("cancel_abandoned", ["off", "on"])
-def test_a_pipelined_copy_waits_for_a_lock_after_its_client_has_left(single, cluster, raw, await_server, cancel_abandoned):
+@pytest.mark.parametrize("cancel_abandoned, size", [("off", 2), ("off", 30_000), ("on", 2)])
+def test_a_pipelined_copy_waits_for_a_lock_after_its_client_has_left(single, cluster, raw, await_server, cancel_abandoned, size):
     client, rival = raw(single), raw(cluster.primary)
+    row = fe.copy_data(b"1\n".rjust(size))
     client.rows(f"SET pgbalancer.cancel_abandoned = {cancel_abandoned}")
     rival.rows("BEGIN; LOCK t")
-    client.send(fe.extended("COPY t FROM STDIN"), fe.sync(), fe.copy_data(b"1\n"), fe.copy_done(), fe.sync(), fe.terminate())
+    client.send(fe.extended("COPY t FROM STDIN"), fe.sync(), row, fe.copy_done(), fe.sync(), fe.terminate())
     await_server("wait_event_type = 'Lock'")
     client.close()
     await_server("wait_event_type = 'Lock' AND query_start > now() - interval '3 s'", 0)
