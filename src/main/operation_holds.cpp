@@ -160,7 +160,7 @@ void ClusterOperations::check_promotion() {
 }
 
 // Returns the standby whose promotion has begun but not finished, or -1.
-// Also clears the watchdog's record of a promotion that has succeeded or whose standby is down.
+// Also clears the watchdog's record if the promotion has succeeded, or if a majority finds the standby down.
 int ClusterOperations::unfinished_promotion() {
     if (watchdog_ == nullptr) {
         apply_holds(); // the node table may have begun the hold, or removed its reason
