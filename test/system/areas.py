@@ -63,7 +63,7 @@ NO_SECOND_TRY = """
     listeners_seeded job_queues schema_change_schedules answers_as_direct::no_notification_is_lost* moving_names::a_former_primary*
     moving_names::a_failover_under_load* listeners::*lost* positions *::reads_stay_fresh* bctl_local::*login* top::only_operators*
     top::no_value* sessions::viewers* rest_openapi::403* sleeping_servers::*revoked* tls_files::*required* tls_servers
-    replication_connection::roles_without* settings::*role* rest_sql::*leak* waits*
+    replication_connection::roles_without* settings::*role* rest_sql::*leak* waits* conditions::*restored_from_a_backup*
 """
 
 

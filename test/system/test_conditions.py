@@ -103,15 +103,15 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     await_writes(balancer)
 
 
-@pytest.mark.parametrize("meanwhile", ["nothing", "restart"])
-def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard, meanwhile):
+@pytest.mark.parametrize("meanwhile", ["nothing", "restart", "connections stay open"])
+def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard, stack, meanwhile):
     primary, confirming, lagging = moving.nodes
     backup = confirming.directory / "backup"
     confirming.stop()
     processes.run_as_server_user(["cp", "-a", confirming.data, backup])
     confirming.start()
     configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
-    balancer = guard(startup_grace="1s")
+    balancer = guard(startup_grace="1s", health_check_timeout="60s")
     await_successor(balancer, 1)
     receiver = worker_process(lagging, "walreceiver")
     os.kill(receiver, signal.SIGSTOP)
@@ -123,6 +123,12 @@ def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_t
     balancer.query("INSERT INTO written SELECT generate_series(1, 100)", dbname="postgres")
     written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
     await_condition(lambda: position_of_standby() >= written, 20, "the standby is seen beyond its backup")
+    if meanwhile == "connections stay open":  # as when a virtual machine is replaced
+        for (pid,) in confirming.query("SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'pgbalancer%%'"):
+            stack.enter_context(processes.stopped(pid))
+        postmaster = pid_in(confirming)
+        os.kill(postmaster, signal.SIGKILL)
+        await_condition(lambda: not processes.is_alive(postmaster), what="the standby's postmaster has ended")
     for server in confirming, primary:
         end(server, signal.SIGKILL)
     os.kill(receiver, signal.SIGTERM)

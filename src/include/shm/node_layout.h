@@ -91,8 +91,8 @@ struct NodeSnapshot {
     bool missed_wal = false;   // the node was down while the primary ran, and has not caught up since
     bool many_servers = false; // for this field and the next, see NodeObservation
     bool name_has_moved = false;
-    // The WAL that the standby had before it was lost; 0 once it is seen to have that again. A standby that returns
-    // with less WAL was restored from a backup.
+    // The highest WAL position seen on the standby. A standby that reports less was restored from a backup.
+    // 0 = there is a primary, and the standby's last sample has reached that position.
     uint64_t former_lsn = 0;
     // Identifies the running server: its id (NodeObservation::server), or else a hash of its address. 0 = not known.
     uint64_t server = 0;

@@ -482,7 +482,8 @@ bool NodeTable::update_status() {
         touched = std::exchange(node.published.unconfirmed, unconfirmed) != unconfirmed || touched;
         const bool missed_wal = node.missed_lsn != 0;
         touched = std::exchange(node.published.missed_wal, missed_wal) != missed_wal || touched;
-        const uint64_t former_lsn = node.has_stored_wal ? 0 : node.stored_lsn;
+        // A failover always needs the position, because the standby may have been restored since its last sample.
+        const uint64_t former_lsn = primary_ >= 0 && node.has_stored_wal ? 0 : node.stored_lsn;
         touched = std::exchange(node.published.former_lsn, former_lsn) != former_lsn || touched;
         touched = update_snapshot(i, status, reason, refuses) || touched;
         changed = changed || before.status != node.published.status || before.role != node.published.role ||

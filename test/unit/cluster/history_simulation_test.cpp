@@ -734,6 +734,7 @@ TEST(no_commit_is_lost_in_rare_failures) {
              4899,  // a standby is promoted by hand while a switchover promotes another
              7047,  // a recovered standby confirms a commit while it still counts as diverged
              7157,  // a standby reconnects and confirms a commit after the primary's last sample
+             8454,  // a standby is restored from a backup between two samples of its position
              10137, // the same, with a standby that was down at that sample
              10815, // a standby streams from a primary that was set back, and overtakes the one with the commits
              14639, // only the leader still sees the primary starting when startup_grace ends
