@@ -36,11 +36,11 @@ struct CommitHolder {
     const NodeFacts *facts;
     uint32_t timeline = UINT32_MAX;
     uint64_t received_lsn = UINT64_MAX;
-    bool is_set_back = false;
+    bool reports_less = false; // the node reports less WAL than it had: it was set back, or is still replaying
 };
 
 bool is_ahead(const CommitHolder &one, const Candidate &other) {
-    return (one.facts != other.facts || one.is_set_back) &&
+    return (one.facts != other.facts || one.reports_less) &&
            std::tuple(one.timeline, one.received_lsn) > std::tuple(other.timeline, other.received_lsn);
 }
 
@@ -162,14 +162,13 @@ class SuccessorChoice {
     void note_holder(const NodeFacts &node) {
         CommitHolder holder{.facts = &node};
         // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
-        if (node.answered && !node.reported.may_have_more && node.node != rules_.old_primary) {
-            holder.timeline = node.reported.timeline;
-            holder.received_lsn = received_by(node);
-            holder.is_set_back = holder.received_lsn < node.former_lsn;
-        }
-        if (holder.is_set_back) { // unless the primary has outlived the node, the node may have had the last commits
-            holder.timeline = rules_.accepted.timeline;
-            holder.received_lsn = node.missed_wal ? node.former_lsn : UINT64_MAX;
+        const bool answered = node.answered && node.node != rules_.old_primary;
+        holder.reports_less = answered && received_by(node) < node.former_lsn;
+        if (answered && !node.reported.may_have_more) {
+            // A node that was set back may have had the last commits, unless the primary has outlived it.
+            const uint64_t had_lsn = node.missed_wal ? node.former_lsn : UINT64_MAX;
+            holder.timeline = holder.reports_less ? rules_.accepted.timeline : node.reported.timeline;
+            holder.received_lsn = holder.reports_less ? had_lsn : received_by(node);
         }
         holders_.push_back(holder);
     }
@@ -401,8 +400,9 @@ class SuccessorChoice {
             std::string others;
             for (const CommitHolder &holder : holders_) {
                 if (is_ahead(holder, chosen)) {
-                    others += (others.empty() ? "" : ", ") + holder.facts->name +
-                              (holder.is_set_back ? " before it was set back" : "");
+                    const char *when =
+                        holder.facts->reported.may_have_more ? " before its restart" : " before it was set back";
+                    others += (others.empty() ? "" : ", ") + holder.facts->name + (holder.reports_less ? when : "");
                 }
             }
             result_.obstacle =

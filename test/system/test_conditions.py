@@ -1,6 +1,7 @@
 """The table of conditions: server settings that would break a failover or a switchover are reported beforehand, and
 the operations act on them."""
 
+import json
 import os
 import shutil
 import signal
@@ -101,6 +102,51 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     assert await_outcome(balancer, operation).startswith("succeeded")
     assert moving.nodes[1].query("SELECT 1 FROM pg_stat_replication WHERE application_name = 'server3'")
     await_writes(balancer)
+
+
+def await_received(balancer, primary, standby: int) -> None:
+    """Waits until pgbalancer has saved that the standby has all WAL that the primary has now."""
+    written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+    state = balancer.directory / "pgbalancer.state"
+    await_condition(lambda: json.loads(state.read_text())["nodes"][standby].get("stored_lsn", 0) >= written, 30, "the position is saved")
+
+
+@pytest.mark.parametrize("is_restored", [False, True], ids=["restarted", "restored"])
+def test_a_failover_waits_until_replay_shows_whether_a_standby_was_restored_from_a_backup(moving, guard, is_restored):
+    primary, confirming, other = moving.nodes
+    end(other)
+    configure([confirming], recovery_min_apply_delay="1h")
+    configure([primary], synchronous_standby_names="server1")
+    primary.query("INSERT INTO written VALUES (0)")  # the standby's replay waits at this commit
+    backup = confirming.directory / "backup"
+    confirming.stop()
+    processes.run_as_server_user(["cp", "-a", confirming.data, backup])
+    confirming.set(recovery_min_apply_delay=0)
+    confirming.start()
+    balancer = guard()
+    await_successor(balancer, 1)
+    configure([confirming], recovery_min_apply_delay="1h")
+    primary.query("INSERT INTO written VALUES (4711)")
+    await_received(balancer, primary, 1)
+    with processes.stopped(balancer.pid):
+        for server in primary, confirming:
+            end(server)
+        if is_restored:
+            shutil.rmtree(confirming.data)
+            backup.rename(confirming.data)
+        confirming.start()
+
+    def await_refusal(words):
+        await_condition(lambda: any(words in one or one.startswith("succeeded") for one in outcomes(balancer, "failover")), 40)
+        assert confirming.scalar("SELECT pg_is_in_recovery()")
+
+    await_refusal("before its restart")
+    configure([confirming], recovery_min_apply_delay=0)
+    if is_restored:
+        await_refusal("was set back")
+    else:
+        await_writes(balancer)
+        assert confirming.query("SELECT n FROM written WHERE n = 4711") == [(4711,)]
 
 
 @pytest.mark.parametrize("meanwhile", ["nothing", "restart", "connections stay open"])

@@ -82,6 +82,7 @@ class Scenario {
         servers_.has_slow_restarts = seed % 2 == 0;
         renumbers_ = seed % 4 == 2;
         has_old_backups_ = seed % 8 == 6;
+        has_slow_restores_ = seed % 16 == 14;
         for (Machine &machine : machines_) {
             machine.network.misleads = has_peers() && seed % 8 == 0;
         }
@@ -514,6 +515,7 @@ class Scenario {
         use_snapshot(1);
         run_until([] { return false; }, kAgeUs);
         use_snapshot(1);
+        servers_[1].replay_waits_until_us = has_slow_restores_ ? servers_[1].boots_at_us + 10 * kSecond : 0;
         crash(0, some_time_later());
     }
 
@@ -678,6 +680,7 @@ class Scenario {
     std::vector<Trouble> troubles_;
     bool renumbers_ = false; // a pgbalancer's node numbers change whenever it is stopped
     bool has_old_backups_ = false;
+    bool has_slow_restores_ = false;
     bool is_troubled_ = false;
     int commits_ = 0;
     int forced_ = -1;             // the server that was attached with --force

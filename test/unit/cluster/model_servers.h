@@ -70,6 +70,7 @@ struct Server {
     bool in_recovery = true;
     bool receives = false;
     bool has_asked_for_wal = true; // false after a start, until the standby has replayed its own files
+    int64_t replay_waits_until_us = 0;
     bool is_promoting = false;
     uint64_t promoted_lsn = 0;
     int64_t started_us = 1;
@@ -375,7 +376,7 @@ class Servers {
         if (server.receives && chance_.percent(70)) {
             data.wal = servers_[data.source].data.wal;
         }
-        if (chance_.percent(80)) {
+        if (now_us >= server.replay_waits_until_us && chance_.percent(80)) {
             data.replayed = data.wal.size();
             server.has_asked_for_wal = true;
         }
