@@ -9,6 +9,7 @@ import pytest
 from support import processes
 from support.moving_cluster import end, role_of, server_command
 from support.server_command import missing, run, variables
+from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
@@ -49,7 +50,7 @@ def test_restart_demotion_and_recovery_in_a_directory_with_spaces_and_quotes(mov
     end(old, signal.SIGKILL)
     new.query("CHECKPOINT")
     assert "pg_rewind: Done!" in run("recover", there)
-    moving.await_roles("standby", "primary", role_of(moving.nodes[2]))
+    await_condition(lambda: (role_of(old), role_of(new)) == ("standby", "primary"), 30, "the old primary is a standby")
 
     stranger = there | {"PGBALANCER_SERVER_USER": "other"}
     problem, remedy = missing(stranger)["access"]
