@@ -161,6 +161,15 @@ class PostgresServer:
         self.stop()
         self.start()
 
+    def back_up(self) -> None:
+        """Copies the data directory of the stopped server."""
+        processes.run_as_server_user(["cp", "-a", self.data, self.directory / "backup"])
+
+    def restore_backup(self) -> None:
+        """Replaces the data directory of the stopped server with the copy that back_up() made."""
+        shutil.rmtree(self.data)
+        (self.directory / "backup").rename(self.data)
+
     def freeze(self) -> None:
         """All its processes stand still: connections stay open, and nobody answers."""
         self._close_kept()

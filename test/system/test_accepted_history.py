@@ -2,7 +2,6 @@
 
 import contextlib
 import re
-import shutil
 import signal
 import threading
 
@@ -75,15 +74,13 @@ def partly_flushed_record(moving):
 
 def take_snapshot(server):
     """Returns a function that sets the server back to this moment. The server is restarted both times."""
-    copy = server.directory / "snapshot"
     server.stop()
-    processes.run_as_server_user(["cp", "-a", server.data, copy])
+    server.back_up()
     server.start()
 
     def set_back():
         end(server, signal.SIGINT)
-        shutil.rmtree(server.data)
-        copy.rename(server.data)
+        server.restore_backup()
         server.start()
 
     return set_back

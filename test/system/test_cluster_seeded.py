@@ -12,7 +12,6 @@ A failure prints the seed's settings and steps. To run one seed again: -k "long 
 import itertools
 import json
 import random
-import shutil
 import threading
 import time
 from dataclasses import dataclass
@@ -20,7 +19,6 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from support import processes
 from support.balancer import PgBalancer
 from support.moving_cluster import (
     ADMIN,
@@ -283,9 +281,9 @@ class Play:
     def lose_primary_and_restore_standby(self) -> None:
         """The standby returns without commits that it has confirmed, and that the other standby may lack."""
         node = self.pick(self.followers())
-        server, backup = self.servers[node], self.servers[node].directory / "backup"
+        server = self.servers[node]
         end(server)
-        processes.run_as_server_user(["cp", "-a", server.data, backup])
+        server.back_up()
         server.start()
         await_condition(lambda: node in self.followers(), 20, "the standby follows again")
         others = [self.servers[other] for other in self.members() if other not in (node, self.primary)]
@@ -301,8 +299,7 @@ class Play:
         def restore():
             end(server)
             end(self.servers[self.primary])
-            shutil.rmtree(server.data)
-            backup.rename(server.data)
+            server.restore_backup()
             for returning in server, *others:
                 returning.start()
 
