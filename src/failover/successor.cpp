@@ -220,7 +220,8 @@ class SuccessorChoice {
         assessment.replay_bytes =
             node.reported.received_lsn > replayed && replayed != 0 ? node.reported.received_lsn - replayed : 0;
         if (assessment.uncertain) {
-            note_problem(node, "the standby may have more WAL than it reports");
+            note_problem(node,
+                         "the standby may have more WAL than it reports, so a retry after its replay may succeed");
         }
         // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
         // finished a small backlog.

@@ -3,7 +3,6 @@ the operations act on them."""
 
 import json
 import os
-import shutil
 import signal
 
 import pytest
@@ -104,7 +103,7 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     await_writes(balancer)
 
 
-def await_received(balancer, primary, standby: int) -> None:
+def await_saved_position(balancer, primary, standby: int) -> None:
     """Waits until pgbalancer has saved that the standby has all WAL that the primary has now."""
     written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
     state = balancer.directory / "pgbalancer.state"
@@ -118,22 +117,20 @@ def test_a_failover_waits_until_replay_shows_whether_a_standby_was_restored_from
     configure([confirming], recovery_min_apply_delay="1h")
     configure([primary], synchronous_standby_names="server1")
     primary.query("INSERT INTO written VALUES (0)")  # the standby's replay waits at this commit
-    backup = confirming.directory / "backup"
     confirming.stop()
-    processes.run_as_server_user(["cp", "-a", confirming.data, backup])
+    confirming.back_up()
     confirming.set(recovery_min_apply_delay=0)
     confirming.start()
     balancer = guard()
     await_successor(balancer, 1)
     configure([confirming], recovery_min_apply_delay="1h")
     primary.query("INSERT INTO written VALUES (4711)")
-    await_received(balancer, primary, 1)
+    await_saved_position(balancer, primary, 1)
     with processes.stopped(balancer.pid):
         for server in primary, confirming:
             end(server)
         if is_restored:
-            shutil.rmtree(confirming.data)
-            backup.rename(confirming.data)
+            confirming.restore_backup()
         confirming.start()
 
     def await_refusal(words):
@@ -141,23 +138,23 @@ def test_a_failover_waits_until_replay_shows_whether_a_standby_was_restored_from
         assert confirming.scalar("SELECT pg_is_in_recovery()")
 
     await_refusal("before its restart")
+    await_refusal("a retry after its replay may succeed")
     configure([confirming], recovery_min_apply_delay=0)
     if is_restored:
         await_refusal("was set back")
-    else:
-        await_writes(balancer)
-        assert confirming.query("SELECT n FROM written WHERE n = 4711") == [(4711,)]
+        await_condition(lambda: balancer.command("ctl", "promote", "1", "--force").returncode == 0, 20, "the promotion is accepted")
+    await_writes(balancer)
+    assert confirming.query("SELECT n FROM written WHERE n = 4711") == ([] if is_restored else [(4711,)])
 
 
 @pytest.mark.parametrize("meanwhile", ["nothing", "restart", "connections stay open"])
 def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_the_failover(moving, guard, stack, meanwhile):
     primary, confirming, lagging = moving.nodes
-    backup = confirming.directory / "backup"
     confirming.stop()
-    processes.run_as_server_user(["cp", "-a", confirming.data, backup])
+    confirming.back_up()
     confirming.start()
     configure(moving.nodes, synchronous_standby_names="ANY 1 (server0, server1, server2)")
-    balancer = guard(startup_grace="1s", health_check_timeout="60s")
+    balancer = guard(startup_grace="1s", **({"health_check_timeout": "60s"} if meanwhile == "connections stay open" else {}))
     await_successor(balancer, 1)
     receiver = worker_process(lagging, "walreceiver")
     os.kill(receiver, signal.SIGSTOP)
@@ -183,8 +180,7 @@ def test_a_synchronous_standby_that_is_restored_from_a_backup_does_not_unblock_t
         await_outcome(balancer, "failover")
         balancer.stop()
         balancer.launch()
-    shutil.rmtree(confirming.data)
-    backup.rename(confirming.data)
+    confirming.restore_backup()
     confirming.start()
     await_condition(lambda: any("was set back" in one or one.startswith("succeeded") for one in outcomes(balancer, "failover")), 40)
     assert all(server.scalar("SELECT pg_is_in_recovery()") for server in (confirming, lagging))
