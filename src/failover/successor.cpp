@@ -220,8 +220,7 @@ class SuccessorChoice {
         assessment.replay_bytes =
             node.reported.received_lsn > replayed && replayed != 0 ? node.reported.received_lsn - replayed : 0;
         if (assessment.uncertain) {
-            note_problem(node,
-                         "the standby may have more WAL than it reports, so a retry after its replay may succeed");
+            note_problem(node, "the standby may have more WAL than it reports");
         }
         // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
         // finished a small backlog.
@@ -399,18 +398,21 @@ class SuccessorChoice {
                                            name, overtaken->name, overtaken->id);
         } else if (careful && !has_every_commit(chosen)) {
             std::string others;
+            bool is_replaying = false;
             for (const CommitHolder &holder : holders_) {
                 if (is_ahead(holder, chosen)) {
                     const char *when =
                         holder.facts->reported.may_have_more ? " before its restart" : " before it was set back";
                     others += (others.empty() ? "" : ", ") + holder.facts->name + (holder.reports_less ? when : "");
+                    is_replaying = is_replaying || (holder.facts->answered && holder.facts->reported.may_have_more);
                 }
             }
             result_.obstacle =
-                fmt::format("{}{} may lack commits that were confirmed only by {}; to accept their loss, "
+                fmt::format("{}{} may lack commits that were confirmed only by {}; {}to accept their loss, "
                             "run bctl nodes promote {} --force{}",
                             knows_synchronous_standbys() ? "" : "the synchronous standbys are not known, so ", name,
-                            others, chosen.facts->id, rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
+                            others, is_replaying ? "a retry after its replay may succeed; " : "", chosen.facts->id,
+                            rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
         } else if (careful && chosen.facts->missed_wal && rules_.wanted < 0 &&
                    chosen.received_lsn < last_record_end(rules_.accepted)) {
             result_.obstacle = fmt::format("{} was down while the primary wrote, and lacks {} bytes of its WAL; to "
