@@ -58,6 +58,7 @@ template <class Each> void for_each_field(Each each, auto &heartbeat) {
     each("lsn", heartbeat.history.lsn);
     each("record_lsn", heartbeat.history.record_lsn);
     each("next_xid", heartbeat.history.next_xid);
+    each("former_lsns", heartbeat.former_lsns);
 }
 
 // No peer makes a longer promise. A longer reported promise is cut to this length.
@@ -67,6 +68,18 @@ constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
 } // namespace
 
 // ---- The message ----
+
+PeerPositions PeerHeartbeat::positions() const {
+    PeerPositions positions{.history = history};
+    static_assert(PeerPositions().standbys.size() == kMaxNodes);
+    std::string_view lines = former_lsns;
+    for (size_t i = 0; i < positions.standbys.size() && !lines.empty(); i++) {
+        std::string_view line = take_until(lines, '\n');
+        const auto lsn = number_or_zero<uint64_t>(take_until(line, ' '));
+        positions.standbys[i] = {.address_key = SharedState::name_key(line), .former_lsn = lsn};
+    }
+    return positions;
+}
 
 std::string PeerHeartbeat::text() const {
     PeerMessageWriter writer(kHeartbeatKind);
@@ -261,16 +274,20 @@ int NodeVotes::primary_index() const {
     return shared_.primary_node() >= 0 ? shared_.primary_node() : shared_.former_primary();
 }
 
-AcceptedHistory NodeVotes::history() const {
-    AcceptedHistory history = shared_.accepted_history();
+void NodeVotes::add_positions(PeerHeartbeat &heartbeat) const {
+    heartbeat.history = shared_.accepted_history();
+    const int writer = heartbeat.history.writer;
     for (int i = 0; i < shared_.node_count(); i++) {
         NodeSnapshot node;
-        if (shared_.read_node(i, node) && node.status != NodeStatus::removed && node.id == history.writer) {
-            history.writer = node.leaders_number();
-            break;
+        if (!shared_.read_node(i, node) || node.status == NodeStatus::removed) {
+            continue;
+        }
+        if (node.id == writer) {
+            heartbeat.history.writer = node.leaders_number();
+        } else if (node.former_lsn != 0) {
+            heartbeat.former_lsns += fmt::format("{} {}:{}\n", node.former_lsn, node.hostname.view(), node.port);
         }
     }
-    return history;
 }
 
 } // namespace pgbalancer

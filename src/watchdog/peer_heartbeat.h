@@ -78,8 +78,12 @@ struct PeerHeartbeat {
     // The sender's position, with the fields that is_same_history() compares. The position advances as long as the
     // primary writes, so the log, which never shrinks, cannot carry it.
     AcceptedHistory history = {};
+    // A line "LSN host:port" for each node with a NodeSnapshot::former_lsn. The receiver may use a line after the
+    // leader has changed, so the leader's node numbers cannot name the nodes.
+    std::string former_lsns = {};
 
     bool operator==(const PeerHeartbeat &) const = default;
+    PeerPositions positions() const;
     std::string text() const;
     static std::optional<PeerHeartbeat> from_text(std::string_view text);
 };
@@ -192,7 +196,7 @@ class NodeVotes {
     // Returns the peer's vote. An older version sends none, so its vote is derived from the nodes that it finds lost.
     bool sees_primary(const PeerHeartbeat &peer) const;
     bool abstains(int peer, const PeerTable &peers, Voters voters, int64_t now_us) const;
-    AcceptedHistory history() const; // for PeerHeartbeat::history
+    void add_positions(PeerHeartbeat &heartbeat) const; // sets `history` and `former_lsns`
 
   private:
     int primary_index() const; // of the current primary, or else of the last primary; -1 if neither is known

@@ -114,7 +114,7 @@ void WatchdogCore::on_heartbeat(int number, PeerHeartbeat heartbeat) {
         return;
     }
     if (reported.history.lsn != 0) {
-        shm_.histories[number].write(reported.history);
+        shm_.positions[number].write(reported.positions());
     }
     // Only the leader's own heartbeat proves who leads a term. The engine may still name the previous term's leader.
     if (reported.leads && reported.term > former_.term) {
@@ -642,13 +642,13 @@ PeerHeartbeat WatchdogCore::common_heartbeat() const {
 void WatchdogCore::send_heartbeats() {
     const int64_t period = std::chrono::microseconds(config_.wd_election_timeout).count() / 5;
     found_ = node_votes_.update(now_us_);
-    const AcceptedHistory history = node_votes_.history();
     PeerHeartbeat heartbeat = common_heartbeat();
     const bool all = now_us_ - heartbeat_sent_us_ >= period || !(heartbeat == last_heartbeat_);
     if (all) {
         last_heartbeat_ = heartbeat;
         heartbeat_sent_us_ = now_us_;
     }
+    node_votes_.add_positions(heartbeat); // after the comparison, because a new position alone causes no heartbeat
     const int64_t bound_until = promises_.bound_until_us();
     for (int i = 0; i < kPeerNumbers; i++) {
         const PeerRecord &peer = peers_[i];
@@ -657,7 +657,6 @@ void WatchdogCore::send_heartbeats() {
         }
         heartbeat.sent_us = now_us_;
         heartbeat.wall_us = environment_.wall_us();
-        heartbeat.history = history;
         heartbeat.progress = progress_[i];
         heartbeat.to_process = peer.reported.process;
         heartbeat.echo_us = peer.reported.sent_us;

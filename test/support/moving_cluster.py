@@ -222,6 +222,13 @@ def await_writes(balancer, deadline: float = 40) -> None:
     await_condition(lambda: writes(balancer), deadline, "a client can write")
 
 
+def await_saved_position(balancer, primary, standby: int) -> None:
+    """Waits until pgbalancer has saved that the standby has all WAL that the primary has now."""
+    written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
+    state = balancer.directory / "pgbalancer.state"
+    await_condition(lambda: json.loads(state.read_text())["nodes"][standby].get("stored_lsn", 0) >= written, 30, "the position is saved")
+
+
 def outcomes(balancer, kind: str) -> list[str]:
     """How its operations of that kind (failover, switchover, recovery) ended, by its log: "succeeded after ..."."""
     ends = (f": {kind} succeeded after ", f": {kind} failed after ")

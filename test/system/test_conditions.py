@@ -1,7 +1,6 @@
 """The table of conditions: server settings that would break a failover or a switchover are reported beforehand, and
 the operations act on them."""
 
-import json
 import os
 import signal
 
@@ -11,6 +10,7 @@ from support import processes
 from support.moving_cluster import (
     await_obstacle,
     await_outcome,
+    await_saved_position,
     await_successor,
     await_writes,
     cascade,
@@ -101,13 +101,6 @@ def test_a_cascade_ends_if_commits_need_that_standby(moving, guard, operation):
     assert await_outcome(balancer, operation).startswith("succeeded")
     assert moving.nodes[1].query("SELECT 1 FROM pg_stat_replication WHERE application_name = 'server3'")
     await_writes(balancer)
-
-
-def await_saved_position(balancer, primary, standby: int) -> None:
-    """Waits until pgbalancer has saved that the standby has all WAL that the primary has now."""
-    written = primary.scalar("SELECT pg_current_wal_flush_lsn() - '0/0'")
-    state = balancer.directory / "pgbalancer.state"
-    await_condition(lambda: json.loads(state.read_text())["nodes"][standby].get("stored_lsn", 0) >= written, 30, "the position is saved")
 
 
 @pytest.mark.parametrize("is_restored", [False, True], ids=["restarted", "restored"])

@@ -6,8 +6,10 @@ import signal
 
 import pytest
 
+from support import processes
 from support.lab.leader import Leader
-from support.moving_cluster import pid_in
+from support.moving_cluster import await_saved_position, outcomes, pid_in, worker_process
+from support.waiting import await_condition
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(300)]
 
@@ -38,6 +40,30 @@ def test_a_machine_is_lost_with_the_primary_and_the_leader(laboratory):
         writers.await_success()
         assert lab.await_unity() in (1, 2)
     lab.judge(writers, promoted=1)
+
+
+def test_a_leader_that_was_down_learns_from_its_peer_that_a_standby_was_restored(laboratory):
+    lab = laboratory(3, startup_grace="1s")
+    primary, confirming, lagging = lab.servers.values()
+    confirming.stop()
+    confirming.back_up()
+    confirming.start()
+    lab.lead(0)
+    await_saved_position(lab.balancers[1], primary, 2)
+    lab.balancers[1].kill()
+    with processes.stopped(receiver := worker_process(lagging, "walreceiver")):
+        primary.query("CREATE TABLE confirmed_by_node_1 ()")
+        await_saved_position(lab.balancers[2], primary, 1)
+        for lost in lab.balancers[0], confirming, primary:
+            lost.kill()
+        processes.send_signal(receiver, signal.SIGTERM)
+    lab.balancers[1].launch()
+    lab.await_leader(1, 2)
+    lab.lead(1)
+    confirming.restore_backup()
+    confirming.start()
+    await_condition(lambda: any("was set back" in one or one.startswith("succeeded") for one in outcomes(lab.balancers[1], "failover")), 60)
+    assert lab.promotions() == []
 
 
 FAILOVER_STEPS = [

@@ -100,6 +100,16 @@ struct alignas(kCacheLineBytes) CommitNoticeShm {
     alignas(kCacheLineBytes) std::atomic<int64_t> wanted_us{std::numeric_limits<int64_t>::min() / 2};
 };
 
+// The WAL positions that a peer has reported in one heartbeat.
+struct PeerPositions {
+    struct Standby {
+        uint64_t address_key = 0; // SharedState::name_key() of "host:port"; 0 = the entry is unused
+        uint64_t former_lsn = 0;  // see NodeSnapshot
+    };
+    AcceptedHistory history = {};
+    std::array<Standby, 128> standbys{};
+};
+
 // Written by the watchdog process, unless a member's comment names another writer.
 struct alignas(kCacheLineBytes) WatchdogShm {
     // Until this time this instance is the leader, and no peer can become one; 0 = it is not the leader. Compare with
@@ -138,8 +148,8 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     SeqlockShm<FixedText<200>> gap;
     CommitNoticeShm commit_notice;
     std::array<PeerVotesShm, kPeerSlots> votes;
-    // Each peer's last PeerHeartbeat::history, also after the peer has failed.
-    std::array<DoubleSeqlockShm<AcceptedHistory>, kPeerSlots> histories;
+    // Each peer's last positions, also after the peer has failed.
+    std::array<DoubleSeqlockShm<PeerPositions>, kPeerSlots> positions;
     DoubleSeqlockShm<WatchdogView> view;
 
     // Returns the time until which a server may be promoted under the latest hold; 0 = not now. Check it immediately

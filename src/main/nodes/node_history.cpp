@@ -180,16 +180,34 @@ AcceptedHistory NodeTable::latest_history() const {
 // not reached the primary itself.
 void NodeTable::take_position() {
     position_monotonic_us_ = add_latest_progress(lineage_.history);
-    for (const auto &peer : shared_.watchdog().histories) {
-        AcceptedHistory theirs;
-        if (!peer.read(theirs) || theirs.lsn == 0) {
+    for (const auto &peer : shared_.watchdog().positions) {
+        PeerPositions theirs;
+        if (!peer.read(theirs) || theirs.history.lsn == 0) {
             continue;
         }
-        renumber(theirs, agreed_nodes_);
-        if (is_same_history(lineage_.history, theirs)) {
+        renumber(theirs.history, agreed_nodes_);
+        if (is_same_history(lineage_.history, theirs.history)) {
             AcceptedHistory both = lineage_.history;
-            add_progress(both, theirs);
+            add_progress(both, theirs.history);
             take_history_of_peers(both);
+            take_standby_positions(theirs);
+        }
+    }
+}
+
+// This pgbalancer may have been stopped, or restored together with a standby, so a peer may know a later position.
+// While there is a primary, a peer's newer sample would make the forecast take a running standby for a restored one.
+void NodeTable::take_standby_positions(const PeerPositions &peer) {
+    if (primary_ >= 0) {
+        return;
+    }
+    for (Node &node : nodes_) {
+        const uint64_t key = SharedState::name_key(address_of(node.published));
+        const auto *found = std::ranges::find(peer.standbys, key, &PeerPositions::Standby::address_key);
+        const uint64_t lsn = found == peer.standbys.end() ? 0 : std::min(found->former_lsn, peer.history.lsn);
+        if (lsn > node.stored_lsn) {
+            node.stored_lsn = lsn;
+            has_unsaved_position_ = true;
         }
     }
 }

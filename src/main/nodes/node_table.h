@@ -45,7 +45,7 @@ struct SavedNode {
     bool missed_wal = false;           // see NodeSnapshot
     bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
     bool synchronous = false;          // see NodeShm
-    uint64_t stored_lsn = 0;           // see NodePosition; each pgbalancer saves its own, and none is agreed
+    uint64_t stored_lsn = 0;           // see NodePosition; not agreed, because the heartbeats carry it
     std::optional<double> weight = {}; // set by an operator
     double configured_weight = 0;      // the configured weight that `weight` overrides
 };
@@ -263,6 +263,7 @@ class NodeTable {
     void adopt_history(const SavedNodes &agreed);
     int64_t add_latest_progress(AcceptedHistory &history) const;
     void take_position();
+    void take_standby_positions(const PeerPositions &peer);
     void take_history_of_peers(const AcceptedHistory &history);
     void forget_what_is_hidden();
     void note_missed_wal();

@@ -83,6 +83,7 @@ class Scenario {
         renumbers_ = seed % 4 == 2;
         has_old_backups_ = seed % 8 == 6;
         has_slow_restores_ = seed % 16 == 14;
+        restores_pgbalancer_ = has_peers() && seed % 32 >= 16;
         for (Machine &machine : machines_) {
             machine.network.misleads = has_peers() && seed % 8 == 0;
         }
@@ -513,8 +514,15 @@ class Scenario {
             servers_[other].cut_off_until_us = now_us + kAgeUs + kSecond;
         }
         use_snapshot(1);
+        const SavedNodes backup = machines_[has_peers() ? 1 : 0].saved;
         run_until([] { return false; }, kAgeUs);
         use_snapshot(1);
+        if (restores_pgbalancer_) {
+            stop_pgbalancer(1);
+            machines_[1].saved = backup;
+            clients_[1].restarts_at_us = now_us;
+            watchdog_.hand_over(1);
+        }
         servers_[1].replay_waits_until_us = has_slow_restores_ ? servers_[1].boots_at_us + 10 * kSecond : 0;
         crash(0, some_time_later());
     }
@@ -681,6 +689,7 @@ class Scenario {
     bool renumbers_ = false; // a pgbalancer's node numbers change whenever it is stopped
     bool has_old_backups_ = false;
     bool has_slow_restores_ = false;
+    bool restores_pgbalancer_ = false; // an old backup includes the state file of the next leader
     bool is_troubled_ = false;
     int commits_ = 0;
     int forced_ = -1;             // the server that was attached with --force
@@ -732,6 +741,7 @@ TEST(no_commit_is_lost_in_random_failures) {
 
 TEST(no_commit_is_lost_in_rare_failures) {
     for (const unsigned seed : {
+             670,   // the leader is restored from a backup together with a standby
              2684,  // a lost primary starts by itself just before a restart, during which the leader is lost
              2704,  // for the leader alone, the primary's address leads to a standby
              4899,  // a standby is promoted by hand while a switchover promotes another

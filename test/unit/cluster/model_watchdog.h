@@ -97,8 +97,9 @@ class ModelWatchdog {
         for (const int from : kNumbers) {
             for (const int to : kNumbers) {
                 if (from != to && is_connected(from) && is_connected(to)) {
-                    instances_[to]->shared.watchdog().histories[from].write(
-                        NodeVotes(instances_[from]->shared).history());
+                    PeerHeartbeat heartbeat;
+                    NodeVotes(instances_[from]->shared).add_positions(heartbeat);
+                    instances_[to]->shared.watchdog().positions[from].write(heartbeat.positions());
                 }
             }
         }

@@ -206,7 +206,8 @@ PeerHeartbeat full_heartbeat() {
                         .record_lsn = 20,
                         .next_xid = 700,
                         .writer = 1,
-                        .generation = 5}};
+                        .generation = 5},
+            .former_lsns = "20 db1:5432\n30 /run/my sockets:5433\n"};
 }
 
 TEST(a_heartbeat_is_read_back) {
