@@ -196,7 +196,7 @@ class NodeVotes {
     // Returns the peer's vote. An older version sends none, so its vote is derived from the nodes that it finds lost.
     bool sees_primary(const PeerHeartbeat &peer) const;
     bool abstains(int peer, const PeerTable &peers, Voters voters, int64_t now_us) const;
-    void add_positions(PeerHeartbeat &heartbeat) const; // sets `history` and `former_lsns`
+    void add_positions(PeerHeartbeat &heartbeat) const; // sets `history`, and appends to `former_lsns`
 
   private:
     int primary_index() const; // of the current primary, or else of the last primary; -1 if neither is known
