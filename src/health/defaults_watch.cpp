@@ -129,20 +129,20 @@ std::string defaults_query() {
         "{}, holders(hash, role) AS (SELECT * FROM {} UNION SELECT h.hash, m.member FROM holders h "
         "JOIN pg_catalog.pg_auth_members m ON m.roleid OPERATOR(pg_catalog.=) h.role) "
         "SELECT d.name, pg_catalog.max(d.role), pg_catalog.sum(d.hash), pg_catalog.max(d.base), "
-        "pg_catalog.sum(d.membership), pg_catalog.bool_or(d.role_closed), pg_catalog.bool_or(d.base_closed) FROM ("
-        "SELECT r.rolname, r.oid, {}, 0::pg_catalog.oid, 0::pg_catalog.int8, "
-        "r.rolconnlimit OPERATOR(pg_catalog.=) 0, false FROM pg_catalog.pg_roles r "
-        "UNION ALL SELECT b.datname, 0, 0, b.oid, 0, false, b.datconnlimit OPERATOR(pg_catalog.=) 0 "
-        "FROM pg_catalog.pg_database b UNION ALL SELECT '', 0, 0, 0, 0, false, false "
-        "UNION ALL SELECT member, 0, hash, 0, 0, false, false FROM reached "
-        "UNION ALL SELECT r.rolname, 0, h.hash, 0, 0, false, false FROM holders h "
+        "pg_catalog.sum(d.membership), pg_catalog.bool_or(d.role_closed), pg_catalog.bool_or(d.base_closed), "
+        "pg_catalog.sum(d.setting) FROM (SELECT r.rolname, r.oid, {}, 0::pg_catalog.oid, 0::pg_catalog.int8, "
+        "r.rolconnlimit OPERATOR(pg_catalog.=) 0, false, 0::pg_catalog.int8 FROM pg_catalog.pg_roles r "
+        "UNION ALL SELECT b.datname, 0, 0, b.oid, 0, false, b.datconnlimit OPERATOR(pg_catalog.=) 0, 0 "
+        "FROM pg_catalog.pg_database b UNION ALL SELECT '', 0, 0, 0, 0, false, false, 0 "
+        "UNION ALL SELECT member, 0, hash, 0, 0, false, false, 0 FROM reached "
+        "UNION ALL SELECT r.rolname, 0, h.hash, 0, 0, false, false, 0 FROM holders h "
         "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) h.role "
-        "UNION ALL SELECT '', 0, 0, 0, {}, false, false FROM pg_catalog.pg_auth_members m "
-        "UNION ALL SELECT COALESCE(r.rolname, b.datname, ''), 0, {}, 0, 0, false, false "
+        "UNION ALL SELECT '', 0, 0, 0, {}, false, false, 0 FROM pg_catalog.pg_auth_members m "
+        "UNION ALL SELECT COALESCE(r.rolname, b.datname, ''), 0, 0, 0, 0, false, false, {} "
         "FROM pg_catalog.pg_db_role_setting s "
         "LEFT JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) s.setrole "
         "LEFT JOIN pg_catalog.pg_database b ON b.oid OPERATOR(pg_catalog.=) s.setdatabase) "
-        "d(name, role, hash, base, membership, role_closed, base_closed) GROUP BY d.name",
+        "d(name, role, hash, base, membership, role_closed, base_closed, setting) GROUP BY d.name",
         grants_behind_default_roles(), kParameterGrants, kRoleHash, kMembershipHash, kSettingHash);
 }
 
@@ -157,7 +157,7 @@ std::optional<DefaultsSummary> parse_defaults_summary(const PGresult &answer) {
 }
 
 std::optional<DefaultsByName> parse_defaults(const PGresult &answer) {
-    constexpr int kColumns = 7;
+    constexpr int kColumns = 8;
     if (PQnfields(&answer) != kColumns) {
         return std::nullopt;
     }
@@ -170,6 +170,7 @@ std::optional<DefaultsByName> parse_defaults(const PGresult &answer) {
         of_name.memberships = digest_of_sum(result_value(answer, row, 4));
         of_name.role_is_closed = result_value(answer, row, 5) == "t";
         of_name.database_is_closed = result_value(answer, row, 6) == "t";
+        of_name.settings = digest_of_sum(result_value(answer, row, 7));
     }
     return defaults;
 }
@@ -184,13 +185,15 @@ std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, cons
         const auto known = before.find(name);
         if (known == before.end()) {
             // A new database without settings is no change, because its first connections have the right defaults.
-            if (defaults.digest != 0) {
+            if (defaults.digest != 0 || defaults.settings != 0) {
                 changed.push_back({.name = name, .is_new = true});
             }
         } else if (known->second.role != defaults.role || known->second.digest != defaults.digest ||
                    known->second.database != defaults.database) {
             const uint32_t former = known->second.role;
             changed.push_back({.name = name, .other_role = former != 0 && former != defaults.role});
+        } else if (known->second.settings != defaults.settings) {
+            changed.push_back({.name = name, .only_settings = true});
         }
     }
     for (const auto &[name, defaults] : before) {
@@ -212,8 +215,8 @@ bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName
 uint64_t digest_of(const DefaultsByName &defaults) {
     uint64_t sum = 0; // a sum, so that the order of the entries does not matter
     for (const auto &[name, of_name] : defaults) {
-        const std::string one = fmt::format("{}{}{} {} {} {}", name, '\0', of_name.role, of_name.digest,
-                                            of_name.database, of_name.memberships);
+        const std::string one = fmt::format("{}{}{} {} {} {} {}", name, '\0', of_name.role, of_name.digest,
+                                            of_name.database, of_name.memberships, of_name.settings);
         sum += std::hash<std::string>{}(one);
     }
     return sum | 1;
@@ -348,13 +351,16 @@ void DefaultsWatch::take(DefaultsByName now) {
             return one.is_new && !is_pooled(shared_, one.name);
         });
         if (changed.size() > kMaxChangedNames) {
-            changed = {{.name = {}, .other_role = true}};
+            const bool only_settings = std::ranges::all_of(changed, &ChangedDefaults::only_settings);
+            changed = {{.name = {}, .other_role = !only_settings, .only_settings = only_settings}};
         }
         for (const ChangedDefaults &one : changed) {
             log_at(LogLevel::info, "{}{}: the default session settings were changed on the server",
                    one.name.empty() ? "all roles" : "role or database ", one.name);
-            shared_.renew(one.other_role ? Renewal::role : Renewal::defaults,
-                          one.name.empty() ? SharedState::kAllNames : SharedState::name_key(one.name));
+            const Renewal why = one.other_role      ? Renewal::role
+                                : one.only_settings ? Renewal::settings
+                                                    : Renewal::defaults;
+            shared_.renew(why, one.name.empty() ? SharedState::kAllNames : SharedState::name_key(one.name));
         }
         if (have_memberships_changed(*defaults_, now)) {
             // No role has the empty name, so this renews only connections on which a client has set a role.

@@ -28,9 +28,10 @@ namespace pgbalancer {
 // What the server has stored for one role or database name.
 struct Defaults {
     uint32_t role = 0;           // OID of the role with this name; 0 if there is none
-    uint64_t digest = 0;         // hash of the defaults that sessions start with; 0 for a database without settings
+    uint64_t digest = 0;         // hash of the role's rights that a session gets at login; 0 for a database
     uint32_t database = 0;       // OID of the database with this name; 0 if there is none
     uint64_t memberships = 0;    // only in the entry with the empty name: hash of all role memberships
+    uint64_t settings = 0;       // hash of the default settings; 0 if there are none
     bool role_is_closed = false; // CONNECTION LIMIT 0
     bool database_is_closed = false;
     bool operator==(const Defaults &) const = default;
@@ -47,9 +48,10 @@ struct DefaultsSummary {
 };
 
 struct ChangedDefaults {
-    std::string name;        // a role or database name; empty if the change applies to all sessions
-    bool other_role = false; // the name belonged to a different role before
-    bool is_new = false;     // no role or database had this name before
+    std::string name;           // a role or database name; empty if the change applies to all sessions
+    bool other_role = false;    // the name belonged to a different role before
+    bool is_new = false;        // no role or database had this name before
+    bool only_settings = false; // the role, its rights and the database are unchanged
     bool operator==(const ChangedDefaults &) const = default;
 };
 

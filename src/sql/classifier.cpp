@@ -407,6 +407,7 @@ bool StatementClassifier::affects_roles_or_databases(const PgQuery__Node &node) 
             return false;
         }
         note_role_or_database(text_of(stmt.subname));
+        what_.removes_role |= role;
         ddl(node, role ? kAltersDefaults : kNeedsIdleDatabase);
         return true;
     }
@@ -414,6 +415,7 @@ bool StatementClassifier::affects_roles_or_databases(const PgQuery__Node &node) 
         for (const PgQuery__Node *role : std::span(node.drop_role_stmt->roles, node.drop_role_stmt->n_roles)) {
             note_role_or_database(text_of(role->role_spec->rolename));
         }
+        what_.removes_role = true;
         ddl(node, kAltersDefaults);
         return true;
     default: return false;

@@ -1,10 +1,12 @@
-"""A password is changed while sessions are open, and their server connections reach connection_max_age. Directly, no session ends."""
+"""A password is changed while sessions are open, and their server connections are due to be replaced. Directly, no session ends."""
 
 import os
 import re
 import socket
 from contextlib import ExitStack
+from random import Random
 
+import psycopg
 import pytest
 
 from support import processes
@@ -18,20 +20,23 @@ class Rotation:
     """Sessions in each of two workers, whose password has been changed since they logged in."""
 
     def __init__(self, make_balancer, cluster, listed: bool, stack: ExitStack):
-        self.primary = cluster.primary
+        self.primary, self.listed = cluster.primary, listed
         cluster.make_auth_databases()
         self.primary.query("CREATE ROLE rotating LOGIN PASSWORD 'old'")
         stack.callback(self.primary.query, "DROP ROLE rotating")
         source = {"secrets": self.lines()} if listed else {"auth_user": "postgres"}
-        self.balancer = make_balancer(client_auth_method="scram-sha-256", max_pool=2, **source)
+        self.balancer = make_balancer(client_auth_method="scram-sha-256", max_pool=2, log_min_messages="info", **source)
         self.sessions = {}
         while len(self.sessions) < 2:
             session = self.connect("old")
             stack.callback(session.close)
             self.sessions[self.worker_of(session)] = session
         self.before = self.server_processes()
-        self.primary.query("ALTER ROLE rotating PASSWORD 'new'")
-        if listed:
+        self.set_password("new")
+
+    def set_password(self, password: str) -> None:
+        self.primary.query(f"ALTER ROLE rotating PASSWORD '{password}'")
+        if self.listed:
             self.balancer.write_secrets(self.lines())
             self.reload()
 
@@ -49,6 +54,13 @@ class Rotation:
     def reload(self, **changes) -> None:
         self.balancer.write_conf(**changes)
         assert self.balancer.command("reload").returncode == 0
+
+    def alter(self, action: str, run) -> None:
+        """Runs ALTER ROLE with the function `run`, and waits until the health process has noticed it."""
+        noticed = "role or database rotating: the default session settings were changed"
+        before = self.balancer.log_text().count(noticed)
+        run(f"ALTER ROLE rotating {action}")
+        await_condition(lambda: self.balancer.log_text().count(noticed) > before, what="the change is noticed")
 
     def server_processes(self) -> set[int]:
         """Those that serve the sessions now."""
@@ -73,6 +85,40 @@ def test_connections_that_cannot_be_replaced_outlive_their_age(rotation):
     await_condition(lambda: rotation.primary.scalar(are_old, [list(rotation.server_processes())]), what="they are too old")
     for session in rotation.sessions.values():
         assert session.execute("SELECT 1").fetchone() == (1,)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+def test_new_defaults_end_no_session_and_reach_new_clients(rotation, seed):
+    random, sessions = Random(seed), list(rotation.sessions.values())
+
+    def work_mem(session):
+        return session.execute("/*+ pgbalancer: primary */ SELECT current_setting('work_mem')").fetchone()[0]
+
+    password, current = "new", work_mem(sessions[0])
+    for number, run in enumerate(random.sample([rotation.primary.query, *(session.execute for session in sessions)], 3)):
+        changed = f"{number + 5}MB"
+        rotation.alter(f"SET work_mem = '{changed}'", run)
+        assert {work_mem(session) for session in sessions * 3} == {current}
+        if number == 2 or random.random() < 0.5:
+            with rotation.connect(password) as new:
+                assert work_mem(new) == changed
+            await_condition(lambda: {work_mem(session) for session in sessions} == {changed}, 15, "all have the new default")
+            password, current = f"password{number}", changed
+            rotation.set_password(password)
+
+
+def test_a_reload_of_the_server_ends_no_session(rotation):
+    rotation.primary.query("GRANT postgres TO rotating")  # the owner of pg_reload_conf()
+    for session in [*rotation.sessions.values()] * 2:
+        assert session.execute("SELECT pg_reload_conf()").fetchone() == (True,)
+
+
+def test_a_change_of_rights_closes_connections_that_cannot_be_replaced(rotation):
+    rotation.alter("SET work_mem = '5MB'", rotation.primary.query)
+    rotation.alter("SUPERUSER; ALTER ROLE rotating RESET work_mem", rotation.primary.query)
+    await_condition(lambda: not rotation.primary.query("SELECT 1 FROM pg_stat_activity WHERE usename = 'rotating'"), what="all are closed")
+    with pytest.raises(psycopg.OperationalError):
+        rotation.server_processes()
 
 
 @pytest.mark.long

@@ -81,6 +81,16 @@ void LoginChecks::check_standbys(Pool &pool) {
     }
 }
 
+void LoginChecks::forget_refusals(const std::string &user) {
+    for (const ServerConnection *server : slots_) {
+        Subpool &subpool = subpool_of(*server);
+        if (subpool.check.result == LoginCheck::Result::refused && server->pool().user() == user) {
+            subpool.check.result = LoginCheck::Result::none;
+            subpool.retry_ms = 0;
+        }
+    }
+}
+
 const std::string &LoginChecks::refusal_of(Pool &pool) const { return pool.subpool(pools_.primary()).check.refusal; }
 
 LoginChecks::Admission LoginChecks::decide_admission(Pool &pool, int64_t connected_ms, bool leases) {
@@ -144,7 +154,9 @@ bool LoginChecks::has_recent_result(Subpool &subpool, int64_t connected_ms) {
 void LoginChecks::retry_later(const Session &waiter) { waiting_.emplace_back(waiter.index(), waiter.identity()); }
 
 void LoginChecks::retry_logins() {
-    has_ended_check_ = false;
+    if (std::exchange(has_ended_check_, false)) {
+        pools_.replacements().expire_aged(worker_.now_ms());
+    }
     for (const auto &[index, identity] : std::exchange(waiting_, {})) {
         Session *waiter = worker_.session(index);
         if (waiter != nullptr && waiter->identity() == identity) {

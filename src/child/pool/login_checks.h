@@ -32,6 +32,8 @@ class LoginChecks {
     // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
     // Reads avoid a standby that has no recent result until its check ends.
     void check_standbys(Pool &pool);
+    // Called when another worker has sent the user's password or key, which the servers may accept.
+    void forget_refusals(const std::string &user);
     // Receives the answer to a Purpose::login_right query: whether the pool's role may still log in.
     void on_login_rights(ServerConnection &server, bool may_log_in);
 
@@ -43,6 +45,7 @@ class LoginChecks {
     }
 
     // -- For Pools.
+    bool may_check(int node) const;
     void begin_check(Subpool &subpool);
     void on_check_failed(Subpool &subpool, std::string_view report_body, bool unreachable);
     void read_login_rights(ServerConnection &server);
@@ -57,7 +60,6 @@ class LoginChecks {
     Admission decide_admission(Pool &pool, int64_t connected_ms, bool leases);
     Admission decide_at_primary(Subpool &subpool, int64_t connected_ms, bool leases);
     bool has_recent_result(Subpool &subpool, int64_t connected_ms);
-    bool may_check(int node) const;
     void close_check_connection(Subpool &subpool);
     void find_connection_for_check(Subpool &subpool);
 

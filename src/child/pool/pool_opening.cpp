@@ -263,6 +263,9 @@ void Pools::on_opened(ServerConnection &server) {
         subpool.check.reported = server.reported();
     }
     if (server.is_login_check()) {
+        if (subpool.check.result == LoginCheck::Result::refused) {
+            subpool.retry_ms = 0; // the refusals have ended
+        }
         login_checks_.end_check(subpool, LoginCheck::Result::accepted);
         return;
     }

@@ -26,7 +26,7 @@ constexpr int64_t kLoginProvesMs = 1000; // a new connection needs no server_che
 // Reads a pool's defaults once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::query_defaults(ServerConnection &server) {
     if (!server.pool().wants_defaults() || server.pool().is_plain() || !may_query_catalog_on(server.node()) ||
-        server.settings()->find("default_transaction_isolation") != nullptr) {
+        server.may_have_old_defaults() || server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
     server.pool().set_defaults_reader(server);
@@ -73,6 +73,10 @@ bool Pools::note_outcome(ServerConnection &server, Refusable query, const Error 
 bool Pools::inspect(ServerConnection &server) {
     Database &known = server.pool().database_state();
     Inspection &inspection = server.inspection();
+    if (inspection.outdated_ms != 0 && !replacements_.check_outdated(server)) {
+        wait_briefly(server);
+        return true;
+    }
     if (inspection.discard_due) {
         if (!sequences_.save(server)) { // otherwise inspect() runs again after the values are saved
             inspection.discard_due = false;
@@ -124,8 +128,9 @@ bool Pools::inspect(ServerConnection &server) {
         begin_inspection(server, probe_query({.custom_settings = known.custom_settings}));
         return true;
     }
-    inspection.next_ms =
-        inspection.has_shared_settings ? 0 : std::max(known.check_due_ms(is_on_primary(server)), refusals.next_ms());
+    inspection.next_ms = inspection.has_shared_settings || inspection.outdated_ms != 0
+                             ? 0
+                             : std::max(known.check_due_ms(is_on_primary(server)), refusals.next_ms());
     return false;
 }
 

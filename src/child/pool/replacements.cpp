@@ -114,7 +114,7 @@ void Replacements::renew(const std::vector<SharedState::Renewed> &wanted) {
             continue;
         }
         const bool role = renewal.why == Renewal::role;
-        const bool defaults = role || renewal.why == Renewal::defaults;
+        const bool defaults = changes_defaults(renewal.why);
         const auto is_named = [&](const Pool &pool) {
             return renewal.whose == SharedState::kAllNames || has_name(pool, renewal.whose);
         };
@@ -162,11 +162,41 @@ void Replacements::renew(const std::vector<SharedState::Renewed> &wanted) {
                                     (server->session() != nullptr && server->session()->pins() != kNotPinned)));
             if (concerned && defaults && server->keeps_locks()) {
                 postpone(*server);
+            } else if (concerned && renewal.why == Renewal::settings) {
+                outdate(*server);
             } else if (concerned) {
                 expire(*server);
             }
         }
     }
+}
+
+// Replaces a connection whose default settings have changed. If sessions need it, a login check must succeed first.
+void Replacements::outdate(ServerConnection &server) {
+    if (server.is_opening() || !is_needed(subpool_of(server))) {
+        expire(server);
+        return;
+    }
+    // Only the first change counts. Otherwise no login check would be recent enough during a series of changes.
+    if (Inspection &inspection = server.inspection(); inspection.outdated_ms == 0) {
+        inspection.outdated_ms = inspection.replace_ms = worker_.now_ms();
+        inspection.next_ms = 0;
+    }
+}
+
+bool Replacements::check_outdated(ServerConnection &server) {
+    Subpool &subpool = subpool_of(server);
+    const bool is_checked = subpool.check.is_newer_than(server.inspection().outdated_ms);
+    if ((is_checked && subpool.check.result == LoginCheck::Result::refused) || pools_.refuses_logins(server.node()) ||
+        server.keeps_locks()) {
+        return true;
+    }
+    if (is_checked || !pools_.login_checks().may_check(server.node())) {
+        server.mark_stale();
+    } else {
+        pools_.login_checks().begin_check(subpool);
+    }
+    return false;
 }
 
 // Whether this standby has not yet replayed the last change of the pool's defaults, so a new connection would lack it.
@@ -212,17 +242,21 @@ void Replacements::expire_aged(int64_t now_ms) {
                                     : server->opened_ms() + server->age_limit(max_age_ms);
         const int64_t due_ms = server->keeps_locks() ? aged_ms : std::min(aged_ms, server->inspection().replace_ms);
         if (now_ms >= due_ms && can_be_replaced(*server, due_ms)) {
-            expire(*server, "server lifetime over");
+            expire(*server, server->may_have_old_defaults() ? "server connection is outdated" : "server lifetime over");
         }
     }
 }
 
-// Whether a new connection could log in; starts a login check if needed. Open sessions are disconnected if the primary
-// refuses a pool that has no connection left, as it does after a password change until a client has used the new one.
+// Whether sessions depend on the subpool's connections. They are disconnected if the primary refuses a pool that has no
+// connection left, as it does after a password change until a client has used the new one.
+bool Replacements::is_needed(const Subpool &subpool) const {
+    return subpool.node == pools_.primary() && subpool.pool->has_sessions();
+}
+
+// Whether a new connection could log in. Starts a login check if needed.
 bool Replacements::can_be_replaced(const ServerConnection &server, int64_t since_ms) {
     Subpool &subpool = subpool_of(server);
-    const bool needed = subpool.node == pools_.primary() && subpool.pool->has_sessions();
-    if (!needed) {
+    if (!is_needed(subpool)) {
         return subpool.failing_since_ms == 0 || !subpool.pool->has_sessions();
     }
     const LoginCheck &check = subpool.check;

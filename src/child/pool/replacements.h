@@ -21,6 +21,9 @@ class Replacements {
     void renew(const std::vector<SharedState::Renewed> &wanted);
     // Closes connections that are past connection_max_age or their replace_ms, but only if a new one can be opened.
     void expire_aged(int64_t now_ms);
+    // Returns whether a connection with old default settings may be lent, which it may only if no new one can log in.
+    // Otherwise starts a login check to find out, or marks the connection as stale.
+    bool check_outdated(ServerConnection &server);
     // Called after a plain server's name was looked up. Replaces the connections to addresses that have left the name.
     void expire_former_addresses(const std::string &host);
     // Does the same on each tick for all names in use, since a worker may open no connection after a name has moved.
@@ -32,8 +35,10 @@ class Replacements {
 
   private:
     void postpone(ServerConnection &server);
+    void outdate(ServerConnection &server);
     void close_one_idle(uint64_t database);
     bool lacks_defaults(const Subpool &subpool) const;
+    bool is_needed(const Subpool &subpool) const;
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
 
     Pools &pools_;

@@ -47,6 +47,7 @@ struct Inspection {
     bool under_way = false;     // the pool waits for an answer
     bool sequences_wanted = false;         // a session waits for the sequence values on this connection
     int64_t replace_ms = INT64_MAX;        // at this time the connection is closed, as if by connection_max_age
+    int64_t outdated_ms = 0;               // when the default settings first changed after the login, or 0
     bool discard_due = false;              // a changed function may have left state on the connection
     bool reset_due = false;                // the settings and the role are to be reset
     bool has_shared_settings = false;      // likewise, but not while the pool shares state
@@ -132,6 +133,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
         stale_reason_ = why;
     }
     const char *stale_reason() const { return stale_reason_; } // for the log
+    bool may_have_old_defaults() const { return stale() || inspection_.outdated_ms != 0; }
     // True if RECONNECT or a changed entry has asked for a new connection.
     bool close_needed() const { return close_needed_; }
     void mark_close_needed() { close_needed_ = true; }

@@ -580,8 +580,8 @@ void ClientLogin::admit_administrator(Session &session) {
 void ClientLogin::complete(Session &session) {
     if (session.server() != nullptr) {
         session.settings.note_reported(session.server()->reported());
-        if (!session.is_replication() && !session.server()->stale()) {
-            cache_parameters(session); // not from a stale connection, whose defaults may be outdated
+        if (!session.is_replication() && !session.server()->may_have_old_defaults()) {
+            cache_parameters(session);
         }
     }
     // A warning about the server user's password does not concern a client that has logged in as another user.

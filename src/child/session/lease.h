@@ -333,6 +333,7 @@ struct PendingWork {
     int64_t listener_turn_ends_ms = 0;   // until then, a busy listener keeps the connection although others wait
     std::string held_notifications;      // arrived during a listener's move, and follow the COPY TO that now runs
     std::set<uint64_t> altered_defaults; // SharedState::name_key() of roles and databases with changed defaults
+    bool removes_name = false;           // one of them may have been dropped or renamed
     // Statements that may have moved a sequence, if the first of them ran while the catalog was unknown. If the catalog
     // later proves that none did, they no longer pin the session.
     std::vector<StatementRef> unproven_sequence_use;

@@ -546,9 +546,9 @@ std::string_view literal_settings_of(const Session &session) {
 
 SearchPath search_path_of(const Session &session) {
     const Pool &pool = *session.pool();
-    // A stale connection may have the defaults from before an ALTER ROLE.
     if (!settings_show_path(session) || pool.unpinned() != kNotPinned ||
-        session.transaction.local_settings() != nullptr || (session.server() != nullptr && session.server()->stale())) {
+        session.transaction.local_settings() != nullptr ||
+        (session.server() != nullptr && session.server()->may_have_old_defaults())) {
         return {};
     }
     const ParameterSet &settings = *session.settings.now();

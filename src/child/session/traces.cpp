@@ -79,7 +79,9 @@ void note_effects_on_others(Session &session, const Classification &what, uint32
     }
     // Afterwards another database may have the name, so the workers forget its catalog facts.
     if ((effects & (kAltersDefaults | kNeedsIdleDatabase)) != 0) {
-        session.this_lease.make_pending().altered_defaults.merge(defaults_keys(what));
+        auto &pending = session.this_lease.make_pending();
+        pending.altered_defaults.merge(defaults_keys(what));
+        pending.removes_name |= what.removes_role || (effects & kNeedsIdleDatabase) != 0;
     }
 }
 
@@ -472,8 +474,9 @@ bool settle_traces(Session &session) {
 // Makes all workers replace the connections of the roles and databases whose defaults the session has changed.
 void publish_altered_defaults(Session &session) {
     if (session.this_lease.pending) {
+        const bool removes_name = std::exchange(session.this_lease.pending->removes_name, false);
         for (const uint64_t key : std::exchange(session.this_lease.pending->altered_defaults, {})) {
-            session.worker.shared().renew(Renewal::role, key);
+            session.worker.shared().renew(removes_name ? Renewal::role : Renewal::settings, key);
             if (key == SharedState::kAllNames) { // pg_reload_conf() is among these statements
                 session.worker.shared().note_server_reload();
                 // At once, since the client's next read may have arrived already.

@@ -457,13 +457,18 @@ struct EventRingShm {
 
 // Why pooled server connections, or what workers have cached about them, must be replaced.
 enum class Renewal : uint8_t {
-    defaults,      // the default settings of a role or a database have changed
+    settings,      // the default settings of a role or a database have changed
+    defaults,      // likewise, or a role's rights have changed, so no connection may be kept
     role,          // likewise, or the name now belongs to another role; also affects users of SET ROLE
     configuration, // the server reloaded its configuration: connections stay valid, cached settings do not
     node,          // an operator has asked for new connections to a node
     database,      // likewise, for the pools of one database name
     full_server,   // auth_query cannot log in to this database, so each worker closes one idle connection
 };
+
+constexpr bool changes_defaults(Renewal why) {
+    return why == Renewal::settings || why == Renewal::defaults || why == Renewal::role;
+}
 
 struct RenewalShm {
     std::atomic<Renewal> why{};

@@ -143,6 +143,7 @@ struct Classification {
     // So many statements at the text's start may step back from a lock (child/session/schema_change.h); mostly 0.
     uint8_t repeatable_statements = 0;
     bool defines_enum = false; // the text creates or alters an enum
+    bool removes_role = false; // the text drops or renames a role
     uint32_t effects = kNoEffect;
     // `access` and `isolation` are the options of BEGIN or SET TRANSACTION. For kinds set and reset, `name` is the
     // lower-cased setting ("all" for RESET ALL, "timezone" for SET TIME ZONE), or empty if there is none. Likewise for

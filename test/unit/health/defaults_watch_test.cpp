@@ -27,6 +27,15 @@ TEST(changed_defaults_are_found_by_name) {
     assert_true(changed_defaults(before, {{"", {0, 2}}}).size() == before.size());
 }
 
+TEST(a_change_of_settings_is_told_from_a_change_of_rights) {
+    const DefaultsByName before{{"app", {.role = 10, .digest = 1, .settings = 1}}};
+    const DefaultsByName set{{"app", {.role = 10, .digest = 1, .settings = 2}}};
+    const DefaultsByName both{{"app", {.role = 10, .digest = 2, .settings = 2}}};
+    assert_true(changed_defaults(before, set) == (Changed{{.name = "app", .only_settings = true}}));
+    assert_true(changed_defaults(before, both) == Changed{{.name = "app"}});
+    assert_true(digest_of(before) != digest_of(set));
+}
+
 TEST(changed_databases_and_memberships_are_found) {
     const DefaultsByName before{{"", {.memberships = 1}}, {"app", {.database = 20}}, {"restored", {.database = 21}}};
     const DefaultsByName swapped{{"", {.memberships = 1}}, {"app", {.database = 21}}, {"old", {.database = 20}}};
