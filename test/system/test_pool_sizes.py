@@ -365,4 +365,5 @@ def test_greedy_clients_do_not_slow_another_user(make_bouncer, cluster, dbname):
             with load(greedy, "SELECT pg_sleep(0.2)"):
                 beside.append(p99(light))
     print(f"p99 alone {statistics.median(alone) * 1000:.2f} ms, beside 200 greedy clients {statistics.median(beside) * 1000:.2f} ms")
+    assert bouncer.log_text().count("new connection to server") <= 2 * 22  # the sizes of the two pools
     assert statistics.median(beside) <= 1.2 * statistics.median(alone)

@@ -10,7 +10,7 @@
 namespace pgbalancer {
 
 inline constexpr int64_t kShortWaitMs = 50;   // a shorter wait is not worth a busy connection
-inline constexpr int64_t kUnevenWaitMs = 200; // a wait that is this much longer than the owner's outweighs the shares
+inline constexpr int64_t kUnevenWaitMs = 200; // a wait this much longer than the owner's may outweigh the shares
 inline constexpr int64_t kStuckWaitMs = 1000; // likewise, for a last connection, which the owner will claim back
 inline constexpr int64_t kIdleMs = 100;       // a connection is idle for longer than between two transactions
 
@@ -84,11 +84,13 @@ constexpr bool yields_place(const PlaceContest &contest) {
     }
     // One of the claimant's own connections may be free sooner than a new one.
     const bool has_waited = claimant.waited_ms >= kShortWaitMs;
+    const bool waits_twice_as_long = longer_ms >= owner.waited_ms; // long queues differ by chance
     if (contest.is_same_pool && !contest.is_same_node) {
         // The same clients use both nodes, so their queue would only move to the node that has lost the connection.
         const int64_t enough_ms = owner.connections > 1 || is_idle ? kStuckWaitMs / 2 : kStuckWaitMs;
-        return has_waited &&
-               (owner.connections > claimant.connections + 1 || contest.idle_ms >= enough_ms || longer_ms >= enough_ms);
+        const bool has_more = contest.is_same_worker && owner.connections > claimant.connections + 1;
+        return has_waited && ((has_more && longer_ms >= 0) || contest.idle_ms >= enough_ms ||
+                              (longer_ms >= enough_ms && waits_twice_as_long));
     }
     if (is_idle && (has_waited || !contest.is_same_pool)) {
         return true;
@@ -99,8 +101,9 @@ constexpr bool yields_place(const PlaceContest &contest) {
     if (exceeds_share(contest)) {
         return has_waited || !is_needed || contest.is_same_pool;
     }
+    const bool evens_load = owner.load * claimant.connections < claimant.load * (owner.connections - 1);
     return longer_ms >= (owner.connections > 1 ? kUnevenWaitMs : kStuckWaitMs) &&
-           (contest.is_same_pool || (!is_needed && owner.share >= claimant.share));
+           (contest.is_same_pool ? evens_load || waits_twice_as_long : !is_needed && owner.share >= claimant.share);
 }
 
 } // namespace pgbalancer

@@ -243,16 +243,26 @@ bool Places::is_contested(const Taker &taker, int64_t now_ms) const {
 
 PlaceDemand Places::demand_of(const TakerShm &taker, int64_t connections, int64_t waited_ms,
                               bool counts_all_workers) const {
-    if (!counts_all_workers) {
-        return {connections, connections, taker.load, waited_ms, taker.pinned};
-    }
     PlaceDemand demand{connections, connections - unpinned_places(taker), taker.load, waited_ms};
-    for (int worker = 0; worker < shared_.worker_count(); worker++) {
+    const int end = counts_all_workers ? shared_.worker_count() : worker_ + 1;
+    for (int worker = counts_all_workers ? 0 : worker_; worker < end; worker++) {
         const PoolPlacesShm &places = shared_.pool_places(worker, taker.row());
         demand.share += unpinned_places(places);
         demand.pinned += places.pinned;
     }
     return demand;
+}
+
+// Counts the places that are already moving to the claimant's pool. Otherwise each claim of that pool would get one,
+// and the owner would have to claim them back.
+void Places::count_moving_places(PlaceContest &contest, const TakerShm &claim, int64_t now_ms) const {
+    for (const TakerShm *other : claims_) {
+        if (other != &claim && other->row() == claim.row() && other->lacks == claim.lacks) {
+            const bool is_closing = other->awaits_closing(now_ms);
+            contest.owner.share -= is_closing ? 1 : 0;
+            contest.claimant.share += is_closing || other->has_reservation(now_ms) ? 1 : 0;
+        }
+    }
 }
 
 bool Places::yields_to(const TakerShm &claim, const Taker &owner, const FreeConnection &connection,
@@ -268,18 +278,22 @@ bool Places::yields_to(const TakerShm &claim, const Taker &owner, const FreeConn
     // A client that reads on another node comes back for its writes, which a long transaction cannot serve.
     const int64_t usable =
         connection.connections - own.pinned - (is_same_pool && !is_same_node ? connection.long_transactions : 0);
-    return yields_place(
-        {.owner = demand_of(own, std::max<int64_t>(usable, 1), connection.waited_ms, counts_all_workers),
-         .claimant =
-             demand_of(claim, unpinned_places(claim), std::max<int64_t>(now_ms - since_ms, 0), counts_all_workers),
-         .idle_ms = connection.idle_ms,
-         .is_new = connection.is_new,
-         .is_same_pool = is_same_pool,
-         .is_same_worker = claim.worker() == worker_,
-         .is_same_node = is_same_node,
-         .is_optional = claim.is_optional,
-         .is_server_full = is_server_limit(claim.lacks),
-         .has_reservation = claim.has_reservation(now_ms)});
+    PlaceContest contest{
+        .owner = demand_of(own, std::max<int64_t>(usable, 1), connection.waited_ms, counts_all_workers),
+        .claimant =
+            demand_of(claim, unpinned_places(claim), std::max<int64_t>(now_ms - since_ms, 0), counts_all_workers),
+        .idle_ms = connection.idle_ms,
+        .is_new = connection.is_new,
+        .is_same_pool = is_same_pool,
+        .is_same_worker = claim.worker() == worker_,
+        .is_same_node = is_same_node,
+        .is_optional = claim.is_optional,
+        .is_server_full = is_server_limit(claim.lacks),
+        .has_reservation = claim.has_reservation(now_ms)};
+    if (!is_same_pool && contest.claimant.connections > 0 && exceeds_share(contest)) {
+        count_moving_places(contest, claim, now_ms);
+    }
+    return yields_place(contest);
 }
 
 TakerShm *Places::find_claimant(const Taker &owner, const FreeConnection &connection, int64_t now_ms) const {

@@ -100,6 +100,7 @@ class Places {
     bool is_still_reached(const TakerShm &own, const PlaceLimits &limits);
     PlaceLimit reserved_at_server(const TakerShm &own, int64_t now_ms) const;
     PlaceDemand demand_of(const TakerShm &taker, int64_t connections, int64_t waited_ms, bool counts_all_workers) const;
+    void count_moving_places(PlaceContest &contest, const TakerShm &claim, int64_t now_ms) const;
     void pass_on(const TakerShm &from, int64_t now_ms);
     void read_claims();
     void announce(const TakerShm &claim);

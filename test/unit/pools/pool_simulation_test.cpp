@@ -57,6 +57,8 @@ class Scenario {
     int64_t longest_wait_ms = 0;
     int statements = 0;
     int standby_reads = 0;
+    int statement_ms = 10;    // at least
+    bool checks_waits = true; // this is slow with long queues
     bool has_pins = false;
     bool has_standby_hints = false;
 
@@ -71,7 +73,7 @@ class Scenario {
             }
             statements++;
             standby_reads += process.node != 0 ? 1 : 0;
-            return 10 + below(20);
+            return statement_ms + below(20);
         };
         show(fmt::format("{} workers, clients move: {}, server {}\n{}", workers, clients_move, limits.server,
                          configuration()));
@@ -302,7 +304,7 @@ class Scenario {
             client.received.clear();
             longest_wait_ms = std::max(longest_wait_ms, now_ms_ - std::exchange(client.asked_ms, 0));
             client.next_ms = now_ms_ + below(client.listens ? 1200 : 2 * client.think_ms + 1);
-        } else if (now_ms_ - client.asked_ms > 200 && now_ms_ % (5 * kStepMs) == 0) {
+        } else if (checks_waits && now_ms_ - client.asked_ms > 200 && now_ms_ % (5 * kStepMs) == 0) {
             check_wait(client);
         }
     }
@@ -505,6 +507,35 @@ TEST(a_small_pool_of_many_workers_reopens_no_connection) {
     assert_string_equal(figures.violation.c_str(), "");
     assert_in_range(figures.logins, 1, 10);
     assert_in_range(figures.longest_wait_ms, 1, 70);
+}
+
+// Each connection has six clients, which send statements without a pause.
+TEST(long_queues_reopen_few_connections) {
+    const struct {
+        Limits limits;
+        int workers, users, standbys, statement_ms, most_logins_per_1000;
+    } cases[] = {
+        {{.pool = 24}, 4, 1, 0, 200, 20},    {{.pool = 24}, 2, 1, 2, 150, 150},   {{.worker = 24}, 1, 1, 2, 150, 150},
+        {{.worker = 24}, 1, 2, 2, 150, 150}, {{.database = 48}, 4, 2, 1, 40, 70},
+    };
+    const unsigned first = from_environment("SIMULATION_SEED", 1);
+    for (unsigned seed = first; seed <= first + from_environment("SIMULATION_SCHEDULES", 50) / 500; seed++) {
+        for (const auto &c : cases) {
+            Dice dice{std::mt19937(seed)};
+            Scenario scenario(seed, c.limits, c.workers, false, c.standbys);
+            scenario.statement_ms = c.statement_ms;
+            scenario.checks_waits = false;
+            for (int i = 0; i < 6 * std::max(24, c.limits.database); i++) {
+                scenario.add_client(0, i % c.users, dice.between(1, c.workers) - 1, 0);
+            }
+            scenario.run(4000);
+            scenario.longest_wait_ms = scenario.logins = scenario.statements = 0;
+            scenario.run(4000);
+            assert_string_equal(scenario.violation.c_str(), "");
+            assert_in_range(1000 * scenario.logins / scenario.statements, 0, c.most_logins_per_1000);
+            assert_in_range(scenario.longest_wait_ms, 1, kLongestWaitMs);
+        }
+    }
 }
 
 TEST(a_single_client_at_another_worker_keeps_its_connection) {
