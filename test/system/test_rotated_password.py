@@ -16,6 +16,12 @@ from support.waiting import await_condition
 pytestmark = [pytest.mark.pooler_only, pytest.mark.plain_only("encrypted clients are kept in few workers")]
 
 
+def worker_of(balancer, session) -> int:
+    with socket.socket(fileno=os.dup(session.fileno())) as client_end:
+        port = client_end.getsockname()[1]
+    return processes.connection_owners(balancer.worker_pids(), balancer.port)[port]
+
+
 class Rotation:
     """Sessions in each of two workers, whose password has been changed since they logged in."""
 
@@ -30,7 +36,7 @@ class Rotation:
         while len(self.sessions) < 2:
             session = self.connect("old")
             stack.callback(session.close)
-            self.sessions[self.worker_of(session)] = session
+            self.sessions[worker_of(self.balancer, session)] = session
         self.before = self.server_processes()
         self.set_password("new")
 
@@ -45,11 +51,6 @@ class Rotation:
 
     def connect(self, password: str):
         return self.balancer.connect(dbname="auth_scram", user="rotating", password=password)
-
-    def worker_of(self, session) -> int:
-        with socket.socket(fileno=os.dup(session.fileno())) as client_end:
-            port = client_end.getsockname()[1]
-        return processes.connection_owners(self.balancer.worker_pids(), self.balancer.port)[port]
 
     def reload(self, **changes) -> None:
         self.balancer.write_conf(**changes)
@@ -105,6 +106,39 @@ def test_new_defaults_end_no_session_and_reach_new_clients(rotation, seed):
             await_condition(lambda: {work_mem(session) for session in sessions} == {changed}, 15, "all have the new default")
             password, current = f"password{number}", changed
             rotation.set_password(password)
+
+
+def test_a_new_client_that_moves_to_another_worker_gets_the_new_defaults(make_balancer, cluster, dbname, stack):
+    cluster.primary.query("CREATE ROLE returning_user LOGIN")
+    stack.callback(cluster.primary.query, "DROP ROLE returning_user")
+    balancer = make_balancer(num_init_children=2, default_pool_size=6)
+
+    def connect():
+        return stack.enter_context(balancer.connect(dbname=dbname, user="returning_user"))
+
+    first, second = balancer.worker_pids()
+    with processes.stopped(second):
+        old = [connect() for _ in range(3)]
+        for statement in "BEGIN; SELECT txid_current()", "COMMIT":
+            for session in old:
+                session.execute(statement)
+    cluster.primary.query("ALTER ROLE returning_user NOLOGIN")
+    old[0].execute("ALTER ROLE returning_user SET work_mem = '5MB'")
+    assert old[0].execute("SHOW work_mem").fetchone() != ("5MB",)
+    cluster.primary.query("ALTER ROLE returning_user LOGIN")
+    with processes.stopped(first):
+        new, seen = connect(), set()
+
+    def has_moved():
+        """Ends the new client's server connection, because a client without one may move."""
+        value, pid = new.execute("SELECT current_setting('work_mem'), pg_backend_pid()").fetchone()
+        seen.add(value)
+        cluster.primary.query("SELECT pg_terminate_backend(%s)", [pid])
+        await_condition(lambda: not cluster.primary.query("SELECT 1 FROM pg_stat_activity WHERE pid = %s", [pid]))
+        return worker_of(balancer, new) == first
+
+    await_condition(has_moved, what="the new client is at the first worker")
+    assert seen == {"5MB"}
 
 
 def test_a_reload_of_the_server_ends_no_session(rotation):

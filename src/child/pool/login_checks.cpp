@@ -5,6 +5,7 @@
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
+#include "common/clock.h"
 
 #include <algorithm>
 #include <utility>
@@ -81,14 +82,15 @@ void LoginChecks::check_standbys(Pool &pool) {
     }
 }
 
-void LoginChecks::forget_refusals(const std::string &user) {
-    for (const ServerConnection *server : slots_) {
-        Subpool &subpool = subpool_of(*server);
-        if (subpool.check.result == LoginCheck::Result::refused && server->pool().user() == user) {
-            subpool.check.result = LoginCheck::Result::none;
-            subpool.retry_ms = 0;
-        }
+// Forgets a refusal that is older than the session, so that the session gets no connection with old default settings.
+void LoginChecks::on_arrival(const Session &session) {
+    Subpool &subpool = session.pool()->subpool(pools_.primary());
+    const int64_t connected_ms = worker_.now_ms() - (wall_now_us() - session.connected_us()) / 1000;
+    if (subpool.check.result == LoginCheck::Result::refused && !subpool.check.is_newer_than(connected_ms)) {
+        subpool.check.result = LoginCheck::Result::none;
+        subpool.retry_ms = 0;
     }
+    check_standbys(*session.pool());
 }
 
 const std::string &LoginChecks::refusal_of(Pool &pool) const { return pool.subpool(pools_.primary()).check.refusal; }

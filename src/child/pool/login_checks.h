@@ -29,11 +29,8 @@ class LoginChecks {
     // For a client whose login waits for a free connection. If the client is an administrator, a login check takes the
     // place of that connection, and this returns the parameters that the check got. Otherwise, and until then, null.
     ParameterSetRef admit_administrator(Session &waiter);
-    // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
-    // Reads avoid a standby that has no recent result until its check ends.
-    void check_standbys(Pool &pool);
-    // Called when another worker has sent the user's password or key, which the servers may accept.
-    void forget_refusals(const std::string &user);
+    // Called when a session comes from another worker, which has admitted it by its own checks.
+    void on_arrival(const Session &session);
     // Receives the answer to a Purpose::login_right query: whether the pool's role may still log in.
     void on_login_rights(ServerConnection &server, bool may_log_in);
 
@@ -57,6 +54,8 @@ class LoginChecks {
     void close_all();
 
   private:
+    // Starts the standbys' due login checks. Reads avoid a standby that has no recent result until its check ends.
+    void check_standbys(Pool &pool);
     Admission decide_admission(Pool &pool, int64_t connected_ms, bool leases);
     Admission decide_at_primary(Subpool &subpool, int64_t connected_ms, bool leases);
     bool has_recent_result(Subpool &subpool, int64_t connected_ms);

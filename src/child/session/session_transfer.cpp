@@ -301,7 +301,7 @@ bool SessionTransfer::restore(Session &session, std::string_view state) {
     publish_client(session, session.worker.now_ms() * 1000);
     session.registration.show();
     session.pool()->session_added(false);
-    session.worker.pools().login_checks().check_standbys(*session.pool());
+    session.worker.pools().login_checks().on_arrival(session);
     if (plain.in_session_mode) {
         session.pins_ = kPinnedByMode;
         require_startup_settings(session);

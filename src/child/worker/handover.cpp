@@ -579,7 +579,6 @@ void open_connection(ServingWorker &worker, const ControlMessage &message) {
     const bool only_secret = body->only_secret;
     if (!only_secret || worker.pools().has_pool_of(user)) {
         take_secret(worker, database, user, *body);
-        worker.pools().login_checks().forget_refusals(user);
     }
     wipe(&*body, sizeof *body);
     if (!only_secret) {
