@@ -171,7 +171,8 @@ void Replacements::renew(const std::vector<SharedState::Renewed> &wanted) {
     }
 }
 
-// Replaces a connection whose default settings have changed. If sessions need it, a login check must succeed first.
+// Replaces a connection whose default settings have changed. A connection to the primary of a pool with sessions is
+// closed only after a successful login check.
 void Replacements::outdate(ServerConnection &server) {
     if (server.is_opening() || !is_needed(subpool_of(server))) {
         expire(server);
