@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.lab.leader import Leader
-from support.moving_cluster import installed, pid_in, role_of, worker_process
+from support.moving_cluster import installed, outcomes, pid_in, role_of, worker_process
 from support.waiting import await_condition
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(300)]
@@ -93,6 +93,7 @@ def test_a_server_is_late_with_its_promotion(laboratory):
     lab.judge(writers, promoted=1)
 
 
+KINDS = ("switchover", "restart", "recovery")
 CONTRADICTIONS = {
     "two successors": (("promote", "1"), ("promote", "2")),
     "a successor that is restarted": (("promote", "1"), ("restart", "1")),
@@ -113,6 +114,8 @@ def test_two_operators_contradict_each_other(laboratory, requests):
         refused = next(answer for answer in answers if answer.returncode != 0)
         # Once the first operation has taken the node out, the refusal names that.
         assert "is in progress" in refused.stdout + refused.stderr, refused
+        # The command returns when the operation begins. A restart may not have stopped the server yet.
+        await_condition(lambda: any(outcomes(one, kind) for one in lab.balancers.values() for kind in KINDS), 90, "the operation has ended")
         writers.await_success(deadline=60)
         lab.await_unity()
         await_condition(lambda: all(role_of(server) != "down" for server in lab.servers.values()), 30, "all servers are up")
