@@ -36,6 +36,7 @@ namespace pgbalancer {
 
 namespace {
 
+// The query waits for a locked catalog. If it gave up, clients would run changed functions without a probe.
 // Temporary objects are left out: only their own session can use them, and some applications create them constantly.
 // The file's path tells databases apart.
 // The last sum shows renames of the relations that these objects belong to or depend on. It omits other relations, so
@@ -44,7 +45,7 @@ namespace {
 // OIDs: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace, 2618 pg_rewrite, 3256 pg_policy;
 // functions 1646 to 1653 perform foreign key actions.
 constexpr std::string_view kDigestQuery = R"sql(
-SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
+SET LOCAL statement_timeout TO 0; SET LOCAL lock_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
 SELECT 'functions', concat_ws(' ', count(*), sum(version::text::bigint), pg_relation_filepath(1255),
     (SELECT sum(hashtext(concat(nspname, c.oid, relname))) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
       WHERE (c.oid IN (SELECT unnest(array_agg(object) || array_agg(other) || ARRAY(
@@ -60,7 +61,7 @@ FROM (SELECT xmin, 1255::oid, oid, oid FROM pg_proc WHERE oid >= 16384
 WHERE (class, object) NOT IN (SELECT classid, objid FROM pg_depend
   WHERE refclassid = 2615 AND refobjid = ANY (ARRAY(SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_')));)sql";
 
-// This part follows the digest query, which has set search_path, jit and statement_timeout for the transaction.
+// This part follows the digest query, which has set search_path, jit and the timeouts for the transaction.
 // Lookups by OID are subqueries, not joins, so that the plan does not depend on the statistics of the catalogs.
 constexpr std::string_view kCatalogQuery = R"sql(
 SET LOCAL max_parallel_workers_per_gather TO 0;

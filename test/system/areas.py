@@ -56,7 +56,7 @@ NO_SECOND_TRY = """
     failover* switchover recovery auto_recovery cluster_seeded diverged_standby accepted_history differing_nodes living_primary
     *::*commit*lost* operation_holds peers_failover watchdog_failover watchdog_interrupted watchdog_partitions worker_kill
     read_your_writes table_freshness* ticket strict_* routed_drivers many_servers busy_application soak *::*stale*
-    function_state* state_sharing state_lending local_settings opaque pinning differential
+    catalog_locks function_state* state_sharing state_lending local_settings opaque pinning differential
     auth* login_matrix pool_hba ldap pam directory_logins known_vulnerabilities masking revoked_rights server_users server_certificates
     pgbouncer_logins rest_security rest_strangers rest_owner rest_patroni_access
     peers_via_database::*learns_no_key* peers_via_database::*leaves_no_state*
