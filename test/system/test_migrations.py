@@ -361,7 +361,7 @@ FRESH, REPLACE_QUIET = SETS.format("fresh() RETURNS int"), SETS.format("quiet() 
 def without_new_snapshot(make_balancer, cluster, dbname, raw, schema: str = ""):
     """Gives a pgbalancer that knows BUSY, and a session for DDL, which does not wait for the catalog because it is pinned."""
     cluster.primary.query(f"{BUSY}; {schema}", dbname=dbname, user="app")
-    balancer = make_balancer(num_init_children=1, max_pool=4)
+    balancer = make_balancer(num_init_children=1, max_pool=16)  # the blocked query is repeated on another connection every 2 s
     migration = raw(balancer)
     migration.rows("SELECT enter()")  # its probe waits for the catalog
     migration.rows("SELECT pg_advisory_lock(1)")
@@ -369,7 +369,7 @@ def without_new_snapshot(make_balancer, cluster, dbname, raw, schema: str = ""):
     for sql, opener in itertools.product(["BEGIN; SELECT txid_current()", "COMMIT"], openers):
         opener.rows(sql)
     holder = raw(cluster.primary, user="postgres")
-    holder.rows("BEGIN; LOCK pg_policy")
+    holder.rows("BEGIN; LOCK pg_attrdef")  # the check for direct DDL, which clients wait for, does not read this catalog
     yield balancer, migration
     holder.rows("ROLLBACK")
 
