@@ -171,8 +171,8 @@ void Replacements::renew(const std::vector<SharedState::Renewed> &wanted) {
     }
 }
 
-// Replaces a connection whose default settings have changed. A connection to the primary of a pool with sessions is
-// closed only after a successful login check.
+// Replaces a server connection that has old default settings. If open sessions need that connection, waits until a new
+// login has succeeded.
 void Replacements::outdate(ServerConnection &server) {
     if (server.is_opening() || !is_needed(subpool_of(server))) {
         expire(server);
