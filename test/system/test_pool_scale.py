@@ -133,17 +133,18 @@ def test_pools_that_wait_under_one_limit_cost_no_more_than_linear_time(make_boun
 @pytest.mark.parametrize("sslmode", ["disable", "require"])
 @pytest.mark.parametrize("rate", [["--rate=200"], []], ids=["half idle", "full"])
 @pytest.mark.timed
+@pytest.mark.timeout(240)
 def test_200_clients_on_a_pool_of_10_beside_pgbouncer(start_small_pool, session_directory, dbname, sslmode, rate):
     def measure(**which):
         bouncer, directory = start_small_pool(**which), session_directory.make("pgbench")
         (directory / "script").write_text("SELECT pg_sleep(0.02)")
         target = f"host={bouncer.host} port={bouncer.port} user=app dbname={dbname} sslmode={sslmode}"
-        pgbench = [postgres_bindir() / "pgbench", "-nl", "-c200", "-T8", "-fscript", "--random-seed=1", *rate, target]
+        pgbench = [postgres_bindir() / "pgbench", "-nl", "-c200", "-T25", "-fscript", "--random-seed=1", *rate, target]
         subprocess.run(pgbench, cwd=directory, check=True, capture_output=True)
         [log] = directory.glob("pgbench_log*")
         rows = [(int(row[4]) + int(row[5]) / 1e6, int(row[2]) / 1000) for row in map(str.split, log.read_text().splitlines())]
-        steady = [ms for end, ms in rows if 0.5 <= rows[-1][0] - end < 3.5]  # the first seconds are for the logins
-        figures = len(steady) / 3, statistics.quantiles(steady, n=100)[98], server_logins(bouncer)
+        steady = [ms for end, ms in rows if 0.5 <= rows[-1][0] - end < 20.5]  # the first seconds are for the logins
+        figures = len(steady) / 20, statistics.quantiles(steady, n=100)[98], server_logins(bouncer)
         print(sslmode, rate, which, "{:.0f} per second, p99 {:.1f} ms, {} server logins".format(*figures))
         bouncer.stop()
         return figures
