@@ -23,6 +23,8 @@ end() { kill $!; while read -r data; do kill -QUIT "$(head -n 1 "$data/postmaste
 trap end TERM
 while :; do sleep 60 & wait $!; done
 """
+# After a reload, PostgreSQL occasionally takes 15 s to restart a running WAL receiver.
+RECEIVER_RESTART_SECONDS = 30
 
 
 def pid_in(server: PostgresServer) -> int | None:
@@ -109,7 +111,8 @@ def cascade(cluster: MovingCluster, node: int, source: int, port: int | None = N
     conninfo = f"host={sender.host} port={port or sender.port} user=postgres application_name=server{node}"
     standby.query(f"ALTER SYSTEM SET primary_conninfo = '{conninfo}'")
     standby.query("SELECT pg_reload_conf()")
-    await_condition(lambda: sender.query("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"), 20, "the standby cascades")
+    streaming = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"
+    await_condition(lambda: sender.query(streaming), RECEIVER_RESTART_SECONDS, "the standby cascades")
 
 
 def use_slots(cluster) -> None:
@@ -118,7 +121,8 @@ def use_slots(cluster) -> None:
         cluster.primary.query(f"SELECT pg_create_physical_replication_slot('slot{number}', true)")
         standby.query(f"ALTER SYSTEM SET primary_slot_name = 'slot{number}'")
         standby.query("SELECT pg_reload_conf()")
-    await_condition(lambda: slots(cluster.primary) == {"slot1": True, "slot2": True}, what="the standbys use their slots")
+    in_use = {"slot1": True, "slot2": True}
+    await_condition(lambda: slots(cluster.primary) == in_use, RECEIVER_RESTART_SECONDS, "the standbys use their slots")
 
 
 def slots(server: PostgresServer) -> dict[str, bool]:

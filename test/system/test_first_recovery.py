@@ -9,7 +9,7 @@ import pytest
 
 from support import processes
 from support.guarded_cluster import ADMIT_ALL, SUPERUSER_PASSWORD
-from support.moving_cluster import MovingCluster, end
+from support.moving_cluster import RECEIVER_RESTART_SECONDS, MovingCluster, end
 from support.paths import pgbalancer_binary
 from support.postgres import HOST
 from support.waiting import await_condition
@@ -38,7 +38,8 @@ def servers(session_directory):
     standby.query(f"ALTER SYSTEM SET primary_conninfo = 'host={HOST} port={primary.port} user=repl password=copy'")
     for server in cluster.nodes:
         admit(server, ADMIT_ALL, ADMIT_STANDBYS)
-    await_condition(lambda: primary.query("SELECT usename FROM pg_stat_replication WHERE state = 'streaming'") == [("repl",)])
+    streaming = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming'"
+    await_condition(lambda: primary.query(streaming) == [("repl",)], RECEIVER_RESTART_SECONDS)
     yield cluster
     cluster.stop()
 

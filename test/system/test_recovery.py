@@ -9,6 +9,7 @@ import pytest
 
 from support import processes
 from support.moving_cluster import (
+    RECEIVER_RESTART_SECONDS,
     await_divergence,
     await_outcome,
     await_writes,
@@ -142,7 +143,7 @@ def test_one_that_receives_from_another_standby_is_made_a_standby_of_the_primary
     last.query("ALTER SYSTEM SET primary_conninfo = '{}'".format(conninfo.replace("'", "''")))
     last.reload()
     sender = "SELECT max(sender_port) FROM pg_stat_wal_receiver WHERE status = 'streaming'"
-    await_condition(lambda: last.scalar(sender) == between.port)
+    await_condition(lambda: last.scalar(sender) == between.port, RECEIVER_RESTART_SECONDS)
     recover(balancer, 2, "--force")
     assert await_outcome(balancer, "recovery").startswith("succeeded")
     assert last.scalar(sender) == primary.port
