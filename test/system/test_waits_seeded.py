@@ -87,6 +87,8 @@ def test_every_request_is_answered(session_directory, stack, pair, seed):
             pair.primary.reload()
         client = random.choice(clients)
         statements = [sql for work in random.choices(WORK, k=4) for sql in work]
+        if settings["session_state"] == "share":  # the unlock can run on another server connection, and leave the lock behind
+            statements = [sql.replace("pg_advisory_lock", "pg_advisory_lock_shared") for sql in statements]
         is_paused = random.random() < 0.2  # the first requests then wait in the pool's queue
         while statements:
             count = random.choice([1, len(statements)])
