@@ -236,7 +236,10 @@ def test_a_primary_that_was_promoted_a_moment_ago_may_be_the_only_one_that_has_a
     end(moving.nodes[2], signal.SIGKILL)
     os.kill(behind, signal.SIGTERM)  # it never reads what is on its way
     os.kill(behind, signal.SIGCONT)
-    await_condition(lambda: any("may lack commits that were confirmed" in o for o in outcomes(balancer, "failover")), 60)
+    # If node 2 is killed late, node 1 is already quarantined, and the refusal names its timeline.
+    refusal = "may lack commits that were confirmed|the standby is on timeline 1, but the cluster is on timeline 2"
+    await_condition(lambda: any(re.search(refusal, outcome) for outcome in outcomes(balancer, "failover")), 60)
+    assert moving.nodes[1].scalar("SELECT pg_is_in_recovery()")
     moving.nodes[2].start()
     await_writes(balancer)
     assert balancer.query("SELECT n FROM written WHERE n = 4711", dbname="postgres") == [(4711,)]
