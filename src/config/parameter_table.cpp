@@ -819,6 +819,10 @@ constexpr Parameter kTable[] = {
      "How long pgbalancer waits for a primary that is starting up.",
      "After this time, the primary is considered down. At its own startup, pgbalancer also waits this long for a primary. Choose a "
      "value longer than crash recovery takes."},
+    {"shutdown_grace", failover, seconds(&Config::shutdown_grace, 0ms, 24h), kReload,
+     "How long pgbalancer waits for a primary that was shut down cleanly, as by a package update.",
+     "Clients wait meanwhile, so keep it below failover_hold_timeout. A primary that has crashed is replaced after "
+     "failover_confirm_time. 0 treats a shutdown like a crash. pgbalancer init writes 30s."},
     {"failover_hold_timeout", failover, seconds(&Config::failover_hold_timeout, 0ms, kLongest), kReload,
      "How long a client waits for a primary before it gets an error.",
      "0 means no limit."},
@@ -835,6 +839,10 @@ constexpr Parameter kTable[] = {
      "Makes a failover wait until demote_command has stopped an old primary that is still running.",
      "The old primary is considered running if a standby still replicates from it. When off, a standby is promoted even if "
      "demote_command is unset or fails. A forced promotion ignores this parameter."},
+    {"failover_require_writable", failover, BoolType{&Config::failover_require_writable}, kReload,
+     "Keeps a failover from promoting a standby on which clients could not commit.",
+     "This concerns two servers with synchronous replication: the promoted standby would have no synchronous standby. A forced "
+     "promotion ignores this parameter. pgbalancer init turns it on."},
     {"cluster_admin_user", failover, TextType{&Config::cluster_admin_user, TextKind::plain}, kGuardedReload,
      "Superuser with which pgbalancer promotes a standby and reconfigures the other standbys.",
      "Empty means health_check_user with its password."},

@@ -323,7 +323,7 @@ std::string ClusterOperations::missing_settings(OperationKind kind, bool force) 
     return {};
 }
 
-Operations::StartResult ClusterOperations::promote(int node, bool force) {
+Operations::StartResult ClusterOperations::promote(int node, bool force, bool terminate) {
     const int primary = shared_.primary_node();
     if (std::string missing = missing_settings(OperationKind::failover, force); !missing.empty()) {
         return refuse(std::move(missing));
@@ -354,7 +354,7 @@ Operations::StartResult ClusterOperations::promote(int node, bool force) {
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refuse(std::move(missing));
     }
-    return begin(OperationKind::switchover, node, primary, {.force = force});
+    return begin(OperationKind::switchover, node, primary, {.force = force, .terminate = terminate});
 }
 
 Operations::StartResult ClusterOperations::begin_recovery(int node, bool force, int64_t given_up_us) {
@@ -475,6 +475,7 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
                 .control = std::move(ends->child_end),
                 .operation = operation,
                 .force = options.force,
+                .terminate = options.terminate,
                 .commands = commands,
                 .system_identifier = parts_.nodes.lineage().history.system_identifier,
                 .restart = options.restart,

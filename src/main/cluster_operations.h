@@ -51,8 +51,9 @@ class Operations {
 
     // Makes a standby the primary: a switchover, or a failover where there is no primary. `node` is an index in the
     // node table, -1 = the most advanced standby. `force`: writes may be lost, and a running recovery is
-    // canceled. The result is `incomplete` until that recovery has ended; call again then.
-    virtual StartResult promote(int node, bool force) = 0;
+    // canceled. The result is `incomplete` until that recovery has ended; call again then. For `terminate`, see
+    // OperationContext.
+    virtual StartResult promote(int node, bool force, bool terminate) = 0;
     // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
     virtual StartResult recover(int node, bool force) = 0;
     // Restarts a server if the conditions hold. The server must accept connections again within `timeout` (0 =
@@ -104,7 +105,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     // Operation numbers continue from the last one in shared memory, which may be from an earlier supervisor.
     explicit ClusterOperations(Parts parts);
 
-    StartResult promote(int node, bool force) override;
+    StartResult promote(int node, bool force, bool terminate) override;
     StartResult recover(int node, bool force) override { return begin_recovery(node, force, 0); }
     StartResult restart(const Restart &asked) override;
     StartResult cancel(uint64_t id, bool force) override;
@@ -170,6 +171,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void forget_restart();
     struct Options {
         bool force = false;
+        bool terminate = false;
         RestartOptions restart = {};
         bool resumes = false; // for this field and the next, see OperationContext
         int64_t given_up_us = 0;

@@ -49,7 +49,7 @@ bool is_about_node(RequestKind kind) {
 template <class Body> bool has_request_at(const ControlMessage &message, size_t offset) {
     const auto is_bool = [&](size_t field) { return std::to_integer<unsigned>(message.body[offset + field]) <= 1; };
     return message.body.size() == sizeof(Body) && is_bool(offsetof(RequestBody, force)) &&
-           is_bool(offsetof(RequestBody, wait_until_detached));
+           is_bool(offsetof(RequestBody, wait_until_detached)) && is_bool(offsetof(RequestBody, terminate));
 }
 
 // The server connections that were opened before an operator's reconnect request, and are still open.
@@ -300,7 +300,7 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
         return save_schedules(scheduler_.add(request));
     }
     const Operations::StartResult begun = request.kind == RequestKind::promote
-                                              ? operations_.promote(request.node, request.force)
+                                              ? operations_.promote(request.node, request.force, request.terminate)
                                           : request.kind == RequestKind::recover
                                               ? operations_.recover(request.node, request.force)
                                               : operations_.restart({.node = request.node,

@@ -470,11 +470,13 @@ struct Config {
     // Failover
     std::chrono::milliseconds failover_confirm_time{3000};
     std::chrono::milliseconds startup_grace{60000};
+    std::chrono::milliseconds shutdown_grace{0};
     std::chrono::milliseconds failover_hold_timeout{60000}; // waiting for a primary
     int failover_hold_max_clients = 0;           // clients waiting for a primary, over all workers; 0 = no limit
     uint64_t failover_hold_max_size = 256 << 20; // bytes that waiting clients have sent; 0 = no limit
     uint64_t failover_require_lag_below = 0;     // bytes; 0 = no limit
     bool failover_require_stop = false;
+    bool failover_require_writable = false;
     std::string cluster_admin_user; // empty = health_check_user with its password
     std::string cluster_admin_password;
     std::string cluster_admin_database = "postgres";

@@ -236,6 +236,7 @@ struct RequestBody {
     // Operation::id, or 0 for the operation that is running.
     uint64_t schedule = 0;
     bool wait_until_detached = false; // detach: answer only when the node is detached, however long that takes
+    bool terminate = false;           // promote: see OperationContext
 };
 
 enum class AnswerCode : uint16_t {

@@ -91,6 +91,7 @@ struct NodeSnapshot {
     bool missed_wal = false;   // the node was down while the primary ran, and has not caught up since
     bool many_servers = false; // for this field and the next, see NodeObservation
     bool name_has_moved = false;
+    bool former_primary = false; // another node has replaced it as the primary, and it has not been a standby since
     // The highest WAL position seen on the standby. A standby that reports less was restored from a backup.
     // 0 = there is a primary, and the standby's last sample has reached that position.
     uint64_t former_lsn = 0;
@@ -215,6 +216,7 @@ struct NodeObservation {
     bool receiving = false;      // the node is a standby that streams WAL, or that refuses to say so
     bool refuses_logins = false; // see NodeSnapshot::refuses_logins; last_error has the message
     bool is_full = false;        // the server refused the last login because it has too many connections
+    bool shut_down = false;      // the server was seen to shut down cleanly, and has not answered since
     StandbyHistory history;
     // Start of the first check in the current series of failed checks; 0 = the last check did not fail.
     int64_t silent_since_monotonic_us = 0;

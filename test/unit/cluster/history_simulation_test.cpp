@@ -587,7 +587,7 @@ class Scenario {
             force(*instance, node);
         } else if (kind == Trouble::request_promotion) {
             const int wanted = chance_.percent(50) ? node : -1;
-            note_request(fmt::format("promote {}", wanted), operations.promote(wanted, false).message);
+            note_request(fmt::format("promote {}", wanted), operations.promote(wanted, false, false).message);
         } else if (kind == Trouble::request_restart) {
             note_request(fmt::format("restart {}", node),
                          operations.restart({.node = node, .force = false, .conditions = {}, .timeout = {}}).message);
@@ -607,7 +607,8 @@ class Scenario {
             return;
         }
         if (!instance.machine.network.server(node).is_primary()) {
-            note_request(fmt::format("promote {} --force", node), instance.operations.promote(node, true).message);
+            note_request(fmt::format("promote {} --force", node),
+                         instance.operations.promote(node, true, false).message);
             return;
         }
         const NodeAnswer answer = instance.nodes.attach(node, true);

@@ -18,7 +18,7 @@ using namespace std::chrono_literals;
 
 struct StubOperations final : Operations {
     bool moving = false;
-    StartResult promote(int, bool) override { return {}; }
+    StartResult promote(int, bool, bool) override { return {}; }
     StartResult recover(int, bool) override { return {}; }
     StartResult restart(const Restart &) override { return {}; }
     StartResult cancel(uint64_t, bool) override { return {}; }
