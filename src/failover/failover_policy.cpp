@@ -50,6 +50,10 @@ PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
 
 } // namespace
 
+std::chrono::milliseconds confirm_time_of(const Config &config, const NodeObservation &primary) {
+    return std::max(config.failover_confirm_time, primary.shut_down ? config.shutdown_grace : 0ms);
+}
+
 bool awaits_operator(const NodeSnapshot &node) {
     return node.status == NodeStatus::quarantined && node.fault == NodeFault::unproven;
 }

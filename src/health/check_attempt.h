@@ -53,6 +53,7 @@ class CheckAttempt {
     // Returns true if a connection from an earlier attempt is still open.
     bool keeps_connection() const { return !connection_.is_closed(); }
     bool is_logging_in() const { return running_ && !reused_connection_; }
+    bool was_terminated() const { return connection_.was_terminated(); } // see NodeConnection
     // Closes the connection. A running attempt ends without a result.
     void stop();
     void retry_refused_functions() { refused_.search_soon(); }

@@ -509,6 +509,8 @@ void NodeChecker::conclude(const AttemptResult &result) {
         observation_.history = {};
     }
     observation_.outcome = result.outcome;
+    observation_.shut_down =
+        result.outcome != CheckOutcome::answered && (observation_.shut_down || attempt_.was_terminated());
     if (result.outcome == CheckOutcome::answered) {
         note_wal(result);
         note_server(result);

@@ -137,6 +137,10 @@ class Explainer : LockExplainer {
                    "server. See \"Quarantined nodes\" in FAILOVER.md.");
         } else if (primary.successor >= 0) {
             result_.value = primary.successor;
+            if (primary.fails_over && primary.grace_ms > 0) {
+                say(fmt::format("The server was shut down cleanly, and has {} to return (shutdown_grace).",
+                                span_text(primary.grace_ms)));
+            }
             advise(fmt::format("{}, or promote node {} now. \"bctl forecast\" shows what would be lost.",
                                primary.fails_over ? "Wait for the automatic failover" : "Start the server",
                                primary.successor),

@@ -99,6 +99,7 @@ struct MissingPrimary {
     int successor = -1;       // number of the standby that can be promoted; -1 = none
     bool fails_over = false;  // pgbalancer will promote it without a request
     bool can_restart = false; // restart_command is set
+    int64_t grace_ms = 0;     // shutdown_grace, if the server was shut down cleanly
 };
 
 // The parameters user_nameN and user_max_connectionsN.

@@ -570,6 +570,9 @@ MissingPrimary WaitWatch::missing_primary(int64_t waited_ms) const {
     if (shared_.read_node(forecast.primary, node)) {
         missing.node = node.id;
         missing.status = node.status;
+        if (NodeObservation seen; shared_.read_observation(forecast.primary, seen) && seen.shut_down) {
+            missing.grace_ms = config_.shutdown_grace.count();
+        }
         for (int peer = 0; node.status != NodeStatus::starting && peer < static_cast<int>(kPeerSlots); peer++) {
             const PeerVotesShm &vote = shared_.watchdog().votes[peer];
             if (peer != config_.pgbalancer_node_id && vote.counts() && vote.sees_primary) {

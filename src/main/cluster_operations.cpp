@@ -294,9 +294,19 @@ NextCheck ClusterOperations::failover_due() {
     if (!std::exchange(no_candidate_, alone) && alone && decides()) {
         log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
     }
-    return watch_.check(
-        view, monotonic_now(),
-        {.confirm_time = parts_.config.failover_confirm_time, .startup_grace = parts_.config.startup_grace});
+    const auto confirm_time = former_primary_ < 0
+                                  ? parts_.config.failover_confirm_time
+                                  : confirm_time_of(parts_.config, parts_.nodes.last_check(former_primary_));
+    const bool waits = view.condition == PrimaryCondition::down && view.standby && !running() &&
+                       !shared_.in_maintenance() && confirm_time > parts_.config.failover_confirm_time;
+    if (waits && !awaits_return_) {
+        log_at(LogLevel::notice,
+               "the primary was shut down cleanly, and has {} s to return before a failover (shutdown_grace)",
+               std::chrono::ceil<std::chrono::seconds>(confirm_time).count());
+    }
+    awaits_return_ = waits || (awaits_return_ && view.condition != PrimaryCondition::present);
+    return watch_.check(view, monotonic_now(),
+                        {.confirm_time = confirm_time, .startup_grace = parts_.config.startup_grace});
 }
 
 std::string ClusterOperations::missing_settings(OperationKind kind, bool force) const {

@@ -147,6 +147,8 @@ void NodeConnection::follow_login() {
     case PgConnection::State::wants_write: watch(EV_WRITE); break;
     case PgConnection::State::open:
         PQsetnonblocking(connection_.get(), 1);
+        PQsetNoticeReceiver(connection_.get(), note_termination, this); // on an idle connection, errors are notices
+        was_terminated_ = false;
         server_version_ = PQserverVersion(connection_.get());
         default_options_.note_login(server_version_); // for the next login, should a timeout end this connection
         address_ = looked_up_ ? PQhostaddr(connection_.get()) : "";
@@ -195,6 +197,7 @@ void NodeConnection::read_result() {
             return;
         }
         LibpqResult next(PQgetResult(connection));
+        note_termination(this, next.get());
         if (!next || PQstatus(connection) == CONNECTION_BAD || is_copy(*next)) {
             break;
         }
@@ -215,6 +218,16 @@ void NodeConnection::read_result() {
     std::exchange(on_result_, nullptr)(*result); // moved out first, because the callback may replace it
 }
 
+// An immediate shutdown and the postmaster's death have the SQLSTATE 57P01 too, and the texts may be translated. Only
+// the reporting function tells them apart (PostgreSQL's tcop/postgres.c and libpq/be-secure.c).
+void NodeConnection::note_termination(void *self, const PGresult *message) {
+    const char *function = PQresultErrorField(message, PG_DIAG_SOURCE_FUNCTION);
+    if (function != nullptr && std::string_view(function) == "ProcessInterrupts" &&
+        result_sqlstate(*message) == "57P01") {
+        static_cast<NodeConnection *>(self)->was_terminated_ = true;
+    }
+}
+
 void NodeConnection::deliver_notifications() {
     if (!on_notification_) {
         return;
@@ -232,6 +245,7 @@ void NodeConnection::on_io(short) {
     case Stage::querying: read_result(); break;
     case Stage::idle:
         if (connection_.read_idle_input()) {
+            (void)PQisBusy(connection_.get()); // makes libpq parse the input
             deliver_notifications();
         } else {
             fail();

@@ -19,6 +19,9 @@ struct FailoverSettings {
     std::chrono::milliseconds startup_grace{60000};
 };
 
+// Returns how long the primary must be down before a failover. After a clean shutdown it is expected to return.
+std::chrono::milliseconds confirm_time_of(const Config &config, const NodeObservation &primary);
+
 enum class PrimaryCondition : uint8_t {
     present,
     // The server does not answer, is quarantined, or is a standby after an interrupted switchover. Or no primary has

@@ -79,6 +79,10 @@ class NodeConnection {
     int server_version() const { return server_version_; }  // PQserverVersion() of the last login
     const std::string &address() const { return address_; } // address of the last login; empty if no lookup was needed
     bool is_superuser() const { return connection_.parameter("is_superuser") == "on"; }
+    // Returns true if the server has ended the last session in an orderly way: by a fast shutdown, or by
+    // pg_terminate_backend(). A crash and an immediate shutdown do not count. A failed login leaves the result as it
+    // is.
+    bool was_terminated() const { return was_terminated_; }
 
   private:
     // State of a login whose password comes from password_command.
@@ -101,6 +105,7 @@ class NodeConnection {
     void follow_login();
     void await_result(int sent, Deadline deadline, OnResult on_result);
     void read_result();
+    static void note_termination(void *self, const PGresult *message);
     void deliver_notifications();
     void on_io(short what);
     void watch(short what);
@@ -123,6 +128,7 @@ class NodeConnection {
     bool looked_up_ = false;
     bool accepted_ = false;
     bool answered_ = false;
+    bool was_terminated_ = false;
     std::string address_;
     PgConnection connection_;
     LibpqResult result_; // the running statement's result, until the server is ready for the next

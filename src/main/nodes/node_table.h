@@ -73,6 +73,8 @@ class NodeTable {
     // Convert a node number to its index in the table, and back. -1 means no node.
     int find_id(int id) const;
     int id(int index) const { return index < 0 ? -1 : at(index).published.id; }
+    // The health check on which the node's status rests. Shared memory may already have a later one.
+    const NodeObservation &last_check(int index) const { return at(index).seen; }
 
     // -- From the health process. observe() returns true if a status, role, fault or the primary changed.
     // Applies the new observation that health has published for this node.
