@@ -199,15 +199,17 @@ NextCheck ClusterOperations::check_rejoin() {
     for (size_t i = 0; i < nodes.size(); i++) {
         NodeObservation seen;
         const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
-                          parts_.config.backends[i].allow_to_failover && static_cast<int>(i) != primary;
+                          nodes[i].fault != NodeFault::other_cluster && parts_.config.backends[i].allow_to_failover &&
+                          static_cast<int>(i) != primary;
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
             standbys[i] = {.standby = seen.outcome == CheckOutcome::answered && seen.in_recovery &&
                                       !has_no_source(last_answers(shared_, static_cast<int>(i))),
                            // WAL from an old timeline does not count: it comes from a replaced primary.
-                           .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
+                           .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline),
+                           .timeline = seen.timeline};
         }
     }
-    const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, monotonic_now());
+    const RejoinDecision decision = rejoin_.check(standbys, nodes[primary].epoch, timeline, monotonic_now());
     if (decision.node >= 0) {
         begin_automatic(OperationKind::recovery, decision.node, primary);
     }

@@ -80,12 +80,17 @@ AutoRecoveryDecision AutoRecoveryWatch::check(std::span<const RecoveryCandidate>
 
 // ---- Standbys that follow an old primary ----
 
-RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now) {
+RejoinDecision RejoinWatch::check(std::span<const StandbyView> nodes, uint64_t primary, uint32_t timeline,
+                                  std::chrono::nanoseconds now) {
     nodes_.resize(nodes.size());
     RejoinDecision decision;
     for (size_t i = 0; i < nodes.size(); i++) {
         Node &node = nodes_[i];
-        if (!nodes[i].standby || nodes[i].receiving) {
+        if (nodes[i].standby) {
+            node.timeline = nodes[i].receiving ? std::max(nodes[i].timeline, timeline)
+                                               : node.timeline.value_or(std::max(nodes[i].timeline, 1U));
+        }
+        if (!nodes[i].standby || node.timeline >= timeline) {
             node.idle_since.reset();
             if (nodes[i].receiving) {
                 node.repointed_to.reset();

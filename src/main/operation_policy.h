@@ -62,11 +62,13 @@ class AutoRecoveryWatch {
 // ---- Standbys that follow an old primary ----
 //
 // RejoinWatch decides which standby to point at the current primary: one that was down when the primary changed, and
-// still tries to follow the old primary.
+// still tries to follow the old primary. A standby that has followed the current primary stays as it was set up, even
+// if its sender is down.
 
 struct StandbyView {
     bool standby = false; // the server answers and reports that it is a standby
     bool receiving = false;
+    uint32_t timeline = 0; // 0 = not known
 };
 
 struct RejoinDecision {
@@ -76,14 +78,18 @@ struct RejoinDecision {
 
 class RejoinWatch {
   public:
-    // `primary` is a number that changes with the primary. A standby that receives no WAL for 7 s is repointed. If that
-    // does not help, the attempt is repeated only every 5 minutes, unless the primary changes or the standby receives
-    // WAL in between.
-    RejoinDecision check(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now);
+    // `primary` is a number that changes with the primary, which writes `timeline`. A standby that has not streamed
+    // that timeline, and receives no WAL for 7 s, is repointed. If that does not help, the attempt is repeated only
+    // every 5 minutes, unless the primary changes or the standby receives WAL in between.
+    RejoinDecision check(std::span<const StandbyView> nodes, uint64_t primary, uint32_t timeline,
+                         std::chrono::nanoseconds now);
 
   private:
     struct Node {
         std::optional<std::chrono::nanoseconds> idle_since;
+        // The timeline that the standby last streamed, or else had when it was first seen. Its present one proves
+        // nothing, because that may come from an archive.
+        std::optional<uint32_t> timeline;
         std::optional<uint64_t> repointed_to;
         std::chrono::nanoseconds repointed_at{0};
     };

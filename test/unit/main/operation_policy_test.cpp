@@ -127,7 +127,7 @@ TEST(an_idle_standby_is_repointed) {
     for (const Case &c : cases) {
         RejoinWatch watch;
         for (const Moment &m : c.moments) {
-            const RejoinDecision decision = watch.check(m.nodes, m.primary, m.at);
+            const RejoinDecision decision = watch.check(m.nodes, m.primary, 2, m.at);
             const auto check_at = decision.check_at.value_or(0s);
             if (decision.node != m.told || check_at != m.check_at) {
                 fail_msg("%s, at %lld s: node %d, look again at %lld s", c.what, static_cast<long long>(m.at.count()),
