@@ -97,6 +97,9 @@ class Recovery {
     // Translates a time of pgbalancer's clock to the node's clock, as pg_waldump prints it in UTC. An interrupted
     // recovery may have stopped the node. The primary's clock then stands in.
     Result<std::string> on_server_clock(int64_t time_us) {
+        if (time_us == kNothingGivenUp) {
+            return std::string("1970-01-01 00:00:00.000000");
+        }
         const int asked = op_.query_row(node_, "SELECT 1") ? node_ : primary_;
         const auto row =
             op_.query_row(asked, fmt::format("SELECT pg_catalog.to_char(pg_catalog.now() AT TIME ZONE 'UTC' - "

@@ -247,4 +247,17 @@ std::optional<WaitExplanation> explain_lag(const LagFacts &facts) {
     return writer.finish(facts.lag_ms);
 }
 
+WaitExplanation explain_former_primary(const NodeSnapshot &node, int64_t lasted_ms) {
+    ExplanationWriter writer(WaitCause::former_primary, node.id);
+    writer.say(fmt::format("Node {} ({}, port {}) is a former primary. {}", node.id, node.hostname.view(), node.port,
+                           node.status == NodeStatus::quarantined
+                               ? "The server runs, and accepts writes from clients that bypass pgbalancer."
+                               : "The server does not answer, and would start as a second primary."),
+               "");
+    writer.advise(
+        "Make the server a standby; its machine must be running. That removes any commits that only this server has.",
+        fmt::format("bctl nodes recover {}", node.id));
+    return writer.finish(lasted_ms);
+}
+
 } // namespace pgbalancer

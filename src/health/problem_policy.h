@@ -65,4 +65,7 @@ struct LagFacts {
 std::string lag_remark(const LagFacts &facts);
 std::optional<WaitExplanation> explain_lag(const LagFacts &facts);
 
+// A node that was replaced as the primary, and is no standby yet.
+WaitExplanation explain_former_primary(const NodeSnapshot &node, int64_t lasted_ms);
+
 } // namespace pgbalancer

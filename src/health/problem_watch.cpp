@@ -1,5 +1,7 @@
 #include "health/problem_watch.h"
 
+#include "common/clock.h"
+
 #include <algorithm>
 #include <functional>
 #include <utility>
@@ -26,6 +28,7 @@ void ProblemWatch::check(int64_t now_ms) {
         check_clients();
         check_pools();
         check_standbys();
+        check_former_primaries();
     }
 }
 
@@ -171,6 +174,17 @@ void ProblemWatch::check_standbys() {
         shared_.publish_lag_remark(index, lag_remark(facts));
         if (const auto found = explain_lag(facts)) {
             problems_.push_back(*found);
+        }
+    }
+}
+
+void ProblemWatch::check_former_primaries() {
+    for (int index = 0; index < shared_.node_count() && shared_.primary_node() >= 0; index++) {
+        NodeSnapshot node;
+        if (shared_.read_node(index, node) && node.former_primary && node.fault != NodeFault::other_cluster &&
+            (node.status == NodeStatus::down || node.status == NodeStatus::quarantined) &&
+            !is_becoming_standby(shared_, index)) {
+            problems_.push_back(explain_former_primary(node, (wall_now_us() - node.last_status_change_us) / 1000));
         }
     }
 }

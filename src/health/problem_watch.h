@@ -54,6 +54,7 @@ class ProblemWatch {
     ErrorFacts error_facts(int row, bool of_server, int64_t span_ms) const;
     std::optional<WaitExplanation> check_logins(int row) const;
     void check_standbys();
+    void check_former_primaries();
     LagFacts lag_facts(const NodeReport &node);
 
     SharedState &shared_;

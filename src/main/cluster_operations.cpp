@@ -8,6 +8,7 @@
 #include "failover/operation.h"
 #include "failover/successor.h"
 #include "main/nodes/cluster_report.h"
+#include "main/nodes/lost_commits.h"
 #include "main/operation_policy.h"
 #include "main/process/child_process.h"
 #include "main/process/daemon.h"
@@ -251,7 +252,9 @@ NextCheck ClusterOperations::check_auto_recovery() {
     }
     log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
            parts_.nodes.id(decision.node), decision.attempt, reason_to_recover(nodes[decision.node]));
-    const StartResult begun = begin_recovery(decision.node, false, parts_.nodes.given_up_us(decision.node));
+    const StartResult begun = begin_recovery(
+        decision.node, false,
+        parts_.config.auto_recovery_lossless ? kNothingGivenUp : parts_.nodes.given_up_us(decision.node));
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // check() runs again when the recovery ends
     }
@@ -361,7 +364,8 @@ Operations::StartResult ClusterOperations::promote(int node, bool force, bool te
         if (!force && !parts_.nodes.first_check_over()) {
             return refuse("pgbalancer has just started, and is still looking for the primary: try again in a moment");
         }
-        return begin(OperationKind::failover, node, former_primary_, {.force = force});
+        return begin(OperationKind::failover, node, former_primary_,
+                     {.force = force, .loss = loss_by_promotion(shared_, parts_.config, node, force)});
     }
     if (std::string missing = missing_settings(OperationKind::switchover, force); !missing.empty()) {
         return refuse(std::move(missing));
@@ -417,6 +421,9 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
         return refuse(fmt::format("the host name of node {} leads to {}", target.id,
                                   target.many_servers ? "several servers" : "the primary"));
     }
+    if (options.asks_first && !options.loss.empty()) {
+        return {.code = AnswerCode::loses_commits, .message = options.loss};
+    }
     if (runs_recovery() && is_promotion(kind) && options.force && node != operation_.node) {
         stop_running(fmt::format("for a forced {}", name_of(kind)), false);
         if (running()) {
@@ -442,6 +449,7 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
         operation_ = before;
         return {.code = AnswerCode::unavailable, .message = started.error().message};
     }
+    loss_ = options.loss;
     record_ = record_of_next(record_, operation_);
     record_.peer = watchdog_ != nullptr ? watchdog_->self() : -1;
     record_.asked = options.force;
@@ -456,7 +464,9 @@ Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, i
     if (kind == OperationKind::failover) {
         take_step(OperationStep::hold);
     }
-    return {.code = AnswerCode::begun, .id = operation_.id, .message = fmt::format("{} has started", name_of(kind))};
+    return {.code = AnswerCode::begun,
+            .id = operation_.id,
+            .message = fmt::format("{} has started{}", name_of(kind), loss_.empty() ? "" : "; " + loss_)};
 }
 
 Status ClusterOperations::start(const Options &options) {
@@ -575,8 +585,14 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
 void ClusterOperations::finish(OperationState state, std::string_view outcome) {
     const auto canceled = std::exchange(canceled_, std::nullopt);
     const bool was_stopped = canceled && state == OperationState::failed;
-    const std::string message =
-        was_stopped ? fmt::format("canceled {}: {}", canceled->cause, outcome) : std::string(outcome);
+    std::string message = was_stopped ? fmt::format("canceled {}: {}", canceled->cause, outcome) : std::string(outcome);
+    // A recovery's own outcome says which commits it has found.
+    if (const std::string loss = std::exchange(loss_, {});
+        !loss.empty() && state == OperationState::succeeded && is_promotion(operation_.kind)) {
+        message += "; " + loss;
+        record_loss(shared_, operation_.node,
+                    fmt::format("node {} is the primary; {}", parts_.nodes.id(operation_.node), loss));
+    }
     promotion_ = -1;
     take_step(state == OperationState::succeeded ? OperationStep::succeeded : OperationStep::failed);
     record_hold_time(); // with other pgbalancers, the release may not be agreed yet

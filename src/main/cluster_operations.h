@@ -175,6 +175,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         RestartOptions restart = {};
         bool resumes = false; // for this field and the next, see OperationContext
         int64_t given_up_us = 0;
+        std::string loss = {}; // the commits that a request gives up; see nodes/lost_commits.h
+        bool asks_first = false;
     };
     StartResult begin_recovery(int node, bool force, int64_t given_up_us);
     StartResult begin(OperationKind kind, int node, int old_primary, const Options &options);
@@ -210,6 +212,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     Parts parts_;
     SharedState &shared_;
     Operation operation_; // the running operation, or the last one
+    std::string loss_;    // its Options::loss
     pid_t pid_ = 0;
     std::unique_ptr<ChildLink> link_;
     std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped

@@ -138,6 +138,13 @@ std::vector<NodeReport> read_node_reports(const SharedState &shared) {
     return nodes;
 }
 
+bool is_becoming_standby(const SharedState &shared, int index) {
+    Operation last;
+    return shared.read_operation(shared.last_operation(), last) && last.state == OperationState::running &&
+           ((last.kind == OperationKind::recovery && last.node == index) ||
+            (last.kind == OperationKind::switchover && last.old_primary == index));
+}
+
 int index_of_node(const SharedState &shared, int id) {
     for (int i = 0; i < shared.node_count(); i++) {
         NodeSnapshot node;

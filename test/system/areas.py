@@ -11,7 +11,8 @@ AREAS: dict[str, str] = {
     "watchdog": "watchdog* peers* virtual_address address_after_handover lab_checks upgrade other_instances helm_chart",
     "failover": """failover* switchover recovery auto_recovery first_recovery restart cluster_seeded conditions diverged_standby
         accepted_history differing_nodes hanging_restore_command living_primary maintenance node_tags operation_holds outside_command
-        over_ssh server_command server_settings_in_operations shutdown_delays work_dir_unwritable""",
+        over_ssh server_command server_settings_in_operations shutdown_delays work_dir_unwritable server_restarts
+        lost_commits""",
     "nodes": """nodes discovery dns_discovery lag positions many_servers moving_names providers refused_functions several_addresses
         silent_machine sleeping_servers name_lookups""",
     "routing": "routing* routed_drivers read_your_writes table_freshness* local_settings ticket strict_* standby_settings extensions",

@@ -489,6 +489,7 @@ struct Config {
     std::string recovery_command;
     std::chrono::milliseconds recovery_timeout{0}; // 0 = none
     bool auto_recovery = false;
+    bool auto_recovery_lossless = false;
     std::string replication_user; // for a server that has no replication login of its own
     std::string replication_password;
     std::string restart_command;

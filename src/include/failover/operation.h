@@ -37,6 +37,9 @@ struct RestartOptions {
     std::chrono::milliseconds timeout{0}; // time within which the server must accept connections again
 };
 
+// The value of OperationContext::given_up_us that lies before every commit.
+inline constexpr int64_t kNothingGivenUp = 1;
+
 struct OperationContext {
     Config config;
     SharedState *shared; // the segment, mapped before the fork; outlives the process

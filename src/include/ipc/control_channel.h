@@ -237,16 +237,18 @@ struct RequestBody {
     uint64_t schedule = 0;
     bool wait_until_detached = false; // detach: answer only when the node is detached, however long that takes
     bool terminate = false;           // promote: see OperationContext
+    bool asks_first = false;          // attach, promote, recover: answer `loses_commits` instead of giving up commits
 };
 
 enum class AnswerCode : uint16_t {
-    done,        // in effect: visible in shared memory and to the next statement that is routed
-    begun,       // an operation has started; its number is in `operation`
-    invalid,     // a value out of range, or a configuration with errors
-    conflict,    // not possible in the present state
-    unavailable, // the supervisor is shutting down, or something failed
-    incomplete,  // in effect, but a pause still waits for transactions, or a canceled operation has not ended yet
-    unknown,     // unschedule: no schedule has that number
+    done,          // in effect: visible in shared memory and to the next statement that is routed
+    begun,         // an operation has started; its number is in `operation`
+    invalid,       // a value out of range, or a configuration with errors
+    conflict,      // not possible in the present state
+    unavailable,   // the supervisor is shutting down, or something failed
+    incomplete,    // in effect, but a pause still waits for transactions, or a canceled operation has not ended yet
+    unknown,       // unschedule: no schedule has that number
+    loses_commits, // nothing was done because of RequestBody::asks_first; the message says what would be lost
 };
 
 struct AnswerBody {

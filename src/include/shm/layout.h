@@ -411,13 +411,14 @@ enum class EventType : uint8_t {
     configured, // a request has changed parameters
     maintenance_began,
     maintenance_ended,
-    restart,        // a restart operation has ended, successfully or not
-    schedule,       // an operation was scheduled, or is no longer scheduled
-    leader_changed, // another pgbalancer is the leader, or there is no leader
-    clients_wait,   // clients are queued; the text is the cause
-    problem,        // `why` has another cause; see is_problem()
+    restart,          // a restart operation has ended, successfully or not
+    schedule,         // an operation was scheduled, or is no longer scheduled
+    leader_changed,   // another pgbalancer is the leader, or there is no leader
+    clients_wait,     // clients are queued; the text is the cause
+    problem,          // `why` has another cause; see is_problem()
+    commits_given_up, // by an operator's command; the text says which server has them
 };
-inline constexpr EventType kLastEventType = EventType::problem;
+inline constexpr EventType kLastEventType = EventType::commits_given_up;
 
 struct Event {
     uint64_t number = 0; // 1, 2, 3, … in the order they happened
@@ -431,11 +432,13 @@ struct Event {
     FixedText<320> text;     // large enough for an operation's or a server's message and a few more words
 };
 
-// Whether an operator needs the event long afterwards: a change of primary, a failover, a switchover or a recovery.
+// Whether an operator needs the event long afterwards: a change of primary, a failover, a switchover, a recovery or
+// lost commits.
 constexpr bool is_milestone(const Event &event) {
     switch (event.type) {
     case EventType::failover:
     case EventType::switchover:
+    case EventType::commits_given_up:
     case EventType::recovery: return true;
     case EventType::primary_changed: // may have happened outside pgbalancer
         return event.node >= 0 && event.old_primary >= 0 && event.node != event.old_primary;

@@ -130,6 +130,7 @@ constexpr std::string_view name_of(EventType type) {
     case EventType::restart: return "restart";
     case EventType::schedule: return "schedule";
     case EventType::leader_changed: return "leader_changed";
+    case EventType::commits_given_up: return "commits_given_up";
     case EventType::clients_wait: return "clients_wait";
     case EventType::problem: return "problem";
     }
@@ -150,6 +151,7 @@ constexpr std::string_view name_of(WaitCause cause) {
     case WaitCause::server_errors: return "server_errors";
     case WaitCause::failing_statements: return "failing_statements";
     case WaitCause::open_transactions: return "open_transactions";
+    case WaitCause::former_primary: return "former_primary";
     case WaitCause::standby_lag: return "standby_lag";
     case WaitCause::waiting_commits: return "waiting_commits";
     case WaitCause::refused_logins: return "refused_logins";

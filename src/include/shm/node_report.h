@@ -86,4 +86,7 @@ int index_of_node(const SharedState &shared, int id);
 // Returns the number (N of backend_*N) of the node at that index, or -1 if there is none.
 int id_of_node(const SharedState &shared, int index);
 
+// Returns true while a recovery or a switchover makes the node with this index a standby.
+bool is_becoming_standby(const SharedState &shared, int index);
+
 } // namespace pgbalancer

@@ -31,6 +31,7 @@ enum class WaitCause : uint8_t {
     standby_lag,
     waiting_commits,
     refused_logins,
+    former_primary,
 };
 constexpr bool is_problem(WaitCause cause) { return cause >= WaitCause::server_errors; }
 

@@ -4,8 +4,10 @@
 #include "common/log.h"
 #include "common/text.h"
 #include "main/nodes/cluster_report.h"
+#include "main/nodes/lost_commits.h"
 #include "main/nodes/node_table.h"
 #include "shm/names.h"
+#include "shm/node_report.h"
 
 #include <algorithm>
 #include <cmath>
@@ -109,7 +111,7 @@ void NodeTable::end_restart(int index, bool restarted) {
 
 // ---- Operators ----
 
-NodeAnswer NodeTable::attach(int index, bool force) {
+NodeAnswer NodeTable::attach(int index, bool force, bool asks_first) {
     Node &node = at(index);
     const std::string name = fmt::format("node {}", node.published.id);
     if (node.admin_state == AdminState::in_service && node.published.status == NodeStatus::up) {
@@ -141,11 +143,17 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     const bool needs_proof = !force && before != AdminState::in_service && index == lineage_.last_primary &&
                              fault != NodeFault::none &&
                              judge_primary(now, lineage_, index, false).verdict == Judgement::unproven;
+    std::string loss;
     if (!needs_proof && fault != NodeFault::none && fault != NodeFault::unsteady &&
         fault != NodeFault::refuses_logins) {
         // With force, an operator may declare this primary's data to be the cluster's, but only if there is no primary.
         if (!force || primary_ >= 0 || node.server.role != NodeRole::primary) {
             return refuse(explain(index, fault));
+        }
+        loss = loss_by_attach(shared_, index, nodes_with_more(now, index));
+        if (asks_first && !loss.empty()) {
+            node.admin_state = before;
+            return {.code = AnswerCode::loses_commits, .message = loss};
         }
         node.diverged = false;
         lineage_ = {.history = start_anew(lineage_.history, now[index].history), .last_primary = index};
@@ -158,6 +166,11 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     node.probation_ends_at = 0ns;
     node.losses = 0;
     update_status();
+    if (!loss.empty()) {
+        const std::string message = fmt::format("{} is the primary; {}", name, loss);
+        record_loss(shared_, index, message);
+        return {.code = AnswerCode::done, .message = message};
+    }
     return {.code = AnswerCode::done,
             .message = name + (!answers      ? " will be used when it answers"
                                : needs_proof ? " will be used when a check shows that it has all commits"
@@ -433,6 +446,29 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
                            node.many_servers ? "a primary, but has the flag MANY_SERVERS" : "the primary");
     }
     return {};
+}
+
+// Says why the node is not used. Returns an empty text if the health check's error says that.
+std::string NodeTable::reason_of(int index, NodeStatus status) const {
+    const Node &node = at(index);
+    std::string reason = status == NodeStatus::quarantined ? explain(index, node.published.fault)
+                         : is_taken_out(status)            ? node.admin_reason
+                                                           : std::string();
+    // Without a primary, a former one may be the best server that is left.
+    if (!node.published.former_primary || primary_ < 0 || status == NodeStatus::up) {
+        return reason;
+    }
+    if (is_becoming_standby(shared_, index)) {
+        return "former primary, which is being made a standby";
+    }
+    if (status == NodeStatus::quarantined) {
+        return "former primary: " + reason;
+    }
+    return fmt::format("former primary: {}; the node needs recovery",
+                       !reason.empty() ? reason
+                       : status == NodeStatus::starting
+                           ? "the server is starting or stopping"
+                           : "the server does not answer, and would start as a second primary");
 }
 
 // Updates the node's snapshot, and logs and records the change. Returns true if the snapshot must be published again.

@@ -133,6 +133,28 @@ std::string NodeTable::explain_unproven(int index) const {
                                                       : "is not the primary that was lost");
 }
 
+// Returns the nodes that have commits which the server at `index` may lack, beginning with the last primary. If the
+// last primary itself now has another cluster, as after pg_upgrade, its commits count as copied.
+std::vector<int> NodeTable::nodes_with_more(std::span<const ClusterNode> all, int index) const {
+    const AcceptedHistory &accepted = lineage_.history;
+    const ServerHistory &server = all[index].history;
+    const int last = lineage_.last_primary;
+    const bool was_set_back = index == last && !is_foreign(accepted, server) &&
+                              (at(index).diverged || relate(accepted, server) == Relation::behind);
+    std::vector<int> nodes;
+    if (was_set_back || (last >= 0 && last != index)) {
+        nodes.push_back(last);
+    }
+    for (int i = 0; i < size(); i++) {
+        const bool has_more = shows_more(accepted, all[i].history, server) ||
+                              (was_set_back && at(i).stored_lsn >= std::min(server.lsn + 1, last_record_end(accepted)));
+        if (i != index && i != last && all[i].exists && has_more) {
+            nodes.push_back(i);
+        }
+    }
+    return nodes;
+}
+
 // ---- The record ----
 
 // Adds what the health process has seen without reporting it. Returns the new value for position_monotonic_us_.

@@ -141,6 +141,7 @@ void NodeTable::restore(int index, const SavedNode &then) {
     }
     node.diverged = then.diverged;
     node.own_wal = then.own_wal;
+    node.was_primary = then.former_primary;
     node.missed_lsn = then.missed_wal ? lineage_.history.lsn : 0;
     node.stored_lsn = then.stored_lsn;
     shared_.note_synchronous(index, then.synchronous);
@@ -184,6 +185,7 @@ void NodeTable::configure(const Config &config) {
     max_probation_ = config.auto_failback_interval;
     always_primary_ = -1;
     promotes_ = promotes_standbys(config);
+    recovers_ = promotes_ || (config.backend_discovery.empty() && !config.recovery_command.empty());
     const int last_primary = lineage_.last_primary;
     const SavedNodes before = saved_nodes();
     assign_node_slots(config);
@@ -470,10 +472,7 @@ bool NodeTable::update_status() {
         const NodeFault fault = fault_of(i, all, primary_);
         const NodeStatus status =
             node.removed ? NodeStatus::removed : decide_status(node.server, node.admin_state, fault);
-        const bool taken_out = is_taken_out(status);
-        const std::string reason = status == NodeStatus::quarantined ? explain(i, fault)
-                                   : taken_out                       ? node.admin_reason
-                                                                     : std::string();
+        touched = update_former_primary(i, fault) || touched;
         const NodeView before{.status = node.published.status, .role = node.published.role};
         const bool refused = node.published.refuses_logins;
         const bool refuses =
@@ -485,7 +484,7 @@ bool NodeTable::update_status() {
         // A failover always needs the position, because the standby may have been restored since its last sample.
         const uint64_t former_lsn = primary_ >= 0 && node.has_stored_wal ? 0 : node.stored_lsn;
         touched = std::exchange(node.published.former_lsn, former_lsn) != former_lsn || touched;
-        touched = update_snapshot(i, status, reason, refuses) || touched;
+        touched = update_snapshot(i, status, reason_of(i, status), refuses) || touched;
         changed = changed || before.status != node.published.status || before.role != node.published.role ||
                   refused != node.published.refuses_logins;
     }
@@ -501,6 +500,20 @@ bool NodeTable::update_status() {
         publish();
     }
     return changed || new_primary || any_new_fault;
+}
+
+// Returns true if NodeSnapshot::former_primary has changed.
+bool NodeTable::update_former_primary(int index, NodeFault fault) {
+    Node &node = at(index);
+    const bool is_standby = node.seen.outcome == CheckOutcome::answered && node.seen.in_recovery;
+    node.was_primary =
+        !is_standby && fault != NodeFault::same_server && (node.was_primary || index == lineage_.last_primary);
+    const bool is_former = recovers_ && node.was_primary && !node.removed && index != lineage_.last_primary;
+    if (std::exchange(node.published.former_primary, is_former) == is_former) {
+        return false;
+    }
+    urgency_ = std::max(urgency_, Urgency::soon);
+    return true;
 }
 
 // Runs before a new primary is published. Clients can commit there before the health process has learned which standbys

@@ -44,6 +44,7 @@ struct SavedNode {
     bool own_wal = false;              // see has_own_wal() in failover/history.h
     bool missed_wal = false;           // see NodeSnapshot
     bool cascades = false;             // see NodeTable::cascades(); only in the state file, and never agreed
+    bool former_primary = false;       // see NodeSnapshot; never agreed either
     bool synchronous = false;          // see NodeShm
     uint64_t stored_lsn = 0;           // see NodePosition; not agreed, because the heartbeats carry it
     std::optional<double> weight = {}; // set by an operator
@@ -102,6 +103,7 @@ class NodeTable {
     // Returns true if the standby streams from another server than the last primary. If no primary has been seen since
     // the start, the saved state answers.
     bool cascades(int index) const;
+    bool is_former_primary(int index) const { return at(index).published.former_primary; }
     // Returns why auto_recovery may not overwrite the node's server, or an empty text if it may.
     std::string_view why_not_overwritten(int index) const;
     // Returns when a promotion gave up the timeline of the node's server, or 0 if none did.
@@ -117,7 +119,8 @@ class NodeTable {
     void end_restart(int index, bool restarted);
 
     // -- From operators.
-    NodeAnswer attach(int index, bool force);
+    // For `asks_first`, see RequestBody.
+    NodeAnswer attach(int index, bool force, bool asks_first = false);
     NodeAnswer enable(int index);
     // Stops new work on the node. The node is detached when it is idle, at the latest after `drain_timeout` (0 = no
     // limit), or at once with `force`.
@@ -198,6 +201,7 @@ class NodeTable {
         std::chrono::nanoseconds unproven_since{0}; // see Judgement
         bool removed = false;
         bool checked = false;
+        bool was_primary = false;  // the node has been the primary, and has not answered as a standby since
         bool many_servers = false; // backend_flag MANY_SERVERS
         bool allow_to_failover = true;
         bool split_brain_logged = false;
@@ -241,6 +245,8 @@ class NodeTable {
     void set_view(int index, NodeView view);
     NodeFault fault_of(int index, std::span<const ClusterNode> members, int primary) const;
     std::string explain(int index, NodeFault fault) const;
+    std::string reason_of(int index, NodeStatus status) const;
+    bool update_former_primary(int index, NodeFault fault);
     bool update_status();
     // Returns the only node that may be the primary, or -1 if any qualified node may.
     int named_primary() const { return always_primary_ >= 0 ? always_primary_ : leader_; }
@@ -274,6 +280,7 @@ class NodeTable {
     void note_unproven(std::span<const ClusterNode> members);
     void note_unsaved(bool is_new_primary);
     std::string explain_unproven(int index) const;
+    std::vector<int> nodes_with_more(std::span<const ClusterNode> members, int index) const;
 
     void record(EventType type, int index, const std::string &text, int old_primary = -1);
 
@@ -287,6 +294,7 @@ class NodeTable {
     bool has_unsaved_position_ = false; // a Node::stored_lsn has changed since then
     Urgency urgency_ = Urgency::none;
     bool promotes_ = false; // pgbalancer promotes standbys; otherwise another manager answers for the positions
+    bool recovers_ = false; // no other manager makes a former primary a standby
     std::chrono::milliseconds startup_grace_{0};
     std::chrono::milliseconds max_probation_{0};
     bool auto_failback_ = true;

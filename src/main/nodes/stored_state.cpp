@@ -220,6 +220,7 @@ void map_fields(JsonFields &fields, SavedNode &node) {
     fields.rare_flag("own_wal", node.own_wal);
     fields.rare_flag("missed_wal", node.missed_wal);
     fields.rare_flag("cascades", node.cascades);
+    fields.rare_flag("former_primary", node.former_primary);
     fields.flag("synchronous", node.synchronous);
     if (!fields.writing() || node.stored_lsn != 0) {
         fields.number("stored_lsn", node.stored_lsn);
@@ -397,6 +398,7 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
     state.nodes.history = nodes.latest_history();
     for (SavedNode &node : state.nodes.nodes) {
         node.cascades = nodes.cascades(nodes.find_id(node.id));
+        node.former_primary = nodes.is_former_primary(nodes.find_id(node.id));
     }
     for (Schedule &schedule : state.schedules) {
         schedule.node = number_at(shared, schedule.node);

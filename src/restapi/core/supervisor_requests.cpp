@@ -28,6 +28,7 @@ HttpResponse refusal_response(const ApiCall &call, const AnswerBody &answer) {
     switch (answer.code) {
     case AnswerCode::invalid: return call.error(400, "invalid_value", message_of(answer));
     case AnswerCode::conflict: return call.error(409, "conflict", message_of(answer));
+    case AnswerCode::loses_commits: return call.error(409, "loses_commits", message_of(answer));
     case AnswerCode::unknown: return call.error(404, "not_found", message_of(answer));
     default: return call.error(503, "unavailable", message_of(answer));
     }

@@ -26,6 +26,7 @@ const WHAT = {
   leader_changed: 'Watchdog',
   clients_wait: 'Clients wait',
   problem: 'Problem',
+  commits_given_up: 'Commits given up',
 }
 const ABOUT_A_SERVER = new Set(['node_status', 'node_role', 'node_weight', 'failover', 'switchover', 'recovery', 'restart'])
 

@@ -1,0 +1,114 @@
+"""Servers that are stopped and started without pgbalancer, as by a package update or a reboot."""
+
+import signal
+import time
+
+import pytest
+
+from support.inspection import ctl, health
+from support.moving_cluster import await_outcome, await_writes, cascade, end, outcomes, primary_of, recovery, status_of
+from support.rest_client import RestClient
+from support.waiting import await_condition
+from support.writers import SCHEMA, Writers
+
+pytestmark = pytest.mark.pooler_only
+
+
+def get(balancer, path: str) -> dict:
+    return RestClient(balancer.rest_port).get(f"/api/v1/{path}").json
+
+
+def causes(balancer, name: str) -> list[dict]:
+    return [cause for cause in get(balancer, "why")["causes"] if cause["cause"] == name]
+
+
+def replace_primary(moving, balancer, signum=signal.SIGINT):
+    end(moving.primary, signum)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    await_writes(balancer)
+
+
+@pytest.mark.parametrize("count", [1, 3], ids=["alone", "watchdog"])
+def test_clients_wait_for_a_primary_that_was_shut_down_cleanly(moving, guards, count):
+    moving.primary.query(SCHEMA)
+    moving.primary.query("GRANT ALL ON accounts, ledger TO app")
+    balancer = guards(count, shutdown_grace="50s")[0]
+    await_writes(balancer)
+    with Writers(balancer, "postgres", 2, pause=0.02) as writers:
+        writers.await_done()
+        end(moving.primary, signal.SIGINT)
+        await_condition(lambda: [why for why in causes(balancer, "no_primary") if "shut down cleanly" in why["sentence"]], 20)
+        moving.primary.start()
+        writers.await_done()
+    writers.check_books(moving.primary)
+    moving.await_roles("primary", "standby", "standby")
+    assert "failover begins" not in balancer.log_text()
+
+
+def test_a_primary_that_stays_down_is_replaced_after_shutdown_grace(moving, guard):
+    balancer = guard(shutdown_grace="3s")
+    stopped = time.monotonic()
+    replace_primary(moving, balancer)
+    assert time.monotonic() - stopped >= 3
+
+
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGQUIT], ids=["killed", "immediate shutdown"])
+def test_a_crash_gets_no_shutdown_grace_even_after_a_clean_restart(moving, guard, signum):
+    balancer = guard(shutdown_grace="1h")
+    end(moving.primary, signal.SIGINT)
+    await_condition(lambda: primary_of(balancer) is None)
+    moving.primary.start()
+    await_writes(balancer)
+    moving.await_replay()
+    replace_primary(moving, balancer, signum)
+
+
+def test_a_former_primary_is_called_that_until_it_is_recovered(moving, guard):
+    def is_named():
+        node = get(balancer, "nodes/0")
+        assert node["former_primary"]
+        for text in node["last_error"], health(balancer)["reason"], ctl(balancer, "nodes"):
+            assert "former primary" in text and "bctl nodes recover 0" in text and "Is the server running" not in text, text
+        return [why["command"] for why in causes(balancer, "former_primary")] == ["bctl nodes recover 0"]
+
+    balancer = guard(**recovery(moving))
+    replace_primary(moving, balancer)
+    await_condition(is_named)
+    balancer.stop()
+    balancer.start()
+    await_condition(is_named)
+    moving.primary.start()
+    await_condition(lambda: status_of(balancer, 0) == "quarantined")
+    await_condition(is_named)
+
+    ctl(balancer, "recover", "0", "--wait", "60")
+    await_condition(lambda: status_of(balancer, 0) == "up" and not causes(balancer, "former_primary"))
+    end(moving.primary)
+    await_condition(lambda: status_of(balancer, 0) == "down")
+    assert "former primary" not in health(balancer)["reason"]
+
+
+def test_a_former_primary_without_commits_of_its_own_becomes_a_standby(moving, guard):
+    balancer = guard(auto_recovery="on", auto_recovery_lossless="on", **recovery(moving))
+    replace_primary(moving, balancer)
+    moving.primary.start()
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
+    assert moving.await_same_rows("written") == 1
+
+
+@pytest.mark.parametrize("failover", [False, True], ids=["first timeline", "after a failover"])
+def test_a_cascade_stays_while_its_middle_standby_is_down(moving, guard, failover):
+    balancer = guard(backend_tags2="nofailover", **recovery(moving))
+    middle = 0 if failover else 1
+    if failover:
+        replace_primary(moving, balancer)
+        ctl(balancer, "recover", "0", "--wait", "60")
+    cascade(moving, 2, middle)
+    source = moving.nodes[2].scalar("SHOW primary_conninfo")
+    recoveries = outcomes(balancer, "recovery")
+    end(moving.nodes[middle], signal.SIGINT)
+    # The quarantine begins three seconds after a standby that has missed a failover is redirected.
+    await_condition(lambda: status_of(balancer, 2) == "quarantined" or outcomes(balancer, "recovery") != recoveries, 30)
+    assert moving.nodes[2].scalar("SHOW primary_conninfo") == source and outcomes(balancer, "recovery") == recoveries
+    moving.nodes[middle].start()
+    await_condition(lambda: status_of(balancer, 2) == "up", 30)
