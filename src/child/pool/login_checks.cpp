@@ -177,7 +177,7 @@ bool LoginChecks::may_check(int node) const {
 }
 
 // Does nothing if the check cannot begin now. The caller tries again at the next tick.
-void LoginChecks::begin_check(Subpool &subpool) {
+void LoginChecks::begin_check(Subpool &subpool, bool must_log_in) {
     if (subpool.check.stage != LoginCheck::Stage::none || !may_check(subpool.node)) {
         return;
     }
@@ -192,8 +192,10 @@ void LoginChecks::begin_check(Subpool &subpool) {
     checking_.push_back(&subpool);
     subpool.check.began_ms = worker_.now_ms();
     const Pool &pool = *subpool.pool;
-    if (places_.take(subpool.check.taker, pool.place_keys(-1, subpool.node), pool.limits(), worker_.now_ms()) !=
-        PlaceLimit::none) {
+    subpool.check.has_place = places_.take(subpool.check.taker, pool.place_keys(-1, subpool.node), pool.limits(),
+                                           worker_.now_ms()) == PlaceLimit::none;
+    subpool.check.tries_login = subpool.check.has_place || must_log_in;
+    if (!subpool.check.tries_login) {
         std::string refusal; // as at a full server, the catalog decides
         append_error(
             refusal, "FATAL", "28000",
@@ -213,6 +215,8 @@ void LoginChecks::close_check_connection(Subpool &subpool) {
     if (subpool.check.connection != nullptr) {
         subpool.check.connection->close();
         slots_.free_later(std::move(subpool.check.connection));
+    }
+    if (std::exchange(subpool.check.has_place, false)) {
         places_.release({.taker = &subpool.check.taker}, worker_.now_ms());
     }
 }
@@ -273,7 +277,7 @@ void LoginChecks::end_check(Subpool &subpool, LoginCheck::Result result) {
     check.blocks_reads = false;
     std::erase(checking_, &subpool);
     if (result != LoginCheck::Result::none) {
-        check.note(result, check.began_ms);
+        check.note(result, check.began_ms, check.tries_login);
     }
     if (result == LoginCheck::Result::refused) {
         check.refusal = std::move(check.failure);

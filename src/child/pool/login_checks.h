@@ -43,7 +43,8 @@ class LoginChecks {
 
     // -- For Pools.
     bool may_check(int node) const;
-    void begin_check(Subpool &subpool);
+    // At a limit of the pool, the check only reads the catalog. With `must_log_in`, it logs in without a place instead.
+    void begin_check(Subpool &subpool, bool must_log_in = false);
     void on_check_failed(Subpool &subpool, std::string_view report_body, bool unreachable);
     void read_login_rights(ServerConnection &server);
     void end_check(Subpool &subpool, LoginCheck::Result result);

@@ -430,7 +430,7 @@ void Pools::assert_counts() {
     std::map<int, uint32_t> taken;
     for (const Taker *taker : places_.takers()) {
         const LoginCheck &check = taker->subpool->check;
-        assert_invariant(taker->shared->taken == (taker == &check.taker && check.connection ? 1 : held[taker]));
+        assert_invariant(taker->shared->taken == (taker == &check.taker && check.has_place ? 1 : held[taker]));
         taken[taker->shared->row()] += taker->shared->taken;
     }
     std::map<int, size_t> waiting;

@@ -55,21 +55,25 @@ struct LoginCheck {
 
     bool is_newer_than(int64_t ms) const { return result != Result::none && as_of_ms >= ms; }
     // The result of a login that began earlier than the last one is ignored.
-    void note(Result found, int64_t login_began_ms) {
+    void note(Result found, int64_t login_began_ms, bool tried_login = true) {
         if (login_began_ms >= as_of_ms) {
             result = found;
+            has_tried_login = tried_login;
             as_of_ms = login_began_ms;
         }
     }
 
     Result result = Result::none;
-    int64_t as_of_ms = 0;     // when the login that gave `result` began
-    std::string refusal;      // with Result::refused: body of the ErrorResponse
-    ParameterSetRef reported; // what the server reported at the last login without startup settings; may be null
+    int64_t as_of_ms = 0;         // when the login that gave `result` began
+    bool has_tried_login = false; // if not, `result` is from the catalog alone, which does not check the password
+    std::string refusal;          // with Result::refused: body of the ErrorResponse
+    ParameterSetRef reported;     // what the server reported at the last login without startup settings; may be null
 
     // -- The check in progress, or the last one.
     Stage stage = Stage::none;
     bool blocks_reads = false; // reads avoid this standby: a client was admitted without a recent result from it
+    bool tries_login = false;
+    bool has_place = false; // `connection` counts under the pool's limits
     int64_t began_ms = 0;
     std::unique_ptr<ServerConnection> connection; // exists during Stage::logs_in
     Taker taker;

@@ -20,6 +20,14 @@ bool has_name(const Pool &pool, uint64_t key) {
     return key == SharedState::name_key(pool.database()) || key == SharedState::name_key(pool.user());
 }
 
+int64_t replacement_due_ms(ServerConnection &server) {
+    const int64_t max_age_ms = server.pool().settings().connection_max_age.count();
+    const int64_t aged_ms = max_age_ms == 0 || max_age_ms == kOneUse.count()
+                                ? INT64_MAX
+                                : server.opened_ms() + server.age_limit(max_age_ms);
+    return server.keeps_locks() ? aged_ms : std::min(aged_ms, server.inspection().replace_ms);
+}
+
 } // namespace
 
 void Replacements::postpone(ServerConnection &server) {
@@ -192,10 +200,12 @@ bool Replacements::check_outdated(ServerConnection &server) {
         server.keeps_locks()) {
         return true;
     }
-    if (is_checked || !pools_.login_checks().may_check(server.node())) {
+    const bool needs_login = !keeps_a_connection(subpool);
+    if ((is_checked && (subpool.check.has_tried_login || !needs_login)) ||
+        !pools_.login_checks().may_check(server.node())) {
         server.mark_stale();
     } else {
-        pools_.login_checks().begin_check(subpool);
+        pools_.login_checks().begin_check(subpool, needs_login);
     }
     return false;
 }
@@ -237,11 +247,7 @@ void Replacements::expire_aged(int64_t now_ms) {
         if (server->stale() || server->is_opening() || pools_.is_held(server->node())) {
             continue;
         }
-        const int64_t max_age_ms = server->pool().settings().connection_max_age.count();
-        const int64_t aged_ms = max_age_ms == 0 || max_age_ms == kOneUse.count()
-                                    ? INT64_MAX
-                                    : server->opened_ms() + server->age_limit(max_age_ms);
-        const int64_t due_ms = server->keeps_locks() ? aged_ms : std::min(aged_ms, server->inspection().replace_ms);
+        const int64_t due_ms = replacement_due_ms(*server);
         if (now_ms >= due_ms && can_be_replaced(*server, due_ms)) {
             expire(*server, server->may_have_old_defaults() ? "server connection is outdated" : "server lifetime over");
         }
@@ -254,6 +260,16 @@ bool Replacements::is_needed(const Subpool &subpool) const {
     return subpool.node == pools_.primary() && subpool.pool->has_sessions();
 }
 
+// Whether the sessions still have a connection after all due ones are closed. If not, only a real login may allow the
+// closing, even at a full pool: the catalog does not show that the pool's password has become wrong.
+bool Replacements::keeps_a_connection(const Subpool &subpool) const {
+    return std::ranges::any_of(slots_, [&](ServerConnection *server) {
+        return &subpool_of(*server) == &subpool && !server->is_opening() && !server->stale() && !server->is_shared() &&
+               (server->session() == nullptr || server->session()->pins() == kNotPinned) &&
+               worker_.now_ms() < replacement_due_ms(*server);
+    });
+}
+
 // Whether a new connection could log in. Starts a login check if needed.
 bool Replacements::can_be_replaced(const ServerConnection &server, int64_t since_ms) {
     Subpool &subpool = subpool_of(server);
@@ -262,11 +278,13 @@ bool Replacements::can_be_replaced(const ServerConnection &server, int64_t since
     }
     const LoginCheck &check = subpool.check;
     const int64_t recent_ms = worker_.now_ms() - kLoginRecheckMs;
-    if (check.result == LoginCheck::Result::accepted && check.is_newer_than(std::max(since_ms, recent_ms))) {
+    const bool needs_login = !keeps_a_connection(subpool);
+    if (check.result == LoginCheck::Result::accepted && check.is_newer_than(std::max(since_ms, recent_ms)) &&
+        (check.has_tried_login || !needs_login)) {
         return subpool.failing_since_ms == 0;
     }
     if (check.result != LoginCheck::Result::refused || !check.is_newer_than(recent_ms)) {
-        pools_.login_checks().begin_check(subpool);
+        pools_.login_checks().begin_check(subpool, needs_login);
     }
     return false;
 }

@@ -39,6 +39,7 @@ class Replacements {
     void close_one_idle(uint64_t database);
     bool lacks_defaults(const Subpool &subpool) const;
     bool is_needed(const Subpool &subpool) const;
+    bool keeps_a_connection(const Subpool &subpool) const;
     bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
 
     Pools &pools_;
