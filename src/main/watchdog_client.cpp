@@ -46,6 +46,18 @@ bool concerns_all(const Event &event) {
     }
 }
 
+// Returns why the peer lacks the parameters of this revision, or nothing. The leader waits for a peer only until that
+// peer may no longer write, but the peer may still admit clients. A witness has no clients, and is never waited for.
+std::string_view why_not_applied(const PeerReport &peer, uint64_t revision) {
+    if (peer.view.revision >= revision || peer.view.witness) {
+        return peer.alive() || !peer.view.witness ? peer.view.gap.view() : "";
+    }
+    if (!peer.alive()) {
+        return peer.view.state == PeerState::stopped ? "it is shut down" : "it cannot be reached";
+    }
+    return peer.view.gap.view().empty() ? "it did not answer in time" : peer.view.gap.view();
+}
+
 } // namespace
 
 WatchdogClient::WatchdogClient(Parts parts)
@@ -86,7 +98,6 @@ void WatchdogClient::on_watchdog_gone() {
 
 void WatchdogClient::after_turn() {
     parameters_.check();
-    publish_gap();
     synchronize();
     leader_requests_.free_answered();
     if (leads_ && !leader_timer_.pending()) {
@@ -149,12 +160,24 @@ bool WatchdogClient::is_majority(const std::function<bool(const PeerVotesShm &)>
 }
 
 std::string WatchdogClient::gaps() const {
+    // A later request may have changed the parameters again, and the peers still have time to apply that change.
+    const uint64_t revision =
+        agreed_.has("parameters") ? std::min(agreed_.revisions.at("parameters"), settled_revision_) : 0;
+    std::vector<std::pair<int, std::string>> reasons;
     std::string text;
     for (const PeerReport &peer : read_watchdog(shared_, true).peers) {
-        if (peer.alive() && peer.number != self() && !peer.view.gap.view().empty()) {
-            text += fmt::format("{}pgbalancer {} ({}) has not applied the change: {}", text.empty() ? "" : "; ",
-                                peer.number, peer.view.hostname.view(), peer.view.gap.view());
+        if (const std::string_view why = why_not_applied(peer, revision); peer.number != self() && !why.empty()) {
+            text +=
+                fmt::format("{}pgbalancer {} ({})", text.empty() ? "" : ", ", peer.number, peer.view.hostname.view());
+            reasons.emplace_back(peer.number, why);
         }
+    }
+    if (reasons.size() <= 1) {
+        return reasons.empty() ? "" : fmt::format("{} has not applied the change: {}", text, reasons.front().second);
+    }
+    text += " have not applied the change"; // all names come first, because a long answer is truncated
+    for (const auto &[number, why] : reasons) {
+        text += fmt::format("; pgbalancer {}: {}", number, why);
     }
     return text;
 }
@@ -190,6 +213,7 @@ void WatchdogClient::on_agreed(const AgreedBody &body, std::string_view text) {
         leads_ = true;
         term_ = body.term;
         first_revision_ = agreed_.revision + 1;
+        settled_revision_ = agreed_.revision;
         agreed_event_ = shared_.last_event();
     } else {
         for (const AgreedEvent &event : agreed_.events) {
@@ -412,6 +436,7 @@ void WatchdogClient::on_proposed(const ProposedBody &body) {
     proposals_.erase(found);
     if (body.outcome == ProposalOutcome::in_force) {
         last_in_force_ = std::max(last_in_force_, proposal.covers);
+        settled_revision_ = std::max(settled_revision_, body.revision);
         parts_.requests.on_settled();
     } else if (uncommitted_ && uncommitted_->tag == proposal.tag) {
         // The proposal failed. A new agreed state normally follows and shows why; if none comes, propose again.
@@ -528,6 +553,7 @@ void WatchdogClient::report_progress() {
         now.revision = agreed_.revision;
         now.complied = complies() ? agreed_.revision : now.complied;
     }
+    publish_gap();
     if ((now.revision != reported_.revision || now.complied != reported_.complied) &&
         parts_.host.send_to_watchdog(ControlType::in_force, std::as_bytes(std::span(&now, 1)), -1)) {
         reported_ = now;
@@ -569,6 +595,9 @@ void WatchdogClient::publish_gap() {
     std::string gap = parameters_.refusal();
     if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
         gap += fmt::format("{}the previous configuration is still in use in {}", gap.empty() ? "" : "; ", outdated);
+    }
+    if (parts_.host.is_reloading() && is_in_force()) { // see kReloadTimeoutUs
+        gap += fmt::format("{}one of its processes has not answered the reload yet", gap.empty() ? "" : "; ");
     }
     if (!misnumbered_.empty()) {
         gap += (gap.empty() ? "" : "; ") + misnumbered_;

@@ -218,6 +218,7 @@ class WatchdogClient {
     uint64_t last_change_ = 0; // of note_change(); the next two fields say how far these changes are in force or lost
     uint64_t last_in_force_ = 0;
     uint64_t last_lost_ = 0;
+    uint64_t settled_revision_ = 0; // the leader no longer waits for any peer to apply this revision
     TimerEvent retry_timer_;
     TimerEvent leader_timer_; // polls: no message announces that a peer has lost a node, or that the mandate has ended
 
