@@ -195,7 +195,9 @@ class LdapConversation {
     }
 
   private:
-    PasswordCheckResult refuse() { return {.accepted = false, .why_not = std::move(why_)}; }
+    PasswordCheckResult refuse() {
+        return {.accepted = false, .why_not = std::move(why_), .unanswered = was_unreachable()};
+    }
 
     bool check(int code, const std::string &what) {
         code_ = code;
@@ -412,7 +414,7 @@ PasswordCheckResult check_with_ldap(const LdapRule &rule, const PasswordCheckReq
     }
     const auto uris = uris_of(rule);
     if (!uris) {
-        return {.accepted = false, .why_not = uris.error().message};
+        return {.accepted = false, .why_not = uris.error().message, .unanswered = true};
     }
     const auto each = std::min(kLdapServerTimeout, request.timeout / std::max<int64_t>(std::ssize(*uris), 1));
     PasswordCheckResult answer;

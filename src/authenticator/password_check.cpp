@@ -120,11 +120,13 @@ std::optional<PasswordCheckRequest> decode_check_request(std::string_view packet
 }
 
 std::string encode_check_result(const PasswordCheckResult &answer) {
-    return (answer.accepted ? "+" : "-") + answer.why_not.substr(0, kMaxReasonBytes);
+    return (answer.accepted ? "+" : answer.unanswered ? "?" : "-") + answer.why_not.substr(0, kMaxReasonBytes);
 }
 
 PasswordCheckResult decode_check_result(std::string_view packet) {
-    return {.accepted = packet == "+", .why_not = std::string(packet.substr(packet.empty() ? 0 : 1))};
+    return {.accepted = packet == "+",
+            .why_not = std::string(packet.substr(packet.empty() ? 0 : 1)),
+            .unanswered = packet.starts_with('?')};
 }
 
 namespace {

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.pooler_only
 
 MANUAL = ROOT / "doc" / "SECURITY.md"
 COLUMNS = "rolname, rolpassword, rolvaliduntil, rolcanlogin"
+UNAVAILABLE = "could not check the login because the server is unavailable"
 LONG = 'Ängström "the" user, \\ and: \' ' + "x" * 31
 
 
@@ -288,7 +289,7 @@ def test_the_cause_of_a_failed_lookup_is_only_logged(asking, cluster, roles):
         said = balancer.log_text().count("configuration reloaded")
         balancer.reload()
         await_condition(lambda: balancer.log_text().count("configuration reloaded") > said)
-        assert outcome(balancer, "unlucky", "right") == wrong, setting
+        assert outcome(balancer, "unlucky", "right") == (UNAVAILABLE if reason == "statement timeout" else wrong), setting
         assert reason in balancer.log_text()
         if setting == "auth_password":
             await_condition(lambda: "the login of auth_user is refused: " in balancer.log_text())
@@ -334,7 +335,7 @@ def test_a_hung_server_delays_only_the_logins_that_need_a_lookup(asking, cluster
         assert outcome(balancer, "app", USERS["app"]) == "app"
         assert not results
         thread.join()
-        assert results == ['password authentication failed for user "patient"']
+        assert results == [UNAVAILABLE]
         assert "the server did not respond in time" in balancer.log_text()
         release.set()
 

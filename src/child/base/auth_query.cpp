@@ -85,7 +85,7 @@ const FetchedSecret *AuthQuery::fetch(const std::string &database, const std::st
     }
     if (plan->is_named && (worker_.shared().hold(plan->server.entry) & kHoldDisable) != 0) {
         const std::string why = fmt::format("authentication database \"{}\" is disabled", plan->server.entry);
-        refusal_ = {.why_not = why, .failure = why};
+        refusal_ = {.why_not = why, .failure = why, .server_failed = true};
         return &refusal_;
     }
     if (const FetchedSecret *known = secrets_.rate_limited_result(scope(database), user, worker_.now_ms())) {
@@ -199,8 +199,9 @@ void AuthConnection::resume() {
     }
     const std::vector<LookupNode> nodes = candidates();
     const int chosen = choose_lookup_node(nodes);
+    const bool in_outage = note_outage(nodes);
     if (chosen < 0) {
-        end_round(!nodes.empty());
+        end_round(!nodes.empty(), in_outage);
         return;
     }
     open(chosen, std::ranges::count(nodes, false, &LookupNode::tried) > 1);
@@ -219,6 +220,22 @@ std::vector<LookupNode> AuthConnection::candidates() {
         }
     }
     return nodes;
+}
+
+// Returns true while sessions wait for a primary. A login that no node answers then waits as long as they do.
+bool AuthConnection::note_outage(const std::vector<LookupNode> &nodes) {
+    const bool in_outage = !is_plain() && (std::ranges::none_of(nodes, &LookupNode::primary) ||
+                                           (worker_.shared().hold() & kNodeHolds) != 0);
+    if (in_outage) {
+        outage_seen_ms_ = worker_.now_ms();
+    }
+    return in_outage;
+}
+
+// An outage counts towards failover_hold_timeout. Only the time after it counts towards connect_timeout.
+int64_t AuthConnection::deadline_ms(const Request &request, bool in_outage) const {
+    return std::max({request.since_ms, waited_until_ms_, in_outage ? 0 : outage_seen_ms_}) +
+           lookup_timeout_ms(worker_.config(), !in_outage);
 }
 
 NodeTarget AuthConnection::target_of(int node) const {
@@ -301,8 +318,7 @@ bool AuthConnection::name_has_moved() {
 
 void AuthConnection::open(int node, bool others) {
     NodeTarget target = target_of(node);
-    const int64_t left_ms = std::max(requests_.front().since_ms, waited_until_ms_) +
-                            lookup_timeout_ms(worker_.config(), true) - worker_.now_ms();
+    const int64_t left_ms = deadline_ms(requests_.front(), false) - worker_.now_ms();
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
     const bool kept = connection_.is_idle() && target == target_ && !name_has_moved();
     limit_.arm<&AuthConnection::on_timeout>(loop_, others || kept ? std::min(limit, kNodeTimeout) : limit, this);
@@ -366,6 +382,7 @@ void AuthConnection::watch_address() {
     if (!connection_.is_busy() || !worker_.shared().read_node(node_, snapshot)) {
         return;
     }
+    note_outage(candidates()); // an attempt that hangs may outlast the outage
     if (snapshot.address.view() == target_.addresses) {
         address_watch_.arm<&AuthConnection::watch_address>(loop_, kAddressWatchTime, this);
     } else {
@@ -390,14 +407,15 @@ void AuthConnection::send() {
 // -- Answers and failures.
 
 void AuthConnection::on_connection_answer(const PGresult &answer) {
-    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    if (sqlstate != nullptr && is_transient_error(sqlstate)) {
+    const char *reported = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
+    const std::string_view sqlstate = reported != nullptr ? reported : ""; // libpq's own errors have none
+    if (PQresultStatus(&answer) == PGRES_FATAL_ERROR && is_transient_error(sqlstate)) {
         attempt_failed(tidy_message(PQresultErrorMessage(&answer)), sqlstate);
         return;
     }
     has_answered_ = true;
     tried_.clear();
-    may_be_transient_ = false;
+    may_be_transient_ = server_failed_ = false;
     Requests answered;
     answered.splice(answered.end(), requests_, requests_.begin());
     const Request &request = answered.front();
@@ -434,6 +452,7 @@ void AuthConnection::attempt_failed(const std::string &why, std::string_view sql
     why_ = is_plain() ? fmt::format("{}:{}: {}", target_.host, target_.port, why)
                       : fmt::format("node {} ({}:{}): {}", node_, target_.host, target_.port, why);
     may_be_transient_ = may_be_transient_ || is_transient_error(sqlstate);
+    server_failed_ = server_failed_ || is_server_failure(sqlstate);
     tried_.push_back(node_);
     if (sqlstate == "53300") {
         worker_.shared().renew(Renewal::full_server, SharedState::name_key(server_.database));
@@ -448,7 +467,7 @@ void AuthConnection::attempt_failed(const std::string &why, std::string_view sql
 }
 
 // Called when no node has answered. Tries again if the failures may be temporary, and otherwise refuses the logins.
-void AuthConnection::end_round(bool any_node) {
+void AuthConnection::end_round(bool any_node, bool in_outage) {
     const int64_t now_ms = worker_.now_ms();
     const bool again = std::exchange(may_be_transient_, false) || !any_node;
     tried_.clear();
@@ -456,11 +475,10 @@ void AuthConnection::end_round(bool any_node) {
                                 .why_not = fmt::format("could not run auth_query: {}", why_),
                                 .may_log_in = true,
                                 .no_server = !any_node,
-                                .failure = again ? "server login has been failing, try again later" : ""};
+                                .failure = again ? "server login has been failing, try again later" : "",
+                                .server_failed = std::exchange(server_failed_, false)};
     if (again) {
-        const int64_t before_ms = now_ms - lookup_timeout_ms(worker_.config(), any_node);
-        answer_matching(
-            [&](const Request &request) { return std::max(request.since_ms, waited_until_ms_) <= before_ms; }, refusal);
+        answer_matching([&](const Request &request) { return deadline_ms(request, in_outage) <= now_ms; }, refusal);
         next_.arm<&AuthConnection::resume>(loop_, kPauseBetweenRounds, this);
         return;
     }

@@ -58,6 +58,8 @@ class AuthConnection {
     void schedule() { next_.arm<&AuthConnection::resume>(loop_, std::chrono::microseconds{0}, this); }
     void resume();
     std::vector<LookupNode> candidates();
+    bool note_outage(const std::vector<LookupNode> &nodes);
+    int64_t deadline_ms(const Request &request, bool in_outage) const;
     NodeTarget target_of(int node) const;
     const Secret *listed_secret() const;
     bool answer_md5_request(PGconn &connection) const;
@@ -68,7 +70,7 @@ class AuthConnection {
     void on_connected();
     void stop_sharing(Requests::iterator request);
     void send();
-    void end_round(bool any_node);
+    void end_round(bool any_node, bool in_outage);
     void on_timeout();
     void watch_address();
     void attempt_failed(const std::string &why, std::string_view sqlstate);
@@ -92,8 +94,10 @@ class AuthConnection {
     std::vector<int> tried_;        // the nodes that have failed in this round
     std::string why_;               // why the last of those nodes failed
     bool may_be_transient_ = false; // at least one of those failures may be temporary
+    bool server_failed_ = false;    // at least one of them is_server_failure()
     FetchedSecret refusal_;         // the answer for logins until refused_until_ms_
     int64_t waited_until_ms_ = 0;   // the time limits of requests begin no earlier
+    int64_t outage_seen_ms_ = 0;    // connect_timeout begins no earlier
     int64_t refused_until_ms_ = 0;
     std::unordered_map<int, int64_t> avoided_until_ms_; // by node: until when it is avoided after a failure
     TimerEvent next_;

@@ -132,14 +132,15 @@ void ExternalChecks::Check::on_answer(short) {
     }
     constexpr const char *kExited = "the process that checks LDAP and PAM passwords exited without an answer";
     owner_.end(*this, size > 0 ? decode_check_result({packet.data(), static_cast<size_t>(size)})
-                               : PasswordCheckResult{.accepted = false, .why_not = kExited});
+                               : PasswordCheckResult{.accepted = false, .why_not = kExited, .unanswered = true});
 }
 
 void ExternalChecks::Check::on_timeout() {
     owner_.end(*this,
                {.accepted = false,
                 .why_not = is_running() ? fmt::format("timed out waiting for {}", kind_)
-                                        : fmt::format("too many logins were waiting for an answer from {}", kind_)});
+                                        : fmt::format("too many logins were waiting for an answer from {}", kind_),
+                .unanswered = true});
 }
 
 bool ExternalChecks::enqueue(PasswordCheckRequest request, uint32_t session, uint64_t identity) {

@@ -138,6 +138,7 @@ Login::Outcome Login::refuse(std::string sqlstate, std::string message, std::str
 
 Login::Outcome Login::fail_authentication(AuthError why) {
     refusal_ = {{std::move(why)}, true};
+    refusal_.is_guess = refusal_.sqlstate == "28P01";
     return Outcome::refused;
 }
 
@@ -345,6 +346,11 @@ Login::Outcome Login::resume(const FetchedSecret &fetched, const Rules &rules, s
     if (rules.config.pgbouncer_messages && !fetched.failure.empty()) {
         return fail_authentication({"08P01", fetched.failure, {}, fetched.why_not});
     }
+    if (fetched.server_failed) { // with 57P03, a driver with several hosts tries the next host
+        return fail_authentication({.sqlstate = "57P03",
+                                    .message = "could not check the login because the server is unavailable",
+                                    .log_detail = fetched.why_not});
+    }
     return request_password(rules, out);
 }
 
@@ -448,13 +454,16 @@ PasswordCheckRequest Login::check_request() const {
 
 Login::Outcome Login::resume(const PasswordCheckResult &answer) {
     const std::string method = std::holds_alternative<PamRule>(*external_) ? "PAM" : "LDAP";
-    return answer.accepted ? Outcome::authenticated
-                           : fail_authentication({.sqlstate = "28000",
-                                                  .message = fmt::format("{} authentication failed for user \"{}\"",
-                                                                         method, startup_.user),
-                                                  .log_detail = answer.why_not,
-                                                  .pgbouncer_reason = method == "PAM" ? "PAM authentication failed"
-                                                                                      : "LDAP authentication failed"});
+    if (answer.accepted) {
+        return Outcome::authenticated;
+    }
+    const Outcome outcome = fail_authentication(
+        {.sqlstate = "28000",
+         .message = fmt::format("{} authentication failed for user \"{}\"", method, startup_.user),
+         .log_detail = answer.why_not,
+         .pgbouncer_reason = method == "PAM" ? "PAM authentication failed" : "LDAP authentication failed"});
+    refusal_.is_guess = !answer.unanswered;
+    return outcome;
 }
 
 // Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.

@@ -88,6 +88,7 @@ class Login {
     };
     struct Refusal : AuthError {
         bool auth_failed = false; // an authentication attempt has failed, which is to be logged
+        bool is_guess = false;    // a password was found wrong, which counts for login_failure_delay
     };
 
     explicit Login(const PeerAddress &address) : address_(address) {}

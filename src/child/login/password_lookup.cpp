@@ -124,9 +124,11 @@ void FetchedSecrets::reset_rate_limits() {
 FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user, bool pgbouncer_auth) {
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
         const std::string message = tidy_message(PQresultErrorMessage(&answer));
+        const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
         return {.why_not = fmt::format("auth_query failed: {}",
                                        message.empty() ? "the statement is not a query that returns rows" : message),
-                .failure = std::string(kBouncerConfigError)};
+                .failure = std::string(kBouncerConfigError),
+                .server_failed = sqlstate != nullptr && is_server_failure(sqlstate)};
     }
     const int columns = PQnfields(&answer);
     if (columns != 2 && columns != 3) {
@@ -163,6 +165,13 @@ int choose_lookup_node(std::span<const LookupNode> nodes) {
 bool is_transient_error(std::string_view sqlstate) {
     return sqlstate.empty() || sqlstate.starts_with("08") || sqlstate.starts_with("53") ||
            sqlstate.starts_with("57P") || sqlstate == "40001";
+}
+
+bool is_server_failure(std::string_view sqlstate) {
+    // Deadlock, lock timeout, statement timeout, I/O error, unusable configuration file, and internal error.
+    constexpr std::string_view kFailures[] = {"40P01", "55P03", "57014", "58", "F0", "XX"};
+    return is_transient_error(sqlstate) ||
+           std::ranges::any_of(kFailures, [sqlstate](std::string_view start) { return sqlstate.starts_with(start); });
 }
 
 int64_t lookup_timeout_ms(const Config &config, bool any_node) {

@@ -25,6 +25,7 @@ struct FetchedSecret {
     bool hashes_are_md5 = false;       // the last hash fetched was md5, so an unknown user is asked for md5 too
     bool has_row = false;              // the user exists and may log in, even if it has no usable password
     std::string failure = {};          // if the query could not be run: what a client of pgbouncer is told
+    bool server_failed = false;        // the server gave no answer about the user, so no password can be called wrong
 };
 
 inline constexpr std::string_view kBouncerConfigError = "bouncer config error"; // pgbouncer's text
@@ -112,6 +113,10 @@ int choose_lookup_node(std::span<const LookupNode> nodes);
 // True if the failure may be temporary, which includes having no answer (an empty SQLSTATE). Other failures are errors
 // in the configuration.
 bool is_transient_error(std::string_view sqlstate);
+
+// True if the failure is the server's own. Any other error may depend on whether the client's user or database exists,
+// so the client must not be able to tell it from a wrong password.
+bool is_server_failure(std::string_view sqlstate);
 
 // Returns how long a login waits for auth_query; `any_node` says that some server accepts connections. The time is
 // shorter than authentication_timeout, so that the client is told the reason.

@@ -256,9 +256,7 @@ void ClientLogin::refuse(Session &session, const Login::Refusal &why) {
         session.end_with({});
         return;
     }
-    // A refusal by an external check (LDAP or PAM) also counts as a wrong password.
-    const bool is_guess = why.sqlstate == "28P01" || login_->external_password() != nullptr;
-    if (!is_guess || !postpone_refusal(session)) {
+    if (!why.is_guess || !postpone_refusal(session)) {
         send_refusal(session);
     }
 }

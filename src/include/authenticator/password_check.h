@@ -54,6 +54,7 @@ struct PasswordCheckRequest {
 struct PasswordCheckResult {
     bool accepted = false;
     std::string why_not = {}; // reason for a refusal, for the log; may quote a server's message
+    bool unanswered = false;  // the service gave no verdict, so the refusal does not count as a wrong password
 };
 
 // Decides the login of a user whose password is correct. A directory accepts `Anna` and ` anna` for `anna`, but rules

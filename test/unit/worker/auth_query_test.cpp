@@ -30,7 +30,7 @@ SCENE_TEST(a_server_is_suspected_only_while_it_is_asked) {
     for (int i = 0; i < 5; i++) {
         harness.pass(std::chrono::seconds(1));
     }
-    expect(client.ask(plain("p", {"x\0", 2})), "E28P01 ");
+    expect(client.hears(), "E57P03 ");
     expect(suspicions(harness) > 0, "a server that nobody can connect to is suspected");
     for (int i = 0; i < 30; i++) {
         harness.pass(std::chrono::seconds(1));
