@@ -2,6 +2,7 @@
 #include "cli/check_command.h"
 
 #include "cli/commands.h"
+#include "cli/setup/failover_settings.h"
 #include "cli/setup/server_info.h"
 #include "common/files.h"
 #include "common/network.h"
@@ -522,7 +523,7 @@ class ClusterCheck {
             const std::string kind = prevented != 0 ? "prevents " + operation_names(prevented) : "warning";
             findings_.push_back({.text = fmt::format("{}: {}: {}{}{}", kind, nodes, visible(first.message),
                                                      first.hint.empty() ? "" : "\n    ", visible(first.hint)),
-                                 .prevents = prevented != 0});
+                                 .prevents = prevented});
         }
     }
 
@@ -535,14 +536,14 @@ class ClusterCheck {
     std::vector<ClusterFinding> findings_;
 };
 
-// Runs the check in the child. Writes each finding as '!' (if it `prevents`) or ' ', then its text and a zero byte.
+// Runs the check in the child. Writes each finding as the number `prevents`, a space, its text and a zero byte.
 [[noreturn]] void write_findings_as(const ServiceOwner &owner, const Config &config, int output) {
     if (chdir("/") != 0 || (geteuid() != owner.user && !switch_user(owner.user, owner.group, false))) {
         _exit(1);
     }
     drop_file_capabilities();
     for (const ClusterFinding &finding : ClusterCheck(config).run()) {
-        dprintf(output, "%c%s%c", finding.prevents ? '!' : ' ', finding.text.c_str(), '\0');
+        dprintf(output, "%u %s%c", finding.prevents, finding.text.c_str(), '\0');
     }
     _exit(0);
 }
@@ -619,18 +620,20 @@ std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Co
     int status = 0;
     if (child < 0 || waitpid(child, &status, 0) != child || status != 0) {
         return {
-            {.text = fmt::format("the servers could not be checked as {}: run pgbalancer check --online", owner.name)}};
+            {.text = fmt::format("the servers could not be checked as {}: run pgbalancer check --online", owner.name),
+             .prevents = kHindersRecovery}};
     }
     std::vector<ClusterFinding> findings;
     for (std::string_view rest = text; !rest.empty();) {
-        const std::string_view finding = take_until(rest, '\0');
-        findings.push_back({.text = std::string(finding.substr(1)), .prevents = finding.starts_with('!')});
+        const auto prevents = number_or_zero<unsigned>(take_until(rest, ' '));
+        findings.push_back({.text = std::string(take_until(rest, '\0')), .prevents = prevents});
     }
     return findings;
 }
 
 int run_check(const CommandLine &line) {
-    const auto config = load_configuration(line).config;
+    const ConfigLoad load = load_configuration(line);
+    const auto &config = load.config;
     if (!config || !succeeded(become_service_account(*config, AccountPurpose::check)) ||
         !check_configured_files(*config) || !succeeded(load_resolv_conf(config->resolv_conf)) ||
         !succeeded(check_virtual_address(*config))) {
@@ -651,8 +654,11 @@ int run_check(const CommandLine &line) {
         fflush(stdout);
         for (const ClusterFinding &finding : ClusterCheck(*config).run()) {
             fprintf(stderr, "%s\n", finding.text.c_str());
-            works = works && !finding.prevents;
+            works = works && finding.prevents == 0;
             has_problems = has_problems || finding.refuses_clients;
+        }
+        for (const std::string &advice : failover_advice(*config, load.sources)) {
+            fprintf(stderr, "%s\n", advice.c_str());
         }
         if (!works) {
             return kExitDoNotRestart;

@@ -20,7 +20,7 @@ std::vector<std::string> find_setup_problems(const Config &config);
 
 struct ClusterFinding {
     std::string text;      // the nodes and the problem; the hint on a line of its own
-    bool prevents = false; // the problem makes a configured operation impossible
+    unsigned prevents = 0; // the Hindrance bits of the configured operations that the problem makes impossible
     bool refuses_clients = false;
 };
 

@@ -5,6 +5,7 @@
 #include "cli/commands.h"
 #include "cli/setup/cluster_search.h"
 #include "cli/setup/config_files.h"
+#include "cli/setup/failover_settings.h"
 #include "cli/setup/roles.h"
 #include "cli/setup/server_info.h"
 #include "common/files.h"
@@ -16,6 +17,7 @@
 #include "common/text.h"
 #include "config/config.h"
 #include "config/config_loader.h"
+#include "failover/conditions.h"
 #include "main/process/daemon.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
@@ -67,8 +69,6 @@ password is then stored, unless the user may read pg_authid. See PROVIDERS.md.
 
 constexpr size_t kMaxRoleLength = 50; // leaves room for the suffix "_admin"
 constexpr size_t kMaxInitFileBytes = 1 << 18;
-// One WAL segment. A standby that streams rarely lacks more, and a standby that was away soon does.
-constexpr const char *kLagLimit = "16MB";
 
 struct InitOptions {
     std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
@@ -143,19 +143,6 @@ std::string configured_login(const ExistingConfig &existing) {
                : format_conninfo({{"host", hosts}, {"port", ports}, {"user", user}, {"password", password}});
 }
 
-// Says what pgbalancer does to the servers without a request, if it promotes standbys. One sentence for each line.
-std::vector<std::string> automatic_actions(const Config &config) {
-    const uint64_t limit = config.failover_require_lag_below;
-    return {fmt::format("If the primary does not answer for {:g} s, pgbalancer promotes a standby by itself.",
-                        std::chrono::duration<double>(config.failover_confirm_time).count()),
-            limit == 0 ? "The standby may lack any amount of WAL, unless you set failover_require_lag_below."
-                       : fmt::format("The standby may lack up to {:g} MB of WAL (failover_require_lag_below).",
-                                     static_cast<double>(limit) / (1 << 20)),
-            config.auto_recovery && !config.recovery_command.empty()
-                ? "An old primary that returns is overwritten with the new primary's data (auto_recovery)."
-                : "An old primary that returns accepts writes from direct connections until you recover it."};
-}
-
 std::string name_of(const ServerAddress &server) { return host_and_port(server.host, server.port); }
 
 // Returns advice on how to make an unreachable standby reachable.
@@ -209,6 +196,7 @@ class InitCommand {
     void match_configured_nodes();
     void find_standbys();
     void report_members();
+    void name_primary();
     void report_failover();
     void detect_cluster_manager();
     Status load_draft();
@@ -216,7 +204,7 @@ class InitCommand {
     Status write_password_files();
     const UnreachableServer *find_unreachable(const ServerAddress &server) const;
     void check_logins();
-    void check_operations();
+    Status check_operations();
     void report_unreachable_servers();
     void report_remaining_work();
     void report_unreadable_files();
@@ -226,6 +214,7 @@ class InitCommand {
     bool may_create_superuser() const;
     bool wants_failover() const;
     bool wants_commands() const;
+    bool wants_auto_recovery() const;
 
     InitOptions options_;
     std::string config_file_;
@@ -241,12 +230,13 @@ class InitCommand {
     std::string login_database_; // the database that the user's login names
     std::string first_client_;   // name of the user that this run of init has added to pool_passwd
     bool wants_channel_binding_ = false;
-    std::string new_roles_; // describes the created roles, for the report
-    std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
-    std::string text_;      // the text of the new configuration file
-    Config config_;         // the new configuration, including the nodes that were found
-    std::string done_;      // the report's lines about what was found and done
-    std::string to_do_;     // the report's lines about what the operator still has to decide or fix
+    std::string new_roles_;  // describes the created roles, for the report
+    std::string discovery_;  // the new backend_discovery value, if the nodes are to be discovered
+    std::string text_;       // the text of the new configuration file
+    Config config_;          // the new configuration, including the nodes that were found
+    std::string done_;       // the report's lines about what was found and done
+    std::string to_do_;      // the report's lines about what the operator still has to decide or fix
+    unsigned prevented_ = 0; // the Hindrance bits of the operations that check_operations() has found impossible
     bool started_ = false;
 };
 
@@ -293,6 +283,7 @@ Status InitCommand::run() {
         find_standbys();
     }
     report_members();
+    name_primary();
     detect_cluster_manager();
     if (Status drafted = load_draft(); !drafted) {
         return drafted;
@@ -300,9 +291,11 @@ Status InitCommand::run() {
     if (Status written = write_files(); !written) {
         return written;
     }
-    report_failover();
     check_logins();
-    check_operations();
+    if (Status checked = check_operations(); !checked) {
+        return checked;
+    }
+    report_failover();
     report_unreachable_servers();
     report_hosted_limits();
     report_remaining_work();
@@ -449,6 +442,13 @@ bool InitCommand::wants_commands() const {
     return wants_failover() && may_create_superuser() && !cluster_.members.front().data_directory.empty();
 }
 
+// Only a new installation gets auto_recovery, together with its recovery_command. After --print-sql that happens in the
+// second run, whose file has shutdown_grace from the first.
+bool InitCommand::wants_auto_recovery() const {
+    const bool is_new = existing_.config.backends.empty() || existing_.sets("shutdown_grace");
+    return is_new && !existing_.sets("recovery_command") && (prevented_ & kHindersRecovery) == 0;
+}
+
 std::vector<ConfigSection> InitCommand::sections() const {
     const bool has_directories = is_default_config_file(config_file_) || existing_.sets("work_dir");
     std::vector<ConfigSection> sections{
@@ -464,11 +464,12 @@ std::vector<ConfigSection> InitCommand::sections() const {
     };
     if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
         sections.push_back(draft_commands(existing_, server_program_path()));
+        if (wants_auto_recovery()) {
+            sections.push_back(draft_auto_recovery());
+        }
     }
     if (existing_.config.backends.empty() && manages_servers(existing_, cluster_.manager)) { // a new installation
-        sections.push_back(
-            {.comment = "A failover promotes no standby that lacks more WAL than this. 0 means no limit.",
-             .settings = {{"failover_require_lag_below", kLagLimit}}});
+        std::ranges::move(draft_failover(), std::back_inserter(sections));
     }
     if (cluster_.manager == kNeonManager) {
         sections.push_back({.comment = "After this many seconds without clients, pgbalancer lets the servers sleep.",
@@ -668,8 +669,24 @@ void InitCommand::report_members() {
     }
 }
 
+// If no name is found although one is needed, check_operations() says what to set.
+void InitCommand::name_primary() {
+    ServerInfo &primary = cluster_.members.front();
+    if (!wants_failover() || node_at(existing_.config, primary.address) != nullptr) {
+        return;
+    }
+    primary.application_name = choose_primary_name(cluster_.members, cluster_.unreachable.empty());
+    if (!primary.application_name.empty()) {
+        add_done("Name", fmt::format("as a standby, the primary will be called \"{}\" (backend_application_name)",
+                                     visible(primary.application_name)));
+    }
+}
+
 void InitCommand::report_failover() {
-    if (promotes_standbys(config_)) {
+    if (promotes_standbys(config_) && (prevented_ & kHindersEveryFailover) != 0) {
+        add_done("Failover", "on, but no standby would be promoted at present; see below.");
+        add_done("", "If the primary fails, clients cannot write until it returns or you promote a standby.");
+    } else if (promotes_standbys(config_)) {
         add_done("Failover", "on. To turn it off, run this command again with --no-failover.");
         for (const std::string &sentence : automatic_actions(config_)) {
             add_done("", sentence);
@@ -728,7 +745,8 @@ void InitCommand::check_logins() {
     }
 }
 
-void InitCommand::check_operations() {
+// Takes auto_recovery out of the new file again if a recovery would not work.
+Status InitCommand::check_operations() {
     if (wants_commands() && !existing_.sets("recovery_command") && config_.recovery_command.empty()) {
         add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
                   "\n    Install the program, and run \"pgbalancer init\" again",
@@ -739,7 +757,16 @@ void InitCommand::check_operations() {
                   [&](const BackendConfig &node) { return find_unreachable(backend_address(node)) != nullptr; });
     for (const ClusterFinding &finding : check_cluster_as(owner_, reachable)) {
         add_to_do("{}", finding.text);
+        prevented_ |= finding.prevents;
     }
+    const std::string written = text_;
+    if (Status drafted = load_draft(); !drafted) {
+        return drafted;
+    }
+    for (const std::string &advice : failover_advice(config_, load_config_text(text_, config_file_).sources)) {
+        add_to_do("{}", advice);
+    }
+    return text_ == written ? Status(Ok{}) : write_for_service(config_file_, text_, owner_, FileAccess::read);
 }
 
 // Reports the servers that were named, but were not added to the configuration because they did not answer.

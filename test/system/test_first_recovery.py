@@ -70,7 +70,7 @@ def await_node(installation, words):
 
 def test_the_old_primary_is_a_standby_at_the_first_attempt(installation, servers):
     old, new = servers.nodes
-    report = init(installation, servers)
+    report = init(installation, servers, more="auto_recovery = off\n")
     assert "prevents" not in report and "warning" not in report, report
     checked = installation.run("check", "--online")
     assert checked.returncode == 0 and checked.stderr == "", checked.stderr

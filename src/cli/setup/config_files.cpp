@@ -154,9 +154,7 @@ ConfigSection draft_nodes(const ExistingConfig &existing, const NodeDraft &draft
 }
 
 ConfigSection draft_commands(const ExistingConfig &existing, const std::string &program) {
-    ConfigSection part{.comment =
-                           "The commands that recover, demote and restart a server; see pgbalancer-server(8).\nWith "
-                           "auto_recovery = on, an old primary that comes back is recovered without a request.",
+    ConfigSection part{.comment = "The commands that recover, demote and restart a server; see pgbalancer-server(8).",
                        .settings = {{"recovery_command", server_command(program, "recover")},
                                     {"restart_command", server_command(program, "restart")}}};
     if (!existing.config.switchover_via_sql) {

@@ -310,6 +310,9 @@ Result<ServerInfo> inspect_server(const BlockingConnection &link) {
         info.source = {.host = row[0], .port = number_or_zero<uint16_t>(row[1])};
         info.application_name = name_in(row[2]);
     }
+    info.name_in_conninfo = name_in(setting_at(link, "primary_conninfo"));
+    info.cluster_name = setting_at(link, "cluster_name");
+    info.synchronous_standby_names = setting_at(link, "synchronous_standby_names");
     const auto replicas = link.query(kReplicasQuery);
     for (const std::vector<std::string> &row : replicas ? *replicas : Rows()) {
         info.replicas.push_back({.host = row[0], .name = row[1]});

@@ -111,6 +111,9 @@ struct ServerInfo {
     bool socket_admits_all_users = false; // the local socket admits all users with a password, also for replication
     ServerAddress source;                 // a standby's upstream server; the host is empty if there is none
     std::string application_name;         // a standby's name on its upstream server
+    std::string name_in_conninfo;         // the application_name in primary_conninfo, which a promotion leaves behind
+    std::string cluster_name;
+    std::string synchronous_standby_names;
     std::vector<ReplicaRow> replicas;
 };
 
