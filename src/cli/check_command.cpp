@@ -200,14 +200,16 @@ unsigned configured_operations(const Config &config) {
            (config.restart_command.empty() ? 0U : kHindersRestart);
 }
 
-std::string operation_names(unsigned hinders) {
-    constexpr std::pair<unsigned, const char *> kNames[] = {{kHindersCommits, "commits"},
-                                                            {kHindersAnyFailoverStep, "failover"},
-                                                            {kHindersAnySwitchover, "switchover"},
-                                                            {kHindersRecovery, "recovery"},
-                                                            {kHindersRestart, "restart"}};
+std::string operation_names(const Config &config, unsigned hinders) {
+    const unsigned after_failover = kHindersWritesAfterFailover & ~failover_bars(config);
+    const std::pair<unsigned, const char *> names[] = {{kHindersCommits, "commits"},
+                                                       {after_failover, "commits after a failover"},
+                                                       {kHindersAnyFailoverStep & ~after_failover, "failover"},
+                                                       {kHindersAnySwitchover, "switchover"},
+                                                       {kHindersRecovery, "recovery"},
+                                                       {kHindersRestart, "restart"}};
     std::string text;
-    for (const auto &[bits, name] : kNames) {
+    for (const auto &[bits, name] : names) {
         text += (hinders & bits) == 0 ? "" : (text.empty() ? "" : ", ") + std::string(name);
     }
     return text;
@@ -499,9 +501,22 @@ class ClusterCheck {
         return answers;
     }
 
+    // Returns true if an automatic failover would find a standby that these problems do not rule out.
+    bool has_successor(std::span<const Problem> problems) {
+        for (int node = 0; node < size(); node++) {
+            if (is_standby(node) && backend(node).allow_to_failover && !backend(node).tags.nofailover() &&
+                obstacle_of(problems, node, failover_bars(config_)).empty()) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     // Turns problems into findings. A problem that several nodes share is reported once.
     void report(std::vector<Problem> problems) {
+        const bool can_fail_over = has_successor(problems);
         for (Problem &problem : problems) {
+            problem.hinders |= !can_fail_over && problem.prevents(failover_bars(config_)) ? kHindersEveryFailover : 0U;
             const auto tried = tried_for_.find({problem.node, std::string(problem.condition)});
             if (tried != tried_for_.end()) { // the primary may also need a recovery later
                 problem.hinders = tried->second & (problem.hinders | kHindersRecovery);
@@ -520,7 +535,7 @@ class ClusterCheck {
                 return same;
             });
             const unsigned prevented = first.warning ? 0 : first.hinders & configured_operations(config_);
-            const std::string kind = prevented != 0 ? "prevents " + operation_names(prevented) : "warning";
+            const std::string kind = prevented != 0 ? "prevents " + operation_names(config_, prevented) : "warning";
             findings_.push_back({.text = fmt::format("{}: {}: {}{}{}", kind, nodes, visible(first.message),
                                                      first.hint.empty() ? "" : "\n    ", visible(first.hint)),
                                  .prevents = prevented});

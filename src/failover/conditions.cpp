@@ -1,8 +1,9 @@
 // conditions.cpp: the table of conditions, kConditions, with the functions that its rows call, and the code that
-// evaluates it.
+// evaluates it. The functions about replication are in replication_conditions.cpp.
 #include "failover/conditions.h"
 
 #include "common/text.h"
+#include "failover/checked_node.h"
 #include "failover/commands.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
@@ -13,51 +14,6 @@
 namespace pgbalancer {
 
 namespace {
-
-// The node whose conditions are checked, with access to its answers and to the other nodes.
-class CheckedNode {
-  public:
-    CheckedNode(const ClusterAnswers &asked, int index) : cluster(asked), node(index) {}
-
-    const ClusterAnswers &cluster;
-    const int node;
-
-    const BackendConfig &backend() const { return cluster.config.backends[static_cast<size_t>(node)]; }
-    bool has_answer(std::string_view condition) const { return asked().answers.contains(condition); }
-    // Returns the server's answer for the condition, or an empty text if there is no answer.
-    std::string_view answer(std::string_view condition) const {
-        const auto found = asked().answers.find(condition);
-        return found == asked().answers.end() ? std::string_view() : found->second;
-    }
-    // These return true if the node is present, has this role, and did not report the other role in its answers.
-    bool is_standby() const {
-        return asked().present && asked().role == NodeRole::standby &&
-               reported_role(asked().answers) != NodeRole::primary;
-    }
-    bool is_primary() const {
-        return asked().present && node == cluster.primary && asked().role == NodeRole::primary &&
-               reported_role(asked().answers) != NodeRole::standby;
-    }
-    // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
-    // answers.
-    CheckedNode primary() const { return {cluster, cluster.primary}; }
-    // The other nodes that are present as standbys.
-    std::vector<CheckedNode> other_standbys() const {
-        std::vector<CheckedNode> others;
-        for (int other = 0; other < static_cast<int>(cluster.nodes.size()); other++) {
-            if (other != node && CheckedNode(cluster, other).is_standby()) {
-                others.emplace_back(cluster, other);
-            }
-        }
-        return others;
-    }
-
-  private:
-    const ServerAnswers &asked() const {
-        static const ServerAnswers unknown;
-        return node < 0 ? unknown : cluster.nodes[static_cast<size_t>(node)];
-    }
-};
 
 struct Condition {
     std::string_view name = {};
@@ -73,14 +29,6 @@ struct Condition {
     std::string (*problem)(const CheckedNode &) = nullptr;
     std::string_view hint = {}; // if empty, the message may end with a tab and its own hint
 };
-
-std::vector<std::string> lines_of_answer(std::string_view answer) {
-    std::vector<std::string> lines;
-    while (!answer.empty()) {
-        lines.emplace_back(take_until(answer, '\n'));
-    }
-    return lines;
-}
 
 std::string numbered(const CheckedNode &subject) { return fmt::format("node {}", subject.backend().id); }
 
@@ -213,96 +161,6 @@ std::string health_stays_silent(const CheckedNode &subject) {
                    shared->supervision().health_unavailable.load(std::memory_order_relaxed)
                ? "a failure of the primary would not be detected: the health process does not respond and is not "
                  "restarted"
-               : "";
-}
-
-// ---- Following another primary ----
-
-std::string alter_system_is_off(const CheckedNode &subject) {
-    return subject.answer("allow_alter_system") == "off"
-               ? "allow_alter_system is off, so pgbalancer cannot point the server to a new primary"
-               : "";
-}
-
-std::string cannot_be_redirected(const CheckedNode &subject) {
-    return subject.cluster.config.follow_primary_command.empty() ? alter_system_is_off(subject) : "";
-}
-
-std::string stays_on_timeline(const CheckedNode &subject) {
-    const std::string timeline(subject.answer("recovery_target_timeline"));
-    return timeline.empty() || timeline == "latest"
-               ? ""
-               : fmt::format("recovery_target_timeline is {}, so the standby would not follow a new primary", timeline);
-}
-
-// ---- Synchronous replication ----
-
-// A promotion reloads a standby's configuration, so the value in its files counts.
-std::string_view synchronous_names_of(const CheckedNode &subject) {
-    const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
-    return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
-}
-
-std::string quoted_names(const CheckedNode &subject) {
-    return fmt::format("synchronous_standby_names = '{}'", synchronous_names_of(subject));
-}
-
-bool commits_can_complete(const CheckedNode &subject, std::span<const std::string> standbys) {
-    return parse_synchronous_names(synchronous_names_of(subject)).is_met_by(standbys);
-}
-
-std::string commits_wait(const CheckedNode &subject) {
-    return !subject.has_answer("receivers") ||
-                   commits_can_complete(subject, lines_of_answer(subject.answer("receivers")))
-               ? ""
-               : fmt::format("commits wait for a standby that is not connected: {}", quoted_names(subject));
-}
-
-// The names of the standbys that would receive from the subject after its promotion.
-std::vector<std::string> names_of_followers(const CheckedNode &subject) {
-    std::vector<std::string> names;
-    for (const CheckedNode &other : subject.other_standbys()) {
-        const std::string name(other.has_answer("standby_name") ? other.answer("standby_name")
-                                                                : other.backend().application_name);
-        if (!name.empty() && cannot_be_redirected(other).empty() && stays_on_timeline(other).empty() &&
-            other.answer("delayed") != "true") {
-            names.push_back(name);
-        }
-    }
-    return names;
-}
-
-std::string commits_would_wait(const CheckedNode &subject, const std::string &operation,
-                               const std::vector<std::string> &standbys) {
-    if (commits_can_complete(subject, standbys)) {
-        return {};
-    }
-    std::string names;
-    for (const std::string &name : standbys) {
-        names += (names.empty() ? "" : ", ") + name;
-    }
-    return fmt::format("after a {} to this node, commits would wait forever: the node has {}, and {} would follow it",
-                       operation, quoted_names(subject), names.empty() ? "no standby" : "only " + names);
-}
-
-std::string commits_wait_after_failover(const CheckedNode &subject) {
-    return commits_would_wait(subject, "failover", names_of_followers(subject));
-}
-
-std::string commits_wait_after_switchover(const CheckedNode &subject) {
-    std::vector<std::string> standbys = names_of_followers(subject);
-    if (subject.cluster.primary >= 0) {
-        standbys.push_back(subject.primary().backend().application_name);
-    }
-    return commits_would_wait(subject, "switchover", standbys);
-}
-
-std::string becomes_asynchronous(const CheckedNode &subject) {
-    return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
-                   !subject.primary().answer("synchronous_standby_names").empty()
-               ? fmt::format(
-                     "after a promotion of this node, replication would be asynchronous: only the primary has {}",
-                     quoted_names(subject.primary()))
                : "";
 }
 
@@ -468,6 +326,37 @@ constexpr Condition kConditions[] = {
      .warning = true,
      .problem = becomes_asynchronous,
      .hint = kSynchronousHint},
+    {.name = "unlisted_name", .hinders = kHindersConfirming, .problem = has_unlisted_name},
+    {.name = "shared_name",
+     .hinders = kHindersConfirming,
+     .warning = true,
+     .problem = shares_listed_name,
+     .hint = "give each node a name of its own, and list all in synchronous_standby_names"},
+
+    {.name = "slot_or_archive",
+     .query = "current_setting('primary_slot_name') <> '' OR current_setting('restore_command') <> ''",
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = standby_would_lose_wal},
+    {.name = "wal_keep_size",
+     .query = "current_setting('wal_keep_size')",
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = rewind_would_lack_wal},
+    // The five largest slots that hold more WAL than the server would have anyway. A standby's copies of failover slots
+    // are never active. The row is costly, because its message changes with each answer, and is then logged again.
+    {.name = "unused_slots",
+     .query = "SELECT string_agg(slot_name || ' ' || pg_size_pretty(held), chr(10)) FROM (SELECT slot_name, held "
+              "FROM pg_replication_slots s, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN "
+              "pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn) held "
+              "WHERE NOT active AND (pg_is_in_recovery() AND to_jsonb(s) ->> 'synced' = 'true') IS NOT TRUE "
+              "AND held > greatest(pg_size_bytes(current_setting('wal_keep_size')), "
+              "least(pg_size_bytes(current_setting('max_wal_size')), pg_size_bytes('1GB'))) "
+              "ORDER BY held DESC LIMIT 5) largest",
+     .costly = true,
+     .hinders = kHindersKeepingWal,
+     .warning = true,
+     .problem = has_unused_slots},
 
     // PostgreSQL warns 40 million transactions before the wraparound, and refuses writes 3 million before it.
     // The wraparound query skips a database whose DROP was interrupted, as PostgreSQL's own check does.
@@ -618,11 +507,13 @@ unsigned possible_hindrances(const CheckedNode &subject) {
     if (!config.backend_discovery.empty()) {
         return possible;
     }
+    possible |= kHindersKeepingWal;
     possible |= subject.is_primary() ? kHindersSwitchoverFrom : kHindersRecovery;
     possible |= subject.is_standby() ? kHindersSwitchoverTo : 0U;
     if (!backend.allow_to_failover) {
         return possible;
     }
+    possible |= kHindersConfirming;
     possible |= subject.node == subject.cluster.primary ? kHindersEveryFailover : 0U;
     if (subject.is_standby()) {
         possible |= kHindersFollowing;
@@ -763,6 +654,10 @@ std::vector<Problem> find_problems(const ClusterAnswers &cluster) {
 bool concerns_operator(const Config &config, const Problem &problem) {
     return promotes_standbys(config) || !config.demote_command.empty() || config.switchover_via_sql ||
            (problem.hinders & ~(kHindersSwitchoverTo | kHindersSwitchoverFrom)) != 0;
+}
+
+unsigned failover_bars(const Config &config) {
+    return kHindersFailoverTo | (config.failover_require_writable ? kHindersWritesAfterFailover : 0U);
 }
 
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances) {

@@ -62,8 +62,8 @@ class Forecaster {
         }
         for (const Problem &problem : problems) {
             // A problem that prevents a failover is already reported, with its standby or as the obstacle.
-            if (!problem.prevents(kHindersFailoverTo | kHindersEveryFailover) &&
-                (problem.hinders & ~(kHindersRecovery | kHindersRestart)) != 0) {
+            if (!problem.prevents(failover_bars(config_) | kHindersEveryFailover) &&
+                (problem.hinders & ~(kHindersRecovery | kHindersRestart | kHindersKeepingWal)) != 0) {
                 add_remark(problem.node, problem.text());
             }
         }

@@ -494,6 +494,12 @@ std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rul
     if (node.answered && !node.reported.may_promote && !rules.by_command) {
         return "permission denied for function pg_promote (see cluster_admin_user)";
     }
+    if (rules.require_writable && !wanted && !node.no_writes.empty() && node.obstacle.empty()) {
+        // The command comes first, because a long message is cut off.
+        return fmt::format(
+            "failover_require_writable is on (to promote this standby anyway, run bctl nodes promote {}), and {}",
+            node.id, node.no_writes);
+    }
     return wanted && rules.force ? std::string() : node.obstacle;
 }
 
@@ -542,6 +548,7 @@ SuccessionRules rules_of(const SharedState &shared, const Config &config, int ol
             .num_sync = shared.num_sync(),
             .doubt = shared.synchronous_warning(),
             .require_lag_below = config.failover_require_lag_below,
+            .require_writable = config.failover_require_writable,
             .by_command = !config.failover_command.empty()};
 }
 

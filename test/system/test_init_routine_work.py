@@ -108,3 +108,61 @@ def test_the_primarys_own_settings_decide_between_unused_names(site, pair, clue)
     pair.await_roles("primary", "standby")
     init(site, pair, "--no-start")
     assert written(site).get("backend_application_name0") == "b"
+
+
+def test_without_a_clue_init_says_which_name_to_set(site, pair):
+    configure(pair.nodes, synchronous_standby_names="ANY 1 (a, b, server1)")
+    report = init(site, pair, "--no-start")
+    assert "backend_application_name0" not in written(site) and "set backend_application_name0 to 'a' or 'b'" in report, report
+
+
+@pytest.mark.parametrize("requires_writable", [True, False])
+def test_init_check_and_forecast_agree_on_a_synchronous_pair(site, pair, requires_writable):
+    configure(pair.nodes, synchronous_standby_names="*")
+    site.conf.write_text(site.by_hand + ("" if requires_writable else "failover_require_writable = off\n"))
+    report = init(site, pair)
+    assert ("promotes a standby by itself" in report) != requires_writable, report
+    checked = site.run("check", "--online")
+    assert checked.returncode == 2
+    for said in report, checked.stderr:
+        assert re.findall("prevents (.*?):", said) == ["failover" if requires_writable else "commits after a failover"], said
+    expected = "failover_require_writable is on" if requires_writable else "would be promoted, but"
+    await_condition(lambda: expected in site.run("ctl", "forecast").stdout, 30)
+
+
+def test_missing_wal_retention_is_a_warning_whose_sql_cures_it(site, pair):
+    configure(pair.nodes, wal_keep_size="0")
+    report = init(site, pair)
+    checked = site.run("check", "--online")
+    assert checked.returncode == 0 and "no errors" in checked.stdout
+    for said in report, checked.stderr:
+        assert said.count("nothing keeps WAL for this standby") == said.count("nothing keeps WAL for pg_rewind") == 1, said
+    log = next(site.directory.rglob("*.log"))
+    await_condition(lambda: "nothing keeps WAL" in log.read_text(), 30)
+    await_condition(lambda: re.search(r"(?i)status\s+ok", site.run("ctl", "health").stdout), 30)
+    for server in pair.nodes:
+        for statement in re.search("on every server, run (.*), then (.*)", report).groups():
+            server.query(statement)
+    await_condition(lambda: site.run("check", "--online").stderr == "", 30)
+
+
+@pytest.mark.parametrize("keeper", [{"primary_slot_name": "own"}, {"restore_command": "false"}], ids=["slot", "archive"])
+def test_a_slot_or_an_archive_keeps_wal_only_for_the_standby(site, pair, keeper):
+    pair.primary.query("SELECT pg_create_physical_replication_slot('own')")
+    configure(pair.nodes, wal_keep_size="0")
+    pair.nodes[1].set(**keeper)
+    pair.nodes[1].restart()
+    report = init(site, pair, "--no-start")
+    assert "WAL for this standby" not in report and "nothing keeps WAL for pg_rewind" in report, report
+
+
+def test_an_unused_slot_is_reported_once_it_holds_much_wal(site, pair):
+    configure([pair.primary], max_wal_size="64MB")
+    pair.primary.query("CHECKPOINT; SELECT pg_create_physical_replication_slot('forgotten', true)")
+    assert "forgotten" not in init(site, pair, "--no-start")
+    while pair.primary.scalar("SELECT pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots") <= 64 << 20:
+        pair.primary.query("SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()")
+    checked = site.run("check", "--online")
+    assert checked.returncode == 0 and re.search(r"warning: node 0 .*forgotten holds \d+ MB", checked.stderr), checked.stderr
+    pair.primary.query(re.search("SELECT pg_drop.*", checked.stderr)[0])
+    assert "forgotten" not in site.run("check", "--online").stderr

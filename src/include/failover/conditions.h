@@ -19,7 +19,7 @@ namespace pgbalancer {
 // Bit flags for the operations that a node's problem hinders.
 enum Hindrance : unsigned {
     kHindersFailoverTo = 1 << 0,          // a failover does not promote this standby
-    kHindersWritesAfterFailover = 1 << 1, // a failover may promote this standby, but clients could not write then
+    kHindersWritesAfterFailover = 1 << 1, // clients could not write after a failover to this standby
     kHindersSwitchoverTo = 1 << 2,        // a switchover does not promote this standby
     kHindersSwitchoverFrom = 1 << 3,      // this primary cannot become a standby
     kHindersFollowing = 1 << 4,           // this standby cannot follow another primary
@@ -27,6 +27,8 @@ enum Hindrance : unsigned {
     kHindersRestart = 1 << 6,
     kHindersCommits = 1 << 7,       // commits on this primary wait or fail now
     kHindersEveryFailover = 1 << 8, // no failover can begin; reported as a problem of the primary
+    kHindersConfirming = 1 << 9,    // as a standby, this node does not confirm commits as it is meant to
+    kHindersKeepingWal = 1 << 10,   // too little WAL is kept for this node, or the node keeps too much
 };
 
 // A server's answers by condition name. A missing key means no answer. An empty value means NULL or an empty text.
@@ -93,11 +95,19 @@ std::vector<Problem> find_problems(const ClusterAnswers &cluster);
 // Returns false for a problem that hinders only a switchover, if neither switchover nor failover is configured.
 bool concerns_operator(const Config &config, const Problem &problem);
 
+// The hindrances that keep an automatic failover from promoting a standby.
+unsigned failover_bars(const Config &config);
+
+// Says what stopping this standby would cause, and what to do first: that commits would hang, or that nothing keeps
+// its WAL. Judges the last answers. The text has less than 350 bytes, and is empty if there is nothing to say.
+std::string absence_warnings(const SharedState &shared, const Config &config, int node);
+
 // The texts of the node's problems that prevent one of `hindrances`, joined; empty if there is none.
 std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances);
 
-// The problems that make health `degraded`: commits wait now, or a failover would not work as configured.
+// The problems that make health `degraded`: commits wait now, or a failover or synchronous replication would not work
+// as configured.
 inline constexpr unsigned kDegradesHealth =
-    kHindersCommits | kHindersFailoverTo | kHindersFollowing | kHindersEveryFailover;
+    kHindersCommits | kHindersFailoverTo | kHindersFollowing | kHindersEveryFailover | kHindersConfirming;
 
 } // namespace pgbalancer

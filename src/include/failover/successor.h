@@ -65,6 +65,7 @@ struct SuccessionRules {
     uint32_t num_sync = 0; // every acknowledged commit is on at least this many synchronous standbys
     SynchronousWarning doubt = SynchronousWarning::none;
     uint64_t require_lag_below = 0; // maximum bytes of WAL that the successor may lack; 0 means no limit
+    bool require_writable = false;  // a standby with NodeFacts::no_writes is promoted only if it is `wanted`
     bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
     bool is_switchover = false;     // a switchover: the successor receives all WAL before it is promoted
     int wanted = -1;                // index of the node that an operator has chosen, or -1

@@ -1,6 +1,7 @@
 // What `pgbalancer init` writes, and where it looks for standbys.
 #include "cli/setup/cluster_search.h"
 #include "cli/setup/config_files.h"
+#include "cli/setup/failover_settings.h"
 #include "cli/setup/roles.h"
 #include "pgclient/server_text.h"
 
@@ -92,4 +93,31 @@ TEST(the_role_script_creates_only_the_needed_roles) {
     const std::string least = role_script({.user = "u", .user_verifier = "SCRAM-1", .admin = {}, .admin_verifier = {}});
     assert_false(has(least, "SUPERUSER") || has(least, "FUNCTION"));
     assert_string_equal(sql_identifier("a\"b").c_str(), "\"a\"\"b\"");
+}
+
+TEST(the_primary_gets_a_name_only_if_the_servers_show_one) {
+    const struct {
+        const char *listed, *in_conninfo, *cluster_name, *standby_cluster_name;
+        bool is_complete;
+        const char *expected;
+    } cases[] = {
+        {"ANY 1 (n0, N1)", "", "17/main", "17/main", true, "n0"},
+        {"ANY 1 (n0, n1)", "", "", "", false, ""}, // n0 may be the server that does not answer
+        {"ANY 1 (n0, n1, n2)", "", "", "", true, ""},
+        {"ANY 1 (n0, n1, n2)", "n1", "n2", "", true, "n2"},
+        {"ANY 1 (n1, barman)", "", "", "", true, ""},
+        {"*", "n0", "", "", true, "n0"},
+        {"", "n1", "17/main", "17/main", true, ""},
+        {"", "", "n0", "n1", true, "n0"},
+        {"", "", "n1", "n1", true, ""},
+    };
+    for (const auto &one : cases) {
+        std::vector<ServerInfo> members{server("db1", 5432), server("db2", 5432, "n1")};
+        members[0].replicas = {{.host = "backup", .name = "barman"}};
+        members[0].synchronous_standby_names = one.listed;
+        members[0].name_in_conninfo = one.in_conninfo;
+        members[0].cluster_name = one.cluster_name;
+        members[1].cluster_name = one.standby_cluster_name;
+        assert_string_equal(choose_primary_name(members, one.is_complete).c_str(), one.expected);
+    }
 }

@@ -1,0 +1,293 @@
+// replication_conditions.cpp: the conditions of streaming replication: whether standbys can follow a primary, confirm
+// its commits, and find its WAL after an absence. Their queries and hints are in kConditions (conditions.cpp).
+#include "failover/checked_node.h"
+#include "failover/successor.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <fmt/format.h>
+
+namespace pgbalancer {
+
+// ---- Following another primary ----
+
+std::string alter_system_is_off(const CheckedNode &subject) {
+    return subject.answer("allow_alter_system") == "off"
+               ? "allow_alter_system is off, so pgbalancer cannot point the server to a new primary"
+               : "";
+}
+
+std::string cannot_be_redirected(const CheckedNode &subject) {
+    return subject.cluster.config.follow_primary_command.empty() ? alter_system_is_off(subject) : "";
+}
+
+std::string stays_on_timeline(const CheckedNode &subject) {
+    const std::string timeline(subject.answer("recovery_target_timeline"));
+    return timeline.empty() || timeline == "latest"
+               ? ""
+               : fmt::format("recovery_target_timeline is {}, so the standby would not follow a new primary", timeline);
+}
+
+// ---- Synchronous replication ----
+
+namespace {
+
+// A promotion reloads a standby's configuration, so the value in its files counts.
+std::string_view synchronous_names_of(const CheckedNode &subject) {
+    const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
+    return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
+}
+
+std::string quoted_names(const CheckedNode &subject) {
+    return fmt::format("synchronous_standby_names = '{}'", synchronous_names_of(subject));
+}
+
+bool commits_can_complete(const CheckedNode &subject, std::span<const std::string> standbys) {
+    return parse_synchronous_names(synchronous_names_of(subject)).is_met_by(standbys);
+}
+
+// The names of the standbys that would receive from the subject after its promotion.
+std::vector<std::string> names_of_followers(const CheckedNode &subject) {
+    std::vector<std::string> names;
+    for (const CheckedNode &other : subject.other_standbys()) {
+        const std::string name(other.has_answer("standby_name") ? other.answer("standby_name")
+                                                                : other.backend().application_name);
+        if (!name.empty() && cannot_be_redirected(other).empty() && stays_on_timeline(other).empty() &&
+            other.answer("delayed") != "true") {
+            names.push_back(name);
+        }
+    }
+    return names;
+}
+
+std::string commits_would_wait(const CheckedNode &subject, const std::string &operation,
+                               const std::vector<std::string> &standbys) {
+    if (commits_can_complete(subject, standbys)) {
+        return {};
+    }
+    std::string names;
+    for (const std::string &name : standbys) {
+        names += (names.empty() ? "" : ", ") + name;
+    }
+    return fmt::format("after a {} to this node, commits would wait forever: the node has {}, and {} would follow it",
+                       operation, quoted_names(subject), names.empty() ? "no standby" : "only " + names);
+}
+
+} // namespace
+
+std::string commits_wait(const CheckedNode &subject) {
+    return !subject.has_answer("receivers") ||
+                   commits_can_complete(subject, lines_of_answer(subject.answer("receivers")))
+               ? ""
+               : fmt::format("commits wait for a standby that is not connected: {}", quoted_names(subject));
+}
+
+std::string commits_wait_after_failover(const CheckedNode &subject) {
+    return commits_would_wait(subject, "failover", names_of_followers(subject));
+}
+
+std::string commits_wait_after_switchover(const CheckedNode &subject) {
+    std::vector<std::string> standbys = names_of_followers(subject);
+    if (subject.cluster.primary >= 0) {
+        standbys.push_back(subject.primary().backend().application_name);
+    }
+    return commits_would_wait(subject, "switchover", standbys);
+}
+
+std::string becomes_asynchronous(const CheckedNode &subject) {
+    return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
+                   !subject.primary().answer("synchronous_standby_names").empty()
+               ? fmt::format(
+                     "after a promotion of this node, replication would be asynchronous: only the primary has {}",
+                     quoted_names(subject.primary()))
+               : "";
+}
+
+// ---- The names of the standbys ----
+
+namespace {
+
+bool has_told_name(const CheckedNode &node) {
+    return reported_role(node.asked().answers) == NodeRole::standby && !node.answer("standby_name").empty();
+}
+
+// The name that a switchover or a recovery gives the node.
+std::string configured_name(const CheckedNode &node) { return node.backend().application_name; }
+
+std::string present_name(const CheckedNode &node) {
+    return has_told_name(node) ? std::string(node.answer("standby_name")) : configured_name(node);
+}
+
+bool streams_from_standby(const CheckedNode &subject) {
+    return is_cascading(subject.asked().answers, subject.primary().asked().answers) &&
+           std::ranges::any_of(subject.other_standbys(), [&](const CheckedNode &other) {
+               return std::ranges::count(lines_of_answer(other.answer("sender_names")), present_name(subject)) > 0;
+           });
+}
+
+struct NameMismatch {
+    std::string setting;             // a synchronous_standby_names that omits the node's name
+    std::vector<std::string> unused; // the names there that belong to no node; empty if there is no mismatch
+};
+
+// Looks at the setting of each server that is, or may become, the subject's primary. A setting without unused names
+// omits the subject on purpose.
+NameMismatch find_name_mismatch(const CheckedNode &subject, std::string (*name_of_node)(const CheckedNode &)) {
+    SynchronousNames used{.names = lines_of_answer(subject.primary().answer("sender_names"))};
+    std::erase(used.names, present_name(subject));
+    for (const CheckedNode &node : subject.all_nodes()) {
+        used.names.push_back(name_of_node(node));
+        if (node.node != subject.node) {
+            used.names.push_back(present_name(node));
+        }
+    }
+    for (const CheckedNode &other : subject.all_nodes()) {
+        SynchronousNames listed = parse_synchronous_names(synchronous_names_of(other));
+        if (other.node == subject.node || !other.asked().present || listed.lists(name_of_node(subject))) {
+            continue;
+        }
+        std::erase_if(listed.names, [&](const std::string &name) { return used.lists(name); });
+        if (!listed.names.empty()) {
+            return {.setting = quoted_names(other), .unused = std::move(listed.names)};
+        }
+    }
+    return {};
+}
+
+// Describes the mismatch, and after a tab the cure.
+std::string describe_mismatch(const CheckedNode &subject, const NameMismatch &mismatch, const char *where_else) {
+    const bool has_right_name = std::ranges::count(mismatch.unused, present_name(subject)) > 0;
+    return fmt::format("{} does not list that name\tset backend_application_name{}{} to '{}', or correct the list",
+                       mismatch.setting, subject.backend().id, where_else,
+                       fmt::join(has_right_name ? std::vector{present_name(subject)} : mismatch.unused, "' or '"));
+}
+
+} // namespace
+
+std::string has_unlisted_name(const CheckedNode &subject) {
+    if (!subject.asked().present || subject.backend().tags.nosync() || streams_from_standby(subject)) {
+        return {};
+    }
+    if (const NameMismatch now = find_name_mismatch(subject, present_name);
+        has_told_name(subject) && !now.unused.empty()) {
+        return fmt::format("the standby is called \"{}\", and cannot confirm commits: {}", present_name(subject),
+                           describe_mismatch(subject, now, " and the application_name in its primary_conninfo"));
+    }
+    const Config &config = subject.cluster.config;
+    const bool gives_names =
+        !config.recovery_command.empty() || !config.demote_command.empty() || config.switchover_via_sql;
+    const NameMismatch later = find_name_mismatch(subject, configured_name);
+    return !gives_names || later.unused.empty()
+               ? ""
+               : fmt::format("after a switchover or recovery, this node would be called \"{}\", and could not confirm "
+                             "commits: {}",
+                             configured_name(subject), describe_mismatch(subject, later, ""));
+}
+
+std::string shares_listed_name(const CheckedNode &subject) {
+    const std::string name = configured_name(subject);
+    return subject.is_primary() && parse_synchronous_names(synchronous_names_of(subject)).lists(name) &&
+                   std::ranges::count(lines_of_answer(subject.answer("sender_names")), name) > 0
+               ? fmt::format("backend_application_name{} is \"{}\", but a standby of this primary has that name",
+                             subject.backend().id, name)
+               : "";
+}
+
+// ---- Keeping WAL ----
+
+namespace {
+
+constexpr std::string_view kKeepWalHint =
+    "on every server, run ALTER SYSTEM SET wal_keep_size = '1GB', then SELECT pg_reload_conf()";
+
+bool keeps_no_wal(const CheckedNode &node) { return node.answer("wal_keep_size") == "0"; }
+
+// Returns true if the standby has neither a slot nor an archive, and streams from a server that keeps no WAL.
+bool would_lose_wal(const CheckedNode &standby) {
+    if (!standby.is_standby() || standby.answer("slot_or_archive") != "false") {
+        return false;
+    }
+    const auto sends = [](const CheckedNode &node) { return !node.answer("sender_names").empty(); };
+    if (streams_from_standby(standby)) {
+        return std::ranges::any_of(standby.other_standbys(),
+                                   [&](const CheckedNode &other) { return sends(other) && keeps_no_wal(other); });
+    }
+    // A provider's standby may share the primary's storage instead of streaming.
+    return keeps_no_wal(standby.primary()) && (has_told_name(standby) || sends(standby.primary()));
+}
+
+} // namespace
+
+std::string standby_would_lose_wal(const CheckedNode &subject) {
+    return would_lose_wal(subject)
+               ? fmt::format("nothing keeps WAL for this standby, so it may need a new base backup after a reboot\t{}",
+                             kKeepWalHint)
+               : "";
+}
+
+// pg_rewind reads the old primary's own WAL from the last common checkpoint on, and the rewound server then needs the
+// new primary's WAL. The standbys' slots keep neither.
+std::string rewind_would_lack_wal(const CheckedNode &subject) {
+    return promotes_standbys(subject.cluster.config) && subject.backend().allow_to_failover && keeps_no_wal(subject)
+               ? fmt::format("nothing keeps WAL for pg_rewind, so a former primary may need a new base backup after a "
+                             "failover\t{}",
+                             kKeepWalHint)
+               : "";
+}
+
+std::string has_unused_slots(const CheckedNode &subject) {
+    std::vector<std::string> slots;
+    std::vector<std::string> drops;
+    for (std::string_view rest = subject.answer("unused_slots"); !rest.empty();) {
+        const std::string_view name = take_until(rest, ' ');
+        slots.push_back(fmt::format("{} holds {}", name, take_until(rest, '\n')));
+        drops.push_back(fmt::format("pg_drop_replication_slot({})", sql_literal(name)));
+    }
+    return slots.empty() ? ""
+                         : fmt::format("the WAL of unused replication slots can fill the disk: {}\tif no standby or "
+                                       "subscriber will need them, run SELECT {}",
+                                       fmt::join(slots, ", "), fmt::join(drops, ", "));
+}
+
+// ---- Stopping a standby ----
+
+namespace {
+
+// A standby that was taken out of service earlier does not count, because it is probably about to be stopped too.
+bool commits_depend_on(const CheckedNode &standby, const SharedState &shared) {
+    const std::vector<std::string> receivers = lines_of_answer(standby.primary().answer("receivers"));
+    std::vector<std::string> remaining = receivers;
+    for (const CheckedNode &node : standby.all_nodes()) {
+        std::erase(remaining, present_name(node)); // leaves the receivers that are no nodes
+    }
+    for (const CheckedNode &other : standby.other_standbys()) {
+        if (!is_taken_out(current_snapshot(shared, other.node).status) &&
+            std::ranges::count(receivers, present_name(other)) > 0) {
+            remaining.push_back(present_name(other));
+        }
+    }
+    const SynchronousNames listed = parse_synchronous_names(synchronous_names_of(standby.primary()));
+    return listed.lists(present_name(standby)) && !listed.is_met_by(remaining);
+}
+
+} // namespace
+
+std::string absence_warnings(const SharedState &shared, const Config &config, int node) {
+    const ClusterAnswers cluster = last_answers(shared, config);
+    const CheckedNode standby(cluster, node < std::ssize(cluster.nodes) ? node : -1);
+    if (!standby.is_standby() || !config.backend_discovery.empty()) { // another tool manages discovered servers
+        return {};
+    }
+    std::vector<std::string> warnings;
+    if (commits_depend_on(standby, shared)) {
+        warnings.emplace_back("commits will hang while this synchronous standby is stopped (first bring another one "
+                              "into service, or clear synchronous_standby_names on the primary and reload it)");
+    }
+    if (would_lose_wal(standby)) {
+        warnings.push_back(fmt::format("nothing keeps WAL for this standby while it is stopped ({})", kKeepWalHint));
+    }
+    return fmt::format("{}", fmt::join(warnings, "; "));
+}
+
+} // namespace pgbalancer
