@@ -1,6 +1,7 @@
 """An ordinary site: three servers, a pgbalancer that `init` has set up, an application, and an administrator who follows the manual."""
 
 import contextlib
+import itertools
 import os
 import re
 import shutil
@@ -95,11 +96,18 @@ class _Writer(Writer):
 
 
 class _Visitor(Reader):
-    """Logs in anew for each read."""
+    """Logs in anew for each read, except while another thread holds `turn`."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.turn = threading.Lock()
 
     def act(self, connection):
-        with self._connect() as another:
-            super().act(another)
+        with contextlib.ExitStack() as stack:
+            if self.turn.acquire(blocking=False):
+                stack.callback(self.turn.release)
+                connection = stack.enter_context(self._connect())
+            super().act(connection)
 
 
 class _Writers(Writers):
@@ -110,25 +118,31 @@ class _Visitors(Readers):
     kind = _Visitor
 
 
+@contextlib.contextmanager
+def held_back(group: _Writers | _Visitors) -> Iterator[None]:
+    """No write or login of these clients is under way during the block."""
+    with contextlib.ExitStack() as stack:
+        for client in group.clients:
+            stack.enter_context(client.turn)
+        yield
+
+
 class Application:
     """Writers, readers and new logins; none is pinned. Every second connection of each kind uses TLS."""
 
     def __init__(self, port: int):
         self.password = USERS["app"]
-        self.logging_in = threading.Lock()  # held to change the password
         self._port = port
-        self._logins = {"writer": 0, "reader": 0, "visitor": 0}
+        self._sslmodes = {kind: itertools.cycle(["require", "disable"]) for kind in ("writer", "reader", "visitor")}
         self.writers = _Writers(self, "shop", 4, pause=0.2, application_name="writer")
         self.readers = Readers(self, "shop", 2, pause=0.1, application_name="reader")
         self.visitors = _Visitors(self, "shop", 1, pause=0.5, application_name="visitor")
         self.groups = (self.writers, self.readers, self.visitors)
 
     def connect(self, application_name: str, **parameters) -> psycopg.Connection:
-        with self.logging_in:
-            self._logins[application_name] += 1
-            sslmode = "require" if self._logins[application_name] % 2 else "disable"
-            login = {"user": "app", "password": self.password, "sslmode": sslmode, "application_name": application_name}
-            return psycopg.connect(host=HOST, port=self._port, autocommit=True, **login, **parameters)
+        sslmode = next(self._sslmodes[application_name])
+        login = {"user": "app", "password": self.password, "sslmode": sslmode, "application_name": application_name}
+        return psycopg.connect(host=HOST, port=self._port, autocommit=True, **login, **parameters)
 
     def await_work(self) -> None:
         """Returns when every client has begun and finished a transaction."""
@@ -137,13 +151,6 @@ class Application:
             for client in group.clients:
                 if client.crash:
                     raise client.crash
-
-    @contextlib.contextmanager
-    def between_writes(self) -> Iterator[None]:
-        with contextlib.ExitStack() as stack:
-            for writer in self.writers.clients:
-                stack.enter_context(writer.turn)
-            yield
 
     def failures(self, since: float) -> list[Failure]:
         return [failure for group in self.groups for failure in group.failures if failure.at >= since]

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.moving_cluster import end
-from support.ordinary_site import DEADLINE, Site, procedures, shut_down
+from support.ordinary_site import DEADLINE, Site, held_back, procedures, shut_down
 from support.waiting import await_condition
 from support.writers import ROLLED_BACK, UNKNOWN
 
@@ -100,8 +100,8 @@ def work_by_the_manual(year: Year, site: Site) -> None:
 
 
 def rotate_passwords(year: Year, site: Site) -> None:
-    """Open sessions work meanwhile. New logins wait, because no password is right both before and after the change."""
-    with year.event("Password rotation"), site.application.logging_in:
+    """Open sessions work meanwhile. No client logs in, because no password is right both before and after the change."""
+    with year.event("Password rotation"), held_back(site.application.visitors):
         site.primary.query("ALTER ROLE app PASSWORD 'rotated'; ALTER ROLE app SET work_mem = '8MB'")
         site.application.password = "rotated"
         site.configure(health_check_password="new-secret", auth_password="new-secret", cluster_admin_password="new-admin-secret")
@@ -130,7 +130,7 @@ def crash(year: Year, site: Site) -> None:
             end(primary, signal.SIGKILL)
         else:
             # Asynchronous replication keeps only the commits that have reached a standby.
-            with site.application.between_writes():
+            with held_back(site.application.writers):
                 await_condition(lambda: not site.application.lost_commits(standby), DEADLINE, "a standby has all commits")
                 end(primary, signal.SIGKILL)
         await_failover(site)
@@ -143,6 +143,7 @@ def upgrade(year: Year, site: Site) -> None:
 
 
 def move(year: Year, site: Site) -> None:
+    """Runs after upgrade(), because all new test servers have the system identifier that the site began with."""
     old = site.servers
     with year.event(heading := "Move by logical replication"):
         site.follow(heading, site.make_servers(site.primary.scalar("SHOW wal_keep_size")))
