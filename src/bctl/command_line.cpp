@@ -36,6 +36,8 @@ constexpr OptionHelp kCommandOptions[] = {
               "                         promote: accept that writes may be lost\n"
               "                         recover: rebuild the node even if it is in use\n"
               "                         restart: end transactions that take too long"},
+    {"terminate", "--terminate        promote, restart: end the transactions that outlast switchover_drain_timeout"},
+    {"all", "--all              restart, instead of ID: restart the standbys one by one, then switch over"},
     {"seconds", "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
                 "                         restart: time limit for the server to come back (default: startup_grace)"},
     {"drain", "--drain=N          detach: like --seconds, and wait until the node is detached"},
@@ -106,6 +108,8 @@ Result<ParsedOptions> read_bctl_options(std::span<const char *const> arguments, 
         {"help", 'h', OptionValue::none, store_constant(line.help, true)},
         {"version", 'V', OptionValue::none, store_constant(line.version, true)},
         {"force", 0, OptionValue::none, store_constant(line.force, true)},
+        {"terminate", 0, OptionValue::none, store_constant(line.terminate, true)},
+        {"all", 0, OptionValue::none, store_constant(line.all, true)},
         {"wait", 0, OptionValue::required, store_seconds(line.wait)},
         {"seconds", 0, OptionValue::required, store_seconds(line.seconds)},
         {"timeout", 0, OptionValue::required, store_seconds(line.seconds)},
@@ -215,7 +219,8 @@ CommandResult<CommandLine> parse_command_line(std::span<const char *const> argum
     if (line.command == nullptr) {
         return usage_failure("unknown command \"{}{}\"", words[0], words.size() > 1 ? " " + words[1] : "");
     }
-    if (words.size() < line.command->min_arguments || words.size() > line.command->max_arguments) {
+    const size_t count = words.size() + (line.all && lists_option(line.command->options, "all") ? 1 : 0);
+    if (count < line.command->min_arguments || count > line.command->max_arguments) {
         return usage_failure("usage: {} {} {}", tool_name(tool), full_name(*line.command), line.command->arguments);
     }
     if ((line.config_file || tool == Tool::ctl) && (line.url || line.host || line.port)) {

@@ -85,7 +85,8 @@ struct CommandLine {
     std::optional<uint16_t> port;
     bool insecure = false;
 
-    bool force = false, follow = false, reset = false, if_pending = false;
+    bool force = false, follow = false, reset = false, if_pending = false, terminate = false;
+    bool all = false; // stands for the command's node number
     std::optional<std::chrono::seconds> wait, seconds, drain;
     std::optional<uint32_t> node;
     std::optional<std::string> at, if_role, if_older_than;

@@ -426,6 +426,9 @@ Json without_nulls(std::initializer_list<std::pair<const char *, Json>> members)
 
 Json seconds_option(const CommandLine &line) { return line.seconds ? Json(line.seconds->count()) : Json(); }
 
+// Null instead of false, because an earlier release refuses the field.
+Json terminate_option(const CommandLine &line) { return line.terminate ? Json(true) : Json(); }
+
 ExitCode run_operation(Session &session, const CommandLine &line, const char *path, const Json &body) {
     return follow_operation(session, line, session.api().change("POST", path_with_argument(path, line), body));
 }
@@ -464,8 +467,9 @@ ExitCode detach_node(Session &session, const CommandLine &line) {
 }
 
 ExitCode switch_over(Session &session, const CommandLine &line) {
-    return run_operation(session, line, line.arguments.empty() ? "failover/promote" : "nodes/{}/promote",
-                         without_nulls({{"force", line.force}, {"at", line.at}}));
+    return run_operation(
+        session, line, line.arguments.empty() ? "failover/promote" : "nodes/{}/promote",
+        without_nulls({{"force", line.force}, {"terminate", terminate_option(line)}, {"at", line.at}}));
 }
 
 ExitCode recover_node(Session &session, const CommandLine &line) {
@@ -473,8 +477,12 @@ ExitCode recover_node(Session &session, const CommandLine &line) {
 }
 
 ExitCode restart_node(Session &session, const CommandLine &line) {
+    if (line.all) {
+        return restart_all(session, line);
+    }
     const Json body = without_nulls({{"force", line.force},
                                      {"if_pending", line.if_pending},
+                                     {"terminate", terminate_option(line)},
                                      {"at", line.at},
                                      {"if_role", line.if_role},
                                      {"if_older_than", line.if_older_than},
@@ -715,15 +723,17 @@ std::span<const Command> all_commands() {
          RequestKind::detach},
         {"nodes", "drain", "ID", 1, 1, "wait seconds", "wait for a node's transactions to end, then detach the node",
          drain_node},
-        {"nodes", "promote", "ID", 1, 1, "force wait at", "make a standby the primary", switch_over},
+        {"nodes", "promote", "ID", 1, 1, "force terminate wait at", "make a standby the primary", switch_over},
         {"nodes", "recover", "ID", 1, 1, "force wait", "make a node a standby of the current primary", recover_node,
          RequestKind::recover},
-        {"nodes", "restart", "ID", 1, 1, "force wait seconds timeout at if-pending if-role if-older-than",
-         "restart a node's PostgreSQL server", restart_node, RequestKind::restart},
+        {"nodes", "restart", "ID|--all", 1, 1,
+         "all force terminate wait seconds timeout at if-pending if-role if-older-than",
+         "restart a node's PostgreSQL server, or all servers in turn", restart_node, RequestKind::restart},
         {"", "drain", "ID", 1, 1, "wait seconds", "same as nodes drain", drain_node},
-        {"", "switchover", "[ID]", 0, 1, "force wait at",
+        {"", "switchover", "[ID]", 0, 1, "force terminate wait at",
          "make a standby the primary (default: the most advanced standby)", switch_over},
-        {"", "promote", "[ID]", 0, 1, "force wait at", "same as switchover", switch_over, RequestKind::promote},
+        {"", "promote", "[ID]", 0, 1, "force terminate wait at", "same as switchover", switch_over,
+         RequestKind::promote},
         {"", "cancel", "[NUMBER]", 0, 1, "force", "cancel a running failover, switchover, recovery or restart",
          cancel_operation, RequestKind::cancel_operation},
         {"schedules", "list", "", 0, 0, "", "list scheduled switchovers and restarts",

@@ -163,27 +163,32 @@ bool PollTimer::sleep() {
     return true;
 }
 
-ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
+CommandResult<Json> await_operation(Session &session, const CommandLine &line, const Json &started) {
     const auto wait = line.wait.value_or(kDefaultWait);
-    if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
-        return session.show_outcome(started);
-    }
-    const auto id = started->member("operation_id").integer();
+    const auto id = started.member("operation_id").integer();
     if (!id) {
-        return session.fail(unexpected_response("no operation_id"));
+        return unexpected_response("no operation_id");
     }
     const auto show = [](Progress &progress, const Json &operation) {
         progress.show(operation.member("percent").integer().value_or(-1),
                       terminal_safe(operation.member("phase").string().value_or("")));
     };
-    const auto operation = poll_while("running", session.api(), fmt::format("operations/{}", *id), wait,
-                                      fmt::format("operation {}", *id), show);
+    auto operation = poll_while("running", session.api(), fmt::format("operations/{}", *id), wait,
+                                fmt::format("operation {}", *id), show);
     const auto status = operation ? operation->member("status").string() : std::nullopt;
     if (!operation || status == "succeeded") {
-        return session.show_outcome(operation);
+        return operation;
     }
     const std::string_view message = operation->member("message").string().value_or("the operation failed");
-    return session.fail(status ? Failure{ExitCode::failed, terminal_safe(message)} : unexpected_response("no status"));
+    return status ? Failure{ExitCode::failed, terminal_safe(message)} : unexpected_response("no status");
+}
+
+ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
+    const auto wait = line.wait.value_or(kDefaultWait);
+    if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
+        return session.show_outcome(started);
+    }
+    return session.show_outcome(await_operation(session, line, *started));
 }
 
 ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,

@@ -55,6 +55,9 @@ class PollTimer {
     std::chrono::milliseconds interval_{50};
 };
 
+// Waits for the operation in the response `started`, at most for --wait, and returns it if it has succeeded.
+CommandResult<Json> await_operation(Session &session, const CommandLine &line, const Json &started);
+
 // Waits for the operation in the response `started`, at most for --wait, and prints its outcome. With --wait=0, or if
 // the operation was only scheduled, prints the message of `started` at once.
 ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started);
@@ -63,7 +66,8 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Comma
 ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
                       const std::string &node);
 
-ExitCode show_why(Session &session, const CommandLine &line); // in why_command.cpp
+ExitCode show_why(Session &session, const CommandLine &line);    // in why_command.cpp
+ExitCode restart_all(Session &session, const CommandLine &line); // in rolling_restart.cpp
 
 // In top_command.cpp.
 ExitCode show_top(Session &session, const CommandLine &line);

@@ -52,6 +52,7 @@ Status store_ctl_options(const bctl::CommandLine &line, CtlRequest &request) {
     body.seconds = static_cast<uint32_t>(limit.value_or(0s).count());
     body.wait_until_detached = line.drain.has_value();
     body.force = line.force;
+    body.terminate = line.terminate;
     body.node = line.node ? static_cast<int32_t>(*line.node) : -1;
     body.conditions.pending = line.if_pending ? 1 : 0;
     if (line.at) {
@@ -239,7 +240,7 @@ int run_ctl(const CommandLine &line) {
     local.config_file = parsed->config_file.value_or(line.config_file);
     parsed->config_file = local.config_file;
     const std::optional<RequestKind> kind = parsed->is_one_word ? parsed->command->request : std::nullopt;
-    if (!kind || parsed->format != bctl::Format::automatic) {
+    if (!kind || parsed->all || parsed->format != bctl::Format::automatic) {
         return static_cast<int>(bctl::run_command(*parsed));
     }
     const auto request = make_ctl_request(*kind, *parsed);

@@ -195,6 +195,9 @@ Status Demotion::prepare() {
                           "-D, or set demote_command",
                           op_.name(primary_));
     }
+    if (Status fits = op_.force ? Ok{} : check_standby_limits(op_, primary_); !fits) {
+        return fits;
+    }
     const auto login = replication_login(op_, primary_, successor_);
     if (!login) {
         return login.error();

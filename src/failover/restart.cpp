@@ -2,6 +2,7 @@
 #include "common/text.h"
 #include "failover/operation.h"
 #include "failover/steps.h"
+#include "ipc/operation_hints.h"
 #include "pgclient/server_text.h"
 #include "shm/names.h"
 
@@ -31,6 +32,25 @@ std::string conditions_text(const RestartConditions &conditions) {
     return text.empty() ? "-" : text.substr(2);
 }
 
+Status check_standby_limits(RunningOperation &op, int node) {
+    const auto lowered = op.query(
+        node,
+        "SELECT name, coming FROM (SELECT name, setting, coalesce((SELECT f.setting FROM pg_file_settings f WHERE "
+        "lower(f.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val) AS coming FROM pg_settings s WHERE "
+        "source <> 'command line' AND name IN ('max_connections', 'max_locks_per_transaction', "
+        "'max_prepared_transactions', 'max_wal_senders', 'max_worker_processes')) limits WHERE CASE WHEN coming ~ "
+        "'^[0-9]+$' THEN coming::numeric < setting::numeric END");
+    const int primary = op.operation.old_primary;
+    for (const auto &limit : lowered &&primary >= 0 ? *lowered : Rows()) {
+        const auto needed = op.query_row(primary, fmt::format("SELECT current_setting({})", sql_literal(limit.at(0))));
+        if (needed && number_or_zero<int64_t>(limit.back()) < number_or_zero<int64_t>(needed->front())) {
+            return make_error("a standby needs {} = {} or more, but {} would start with {}; {}", limit.front(),
+                              needed->front(), op.name(node), limit.back(), kRestartPrimaryFirst);
+        }
+    }
+    return Ok{};
+}
+
 namespace {
 
 using namespace std::chrono_literals;
@@ -58,7 +78,8 @@ struct ServerState {
 class Restart {
   public:
     explicit Restart(RunningOperation &op)
-        : op_(op), node_(op.operation.node), is_primary_(node_ == op.operation.old_primary) {}
+        : op_(op), node_(op.operation.node), is_primary_(node_ == op.operation.old_primary),
+          drain_(op, node_, op.terminate || op.force) {}
 
     int run() {
         op_.reporter.progress(5, "checking " + op_.name(node_));
@@ -97,15 +118,20 @@ class Restart {
     }
 
     int hold_and_restart() {
+        // The hold of a standby makes no client wait, so it can begin at once.
+        if (const Status ended = is_primary_ && !start_time_.empty() ? drain_.await_old() : Ok{}; !ended) {
+            return op_.reporter.fail(fmt::format("not restarted: {}", ended.error().message));
+        }
         op_.reporter.hold(kHoldPercent, "waiting for transactions to end");
-        const bool idle = is_primary_ ? await_idle_primary() : await_idle_standby();
+        const Status idle = is_primary_ ? drain_.await_hold(kHoldRestart)
+                                        : drain_.await_rest([this](auto time) { return await_idle_standby(time); });
         if (op_.reporter.must_stop()) {
             return op_.reporter.fail(fmt::format("not restarted: {}", kStoppedEarly));
         }
         if (!idle && !op_.force) {
-            return op_.reporter.fail(fmt::format(
-                "not restarted: transactions on {} did not end within switchover_drain_timeout", op_.name(node_)));
+            return op_.reporter.fail(fmt::format("not restarted: {}", idle.error().message));
         }
+        warnings_ += terminated_remark(drain_.terminated());
         op_.reporter.progress(50, "restarting " + op_.name(node_));
         return restart();
     }
@@ -130,6 +156,11 @@ class Restart {
         if (std::string unmet = state ? unmet_condition(conditions, state->facts) : ""; !unmet.empty()) {
             return unmet;
         }
+        if (state && state->facts.role == NodeRole::standby && !op_.force) {
+            if (const Status fits = check_standby_limits(op_, node_); !fits) {
+                return fits.error().message;
+            }
+        }
         std::vector<Problem> problems = survey_conditions(op_, std::span(&node_, state ? 1 : 0));
         for (const Problem &problem : problems) {
             if (problem.node == node_ && problem.warning && (problem.hinders & kHindersRestart) != 0) {
@@ -143,12 +174,6 @@ class Restart {
         return obstacle_of(problems, node_, kHindersRestart);
     }
 
-    bool await_idle_primary() {
-        const auto is_held = [&] { return (op_.shared.hold() & kHoldRestart) != 0 && op_.shared.all_held(); };
-        return await([&] { return is_held() || op_.reporter.must_stop(); }, op_.config.switchover_drain_timeout,
-                     kRestartPoll);
-    }
-
     // Returns true if the standby gets no new reads here, and the other pgbalancers have finished their reads on it.
     bool is_taken_out_everywhere() const {
         // The supervisor publishes the progress after it has begun the hold. Until then, peers_comply() means nothing.
@@ -158,8 +183,7 @@ class Restart {
                op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.peers_comply();
     }
 
-    bool await_idle_standby() {
-        const std::chrono::milliseconds timeout = op_.config.switchover_drain_timeout;
+    bool await_idle_standby(std::chrono::milliseconds timeout) {
         const auto deadline = monotonic_now() + timeout;
         if (!await([&] { return is_taken_out_everywhere() || op_.reporter.must_stop(); },
                    std::max(timeout, kTakeOutTime), kRestartPoll)) {
@@ -221,6 +245,7 @@ class Restart {
     RunningOperation &op_;
     int node_;
     bool is_primary_;
+    TransactionDrain drain_;
     std::string warnings_;   // each warning is preceded by "; "
     std::string start_time_; // the postmaster's start time before the restart; empty if the server did not answer
 };

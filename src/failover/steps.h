@@ -22,6 +22,12 @@ int run_switchover(RunningOperation &op);
 int run_recovery(RunningOperation &op);
 int run_restart(RunningOperation &op);
 
+// ---- restart.cpp ----
+
+// Fails if the server's files set a limit, such as max_connections, below the value with which the primary runs. The
+// server could then not start as a standby. Succeeds if cluster_admin_user may not read the files.
+Status check_standby_limits(RunningOperation &op, int node);
+
 // ---- promotion.cpp: choosing a standby, and promoting it ----
 
 // Returns the problems of all nodes (conditions.h). Queries `nodes` now, in parallel. For other nodes, and nodes that
@@ -241,6 +247,55 @@ void clean_up_slots(RunningOperation &op, int primary);
 // Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
 // slot is ignored if the successor has no copy and sync_replication_slots is off there.
 Status await_failover_slots(RunningOperation &op, int primary, int successor, std::chrono::milliseconds timeout);
+
+// ---- open_transactions.cpp: the transactions that delay a switchover or a restart ----
+
+struct OpenTransaction {
+    int32_t pid = 0;
+    std::string start; // distinguishes the transactions of one server process
+    std::string text;  // user, database, process ID and age
+};
+using Transactions = std::vector<OpenTransaction>;
+
+// Returns the transactions on a standby for which its WAL replay waits.
+Transactions replay_blockers(RunningOperation &op, int standby);
+// Returns the end of an error message, beginning with ": ". It is empty if there are no transactions.
+std::string name_transactions(const RunningOperation &op, const Transactions &transactions);
+// Ends the server processes that still run these transactions, logs each, and returns their number.
+size_t terminate_transactions(RunningOperation &op, int node, const Transactions &transactions);
+// Returns a text such as "; 2 transactions were ended", or an empty text for 0.
+std::string terminated_remark(size_t count);
+
+// Waits until no client of a pgbalancer has a transaction on a server. Each of the two waits lasts at most
+// switchover_drain_timeout. Clients that bypass pgbalancer never prevent the operation.
+class TransactionDrain {
+  public:
+    // With `terminates`, a transaction that outlasts a wait is ended, but only after the hold has begun.
+    TransactionDrain(RunningOperation &op, int node, bool terminates) : op_(op), node_(node), terminates_(terminates) {}
+
+    // Before the hold: waits for the transactions that are open now. Fails if a client of this pgbalancer keeps one.
+    // Other transactions may belong to a watchdog peer's client, a direct client or the pool. Only a hold shows whether
+    // they matter, so await_rest() gives them one second.
+    Status await_old();
+
+    // Waits at most the given time. Returns true if the server is unused, or the operation must stop.
+    using AwaitIdle = std::function<bool(std::chrono::milliseconds)>;
+    // During the hold: waits for the remaining transactions.
+    Status await_rest(const AwaitIdle &await_idle);
+    Status await_hold(HoldReason reason); // await_rest() for the primary
+
+    size_t terminated() const { return terminated_; }
+
+  private:
+    Transactions query_open() const;
+    Error timeout_error(const Transactions &remaining) const;
+
+    RunningOperation &op_;
+    int node_;
+    bool terminates_;
+    Transactions old_; // the transactions that have outlasted await_old()
+    size_t terminated_ = 0;
+};
 
 // ---- shutdown_delays.cpp: keeping a primary's shutdown short while clients wait ----
 

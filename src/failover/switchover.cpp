@@ -24,7 +24,7 @@ class Switchover {
   public:
     Switchover(RunningOperation &op, const Succession &succession)
         : op_(op), primary_(op.operation.old_primary), successor_(succession.successor), warnings_(succession.warnings),
-          demotion_(op, primary_, successor_) {}
+          demotion_(op, primary_, successor_), drain_(op, primary_, op.terminate) {}
 
     int run() {
         op_.reporter.progress(10, "preparing " + op_.name(successor_));
@@ -32,7 +32,7 @@ class Switchover {
             return cancel(ready ? kStoppedEarly : ready.error().message);
         }
         op_.reporter.hold(30, "waiting for transactions to end");
-        if (Status idle = await_idle(); !idle) {
+        if (Status idle = drain_.await_hold(kHoldSwitchover); !idle) {
             op_.reporter.release();
             return cancel(idle.error().message);
         }
@@ -64,11 +64,10 @@ class Switchover {
         if (Status done = checkpoint(); !done) {
             return done;
         }
-        const auto written = op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()");
-        if (!written) {
-            return written.error();
+        if (Status ended = drain_.await_old(); !ended) {
+            return ended;
         }
-        if (Status replayed = await_position("pg_last_wal_replay_lsn() >= ", written->front()); !replayed) {
+        if (Status replayed = await_replay(); !replayed) {
             return replayed;
         }
         if (!demotion_.leaves_primary_running()) {
@@ -102,13 +101,25 @@ class Switchover {
 
     Status checkpoint() { return op_.execute(primary_, "CHECKPOINT", op_.config.failover_command_timeout); }
 
-    Status await_idle() {
-        const auto held = [&] { return (op_.shared.hold() & kHoldSwitchover) != 0 && op_.shared.all_held(); };
-        if (!await([&] { return held() || op_.reporter.must_stop(); }, op_.config.switchover_drain_timeout,
-                   kSwitchoverPoll)) {
-            return Error{"transactions on the primary did not end within switchover_drain_timeout"};
+    // Waits until the successor has replayed the WAL written so far. A long read there can block the replay.
+    Status await_replay() {
+        const auto written = op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()");
+        if (!written) {
+            return written.error();
         }
-        return op_.reporter.must_stop() ? Status(Error{kStoppedEarly}) : Ok{};
+        const auto await_written = [&] { return await_position("pg_last_wal_replay_lsn() >= ", written->front()); };
+        Status replayed = await_written();
+        const Transactions reads =
+            replayed || op_.reporter.must_stop() ? Transactions() : replay_blockers(op_, successor_);
+        if (reads.empty()) {
+            return replayed;
+        }
+        if (!op_.terminate) {
+            return make_error("{} lags too far behind, because its replay waits for transactions{}",
+                              op_.name(successor_), name_transactions(op_, reads));
+        }
+        terminated_reads_ = terminate_transactions(op_, successor_, reads);
+        return await_written();
     }
 
     Status swap_roles() {
@@ -224,7 +235,7 @@ class Switchover {
             outcome += "; " + problems_of_followers_;
         }
         clean_up_slots(op_, successor_);
-        outcome += warnings_;
+        outcome += terminated_remark(drain_.terminated() + terminated_reads_) + warnings_;
         return demotion_.came_back_as_primary() ? op_.reporter.fail(outcome) : op_.reporter.succeed(outcome);
     }
 
@@ -233,6 +244,8 @@ class Switchover {
     int successor_;
     std::string warnings_;
     Demotion demotion_;
+    TransactionDrain drain_;
+    size_t terminated_reads_ = 0; // on the successor
     std::string problems_of_followers_;
 };
 

@@ -299,14 +299,14 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.at_us != 0 && request.kind != RequestKind::recover) {
         return save_schedules(scheduler_.add(request));
     }
-    const Operations::StartResult begun = request.kind == RequestKind::promote
-                                              ? operations_.promote(request.node, request.force, request.terminate)
-                                          : request.kind == RequestKind::recover
-                                              ? operations_.recover(request.node, request.force)
-                                              : operations_.restart({.node = request.node,
-                                                                     .force = request.force,
-                                                                     .conditions = request.conditions,
-                                                                     .timeout = std::chrono::seconds(request.seconds)});
+    const Operations::StartResult begun =
+        request.kind == RequestKind::promote   ? operations_.promote(request.node, request.force, request.terminate)
+        : request.kind == RequestKind::recover ? operations_.recover(request.node, request.force)
+                                               : operations_.restart({.node = request.node,
+                                                                      .force = request.force,
+                                                                      .conditions = request.conditions,
+                                                                      .timeout = std::chrono::seconds(request.seconds),
+                                                                      .terminate = request.terminate});
     if (begun.code == AnswerCode::begun) {
         service_.on_nodes_changed(); // stores the operation before its number is told
     }

@@ -28,6 +28,10 @@ bool conflicts(const Schedule &one, const Schedule &other) {
 // ---- Operators' requests ----
 
 Scheduler::Answer Scheduler::add(const RequestBody &request) {
+    if (request.terminate) {
+        return {.code = AnswerCode::invalid,
+                .message = "a scheduled operation cannot terminate transactions: omit either --at or --terminate"};
+    }
     Schedule wanted;
     wanted.kind = request.kind == RequestKind::restart ? OperationKind::restart : OperationKind::switchover;
     wanted.force = request.force;

@@ -80,6 +80,7 @@ template <class Each> void for_each_request_field(Each each, auto &request) {
     each("if_older_than", request.conditions.older_than);
     each("schedule", request.schedule);
     each("patient", request.wait_until_detached);
+    each("terminate", request.terminate);
 }
 
 // An enum value that this release does not know is read as the last known value.

@@ -606,10 +606,12 @@ def test_a_switchover_goes_back_if_the_primary_crashes_with_a_commit_that_the_st
     settings = {"switchover_via_sql": "on"} if means == "sql" else demotion(moving, tmp_path, "exit 0")
     balancer = guard(**settings, switchover_drain_timeout="1min")
     with contextlib.closing(balancer.connect(dbname="postgres")) as delaying:
-        delaying.execute("BEGIN; INSERT INTO written VALUES (0)")
         with balancer.connect(dbname="postgres") as writing:
-            writing.execute("BEGIN; INSERT INTO written VALUES (1)")
+            writing.execute("BEGIN; LOCK written IN ROW EXCLUSIVE MODE")  # clients are held once this transaction has ended
             balancer.command("ctl", "promote", "1")
+            await_log([balancer], "waiting for old transactions")
+            delaying.execute("BEGIN; INSERT INTO written VALUES (0)")
+            writing.execute("ROLLBACK; BEGIN; INSERT INTO written VALUES (1)")
             await_log([balancer], "waiting for transactions to end")
             disconnect(new)
             writing.execute("COMMIT")

@@ -242,9 +242,11 @@ def test_a_forced_switchover_cancels_a_recovery(guard, gate, when):
 def test_health_names_an_operation_that_waits_for_a_transaction_until_it_is_canceled(moving, guard, words):
     balancer = guard(switchover_via_sql="on", restart_command="false", switchover_drain_timeout="5min")
     with balancer.connect(dbname="postgres") as client:
-        client.execute("BEGIN")
-        client.execute("INSERT INTO written VALUES (7)")
-        ctl(balancer, *words)
+        with balancer.connect(dbname="postgres") as old:  # clients are held once this transaction has ended
+            old.execute("BEGIN; INSERT INTO written VALUES (6)")
+            ctl(balancer, *words)
+            await_condition(lambda: "waiting for old transactions" in balancer.log_text(), 30)
+            client.execute("BEGIN; INSERT INTO written VALUES (7)")
         await_reason(balancer, "is running (operation 1)")
         answer = RestClient(balancer.rest_port).post("/api/v1/operations/cancel", {"operation_id": 1}).json
         assert answer["primary_node"] == 0 and "was canceled; node 0 is the primary and takes writes" in answer["message"]

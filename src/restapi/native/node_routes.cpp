@@ -1,6 +1,7 @@
 // node_routes.cpp: shows and changes nodes, and lists the changes that are scheduled.
 #include "common/clock.h"
 #include "common/text.h"
+#include "failover/conditions.h"
 #include "failover/forecast.h"
 #include "pgclient/optional_functions.h"
 #include "pgclient/server_text.h"
@@ -117,6 +118,33 @@ Reply get_nodes(ApiServer &api, ApiCall &) {
         Json::object({{"nodes", list}, {"total", nodes.size()}, {"maintenance", api.shared().in_maintenance()}}));
 }
 
+// Returns null for a server that is not meant to stream: the primary, or a standby that only reads an archive.
+Json streaming_json(const ApiServer &api, const NodeReport &node) {
+    return node.is_primary || (!node.seen.receiving && has_no_source(last_answers(api.shared(), node.index)))
+               ? Json()
+               : Json(node.seen.outcome == CheckOutcome::answered && node.seen.receiving);
+}
+
+Json pending_restart_json(const NodeReport &node) {
+    const bool is_known =
+        node.details.postmaster_start_us != 0 && (node.refused_functions() & ServerFunction::settings) == 0;
+    return is_known ? Json(node.details.pending_restart) : Json();
+}
+
+// Whether pgbalancer's configuration and the server's settings let the node change its role in a switchover.
+bool may_switch_over(const ApiServer &api, const NodeReport &node) {
+    const Config &config = api.config();
+    const auto index = static_cast<size_t>(node.index);
+    if (index >= config.backends.size() || !config.backend_discovery.empty() ||
+        (config.demote_command.empty() && !config.switchover_via_sql)) {
+        return false;
+    }
+    const BackendConfig &backend = config.backends[index];
+    const unsigned hindrance = node.is_primary ? kHindersSwitchoverFrom : kHindersSwitchoverTo;
+    return backend.allow_to_failover && !(node.is_primary ? backend.always_primary : backend.tags.nofailover()) &&
+           obstacle_of(find_problems(last_answers(api.shared(), config)), node.index, hindrance).empty();
+}
+
 Reply get_node(ApiServer &api, ApiCall &call) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto found = std::ranges::find(nodes, node_in_path(api, call), &NodeReport::index);
@@ -140,6 +168,9 @@ Reply get_node(ApiServer &api, ApiCall &call) {
                                          {"consecutive_failures", node.seen.consecutive_failures},
                                          {"uptime_seconds", node.is_up() ? (wall_now_us() - since) / 1000000 : 0},
                                          {"latency_ms", us_to_ms(node.seen.last_duration_us)}}))
+            .set("streaming", streaming_json(api, node))
+            .set("pending_restart", pending_restart_json(node))
+            .set("may_switch_over", may_switch_over(api, node))
             .set("lsn", node.position.lsn == 0 ? Json() : Json(lsn_text(node.position.lsn)))
             .set("timeline", node.seen.timeline == 0 ? Json() : Json(node.seen.timeline))
             .set("server_version", version == 0 ? Json() : Json(version_name(version))));
@@ -182,6 +213,9 @@ Result<RequestBody, HttpResponse> read_request(const ApiServer &api, ApiCall &ca
     if (request.at_us != 0) {
         call.detail += (request.force ? ", at " : "at ") + utc_time(request.at_us);
     }
+    if (request.terminate) {
+        call.detail += call.detail.empty() ? "terminate" : ", terminate";
+    }
     return request;
 }
 
@@ -189,6 +223,7 @@ void read_force_fields(BodyFields &body, RequestBody &request) { request.force =
 
 void read_promotion_fields(BodyFields &body, RequestBody &request) {
     read_force_fields(body, request);
+    request.terminate = body.flag("terminate");
     request.at_us = body.time("at").value_or(0);
 }
 
@@ -321,7 +356,7 @@ Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     if (id && index < 0) {
         return unknown_node(std::to_string(*id));
     }
-    call.detail = (request.force ? "force, " : "") +
+    call.detail = std::string(request.force ? "force, " : "") + (request.terminate ? "terminate, " : "") +
                   (id ? fmt::format("node {}", *id) : std::string("the most advanced standby"));
     request.node = index;
     return begin_operation(api, call, request, "Manual failover initiated");

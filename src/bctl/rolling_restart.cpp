@@ -1,0 +1,283 @@
+// rolling_restart.cpp: `bctl nodes restart --all` restarts the standbys one by one, and then the primary.
+//
+// Each step is an ordinary operation, and begins only while all standbys stream. A switchover restarts the primary, as
+// a standby. The primary is restarted in place if no switchover is possible, or if it must come first.
+#include "bctl/session.h"
+#include "common/text_table.h"
+#include "ipc/operation_hints.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <thread>
+#include <vector>
+
+namespace pgbalancer::bctl {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kNoticeTime = 3s;   // pgbalancer asks the servers about pending changes every two seconds
+constexpr auto kRejoinTime = 120s; // for the standbys to stream again, unless --seconds is given
+
+struct NodeState {
+    int64_t id = -1;
+    bool is_primary = false;
+    bool may_switch_over = false;
+    bool follows_primary = false; // false for a standby that streams from another standby
+    std::optional<bool> pending;
+    std::string checked_at;
+    std::string problem; // such as "is down"; empty if the node works
+};
+using NodeStates = std::vector<NodeState>;
+
+CommandResult<NodeState> get_node_state(ApiClient &api, int64_t id) {
+    const auto node = api.get(fmt::format("nodes/{}", id));
+    if (!node || !node->member("may_switch_over").boolean()) {
+        return node ? unexpected_response("this pgbalancer is too old for --all") : node.error();
+    }
+    const auto text = [&](const char *name) { return terminal_safe(node->member(name).string().value_or("")); };
+    const bool streams = node->member("streaming").boolean() != false && text("replication_state") != "catchup";
+    return NodeState{.id = id,
+                     .is_primary = node->member("is_primary").boolean() == true,
+                     .may_switch_over = node->member("may_switch_over").boolean() == true,
+                     .follows_primary = !text("replication_state").empty(),
+                     .pending = node->member("pending_restart").boolean(),
+                     .checked_at = text("last_health_check"),
+                     .problem = text("status") != "up" ? "is " + text("status")
+                                : streams              ? ""
+                                                       : "does not stream"};
+}
+
+void show_step(const std::string &text) { fprintf(stderr, "%s\n", text.c_str()); }
+
+std::string node_list(const std::vector<int64_t> &ids) {
+    std::string text;
+    for (const int64_t id : ids) {
+        text += fmt::format("{}node {}", text.empty() ? "" : ", ", id);
+    }
+    return text.empty() ? "none" : text;
+}
+
+Json node_array(const std::vector<int64_t> &ids) {
+    Json array = Json::array();
+    for (const int64_t id : ids) {
+        array.add(id);
+    }
+    return array;
+}
+
+class RollingRestart {
+  public:
+    RollingRestart(Session &session, const CommandLine &line) : session_(session), line_(line) {}
+
+    ExitCode run() {
+        if (const Step planned = plan(); !planned) {
+            return session_.fail(planned.error());
+        }
+        while (!remaining_.empty()) {
+            if (const Step done = restart_next(); !done) {
+                Failure failure = done.error();
+                failure.message +=
+                    fmt::format("\nrestarted: {}; remaining: {}", node_list(restarted_), node_list(remaining_));
+                return session_.fail(failure);
+            }
+        }
+        const std::string message = fmt::format("restarted: {}{}; node {} is the primary", node_list(restarted_),
+                                                skipped_.empty() ? "" : "; skipped: " + node_list(skipped_), primary_);
+        return session_.show_outcome(Json::object({{"message", message},
+                                                   {"restarted", node_array(restarted_)},
+                                                   {"skipped", node_array(skipped_)},
+                                                   {"primary_node", primary_}}));
+    }
+
+  private:
+    using Step = CommandResult<Ok>;
+
+    void skip(int64_t id, std::string_view why) {
+        show_step(fmt::format("skipping node {}: {}", id, why));
+        skipped_.push_back(id);
+    }
+
+    Step list_nodes() {
+        const auto listed = session_.api().get("nodes");
+        if (!listed) {
+            return listed.error();
+        }
+        for (const Json &node : listed->member("nodes").elements()) {
+            const auto id = node.member("node_id").integer();
+            if (!id) {
+                return unexpected_response("no node_id");
+            }
+            if (node.member("status").string() == "detached") {
+                skip(*id, "it is detached");
+            } else {
+                nodes_.emplace_back().id = *id;
+                primary_ = node.member("is_primary").boolean() == true ? *id : primary_;
+            }
+        }
+        return primary_ >= 0 ? Step(Ok{}) : Failure{ExitCode::conflict, "there is no primary; no node was restarted"};
+    }
+
+    Step plan() {
+        if (Step listed = list_nodes(); !listed) {
+            return listed;
+        }
+        if (line_.if_pending) {
+            std::this_thread::sleep_for(kNoticeTime); // the servers may have been reloaded a moment ago
+        }
+        if (Step working = await_nodes(kNoticeTime, ExitCode::conflict,
+                                       "no node was restarted: repair that node, or detach it to leave it out");
+            !working) {
+            return working;
+        }
+        for (const NodeState &node : nodes_) {
+            if (line_.if_pending && !node.pending) {
+                return Failure{ExitCode::conflict,
+                               fmt::format("cannot tell whether node {} needs a restart: check sr_check_user and "
+                                           "sr_check_period, or omit --if-pending",
+                                           node.id)};
+            }
+            if (line_.if_pending && node.pending == false) {
+                skip(node.id, "no parameter change is waiting for a restart");
+            } else {
+                remaining_.push_back(node.id);
+            }
+        }
+        std::stable_partition(remaining_.begin(), remaining_.end(), [this](int64_t id) { return id != primary_; });
+        switchover_ = plan_switchover();
+        return Ok{};
+    }
+
+    // Returns the body of the switchover request, or nullopt if no switchover is possible. pgbalancer chooses the
+    // successor, except in a cascade, which keeps its shape only if a direct standby is promoted.
+    std::optional<Json> plan_switchover() const {
+        NodeStates able = nodes_;
+        std::erase_if(able, [](const NodeState &node) { return !node.may_switch_over; });
+        if (std::erase_if(able, [](const NodeState &node) { return node.is_primary; }) == 0 || able.empty()) {
+            return std::nullopt;
+        }
+        const auto direct = std::ranges::find_if(able, &NodeState::follows_primary);
+        return direct == able.end() || std::ranges::all_of(able, &NodeState::follows_primary)
+                   ? Json::object()
+                   : Json::object({{"node_id", direct->id}});
+    }
+
+    Step restart_next() {
+        int64_t id = remaining_.front();
+        Step done = id == primary_ && switchover_ ? switch_over(*switchover_) : restart(id);
+        if (!done && done.error().message.ends_with(kRestartPrimaryFirst) && remaining_.back() == primary_) {
+            show_step(done.error().message);
+            id = primary_;
+            done = restart(id);
+        }
+        if (!done) {
+            return done;
+        }
+        std::erase(remaining_, id);
+        restarted_.push_back(id);
+        if (Step read = read_nodes(); !read) {
+            return read;
+        }
+        if (nodes_.size() > 1) {
+            show_step("waiting for the standbys to stream");
+        }
+        return await_nodes(line_.seconds.value_or(kRejoinTime), ExitCode::failed,
+                           "see \"bctl nodes\" and that server's log");
+    }
+
+    Step restart(int64_t id) {
+        const char *role = id == primary_ ? "primary" : "standby";
+        show_heading(fmt::format("restarting node {} as {} {}", id, id == primary_ ? "the" : "a", role));
+        Json body = Json::object({{"if_role", role}}); // a failover may happen at any time
+        if (line_.seconds) {
+            body.set("timeout_seconds", line_.seconds->count());
+        }
+        const auto ended = operate(fmt::format("nodes/{}/restart", id), body);
+        return ended ? Step(Ok{}) : ended.error();
+    }
+
+    Step switch_over(const Json &body) {
+        show_heading(fmt::format("switching over, which restarts node {} as a standby", primary_));
+        const auto ended = operate("failover/promote", body);
+        if (!ended) {
+            return ended.error();
+        }
+        primary_ = ended->member("node_id").integer().value_or(-1);
+        return Ok{};
+    }
+
+    void show_heading(const std::string &text) const {
+        show_step(fmt::format("step {} of {}: {}", restarted_.size() + 1, restarted_.size() + remaining_.size(), text));
+    }
+
+    CommandResult<Json> operate(const std::string &path, Json body) {
+        const auto started = session_.api().change("POST", path, body.set("terminate", line_.terminate));
+        auto ended = started ? await_operation(session_, line_, *started) : started;
+        if (ended) {
+            show_step(terminal_safe(ended->member("message").string().value_or("")));
+        }
+        return ended;
+    }
+
+    Step read_nodes() {
+        for (NodeState &node : nodes_) {
+            auto now = get_node_state(session_.api(), node.id);
+            if (!now) {
+                return now.error();
+            }
+            node = std::move(*now);
+        }
+        return Ok{};
+    }
+
+    // Returns why the next step cannot begin, or "". A standby needs a health check that is newer than `before`,
+    // because the last one may be from before the restart.
+    std::string obstacle(const NodeStates &before) const {
+        for (const NodeState &node : nodes_) {
+            if (!node.problem.empty() || (node.id == primary_ && !node.is_primary)) {
+                return fmt::format("node {} {}", node.id,
+                                   node.problem.empty() ? "is no longer the primary" : node.problem);
+            }
+        }
+        for (size_t i = 0; i < nodes_.size(); i++) {
+            if (!nodes_[i].is_primary && nodes_[i].checked_at == before[i].checked_at) {
+                return fmt::format("node {} has had no new health check", nodes_[i].id);
+            }
+        }
+        return {};
+    }
+
+    // Waits until all nodes work. After `limit`, fails with `code` and a message that ends with `advice`.
+    Step await_nodes(std::chrono::seconds limit, ExitCode code, std::string_view advice) {
+        const NodeStates before = nodes_;
+        PollTimer timer(limit);
+        do {
+            if (Step read = read_nodes(); !read || obstacle(before).empty()) {
+                return read;
+            }
+        } while (timer.sleep());
+        return Failure{code, fmt::format("{}; {}", obstacle(before), advice)};
+    }
+
+    Session &session_;
+    const CommandLine &line_;
+    NodeStates nodes_; // all that are not detached
+    int64_t primary_ = -1;
+    std::optional<Json> switchover_;
+    std::vector<int64_t> remaining_; // the primary is last
+    std::vector<int64_t> restarted_;
+    std::vector<int64_t> skipped_;
+};
+
+} // namespace
+
+ExitCode restart_all(Session &session, const CommandLine &line) {
+    if (line.force || line.at || line.if_role || line.if_older_than || line.wait == 0s) {
+        return session.fail(
+            usage_failure("cannot use --all with --force, --at, --if-role, --if-older-than or --wait=0"));
+    }
+    return RollingRestart(session, line).run();
+}
+
+} // namespace pgbalancer::bctl
