@@ -207,7 +207,9 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const CommandRe
     }
     const auto status = response->member("status").string();
     if (status == "detached") {
-        return session.print(fmt::format("node {} is detached\n", node));
+        const std::string message = terminal_safe(started->member("message").string().value_or(""));
+        const size_t warning = std::min(message.find("; warning: "), message.size());
+        return session.print(fmt::format("node {} is detached{}\n", node, message.substr(warning)));
     }
     const std::string state = terminal_safe(status.value_or("in an unknown state"));
     return session.fail({ExitCode::conflict, fmt::format("node {} is {}: the drain was interrupted", node, state)});

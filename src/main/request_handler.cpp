@@ -252,7 +252,14 @@ std::optional<RequestHandler::Outcome> RequestHandler::execute_on_node(const Req
         wait(drained);
         return std::nullopt;
     }
-    return with_storage_warning(std::move(outcome));
+    outcome = with_storage_warning(std::move(outcome));
+    return request.kind == RequestKind::detach ? with_stop_warnings(std::move(outcome), request.node) : outcome;
+}
+
+RequestHandler::Outcome RequestHandler::with_stop_warnings(Outcome outcome, int node) const {
+    const std::string warnings = outcome.code == AnswerCode::done ? service_.stop_warnings(node) : "";
+    outcome.message += warnings.empty() ? "" : "; warning: " + warnings;
+    return outcome;
 }
 
 // Adds a warning to the answer if the change could not be saved. With other pgbalancers, the watchdog's log keeps it.
@@ -516,7 +523,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
         return conflict(fmt::format("{}, because another request interrupted the drain", now));
     }
-    return with_storage_warning({.message = now});
+    return with_stop_warnings(with_storage_warning({.message = now}), waiting.node);
 }
 
 void RequestHandler::poll_waiting() {

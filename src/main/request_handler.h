@@ -79,6 +79,8 @@ class RequestHandler {
         virtual bool stopping() const = 0;
         // Called when a request has changed the nodes. Must save the state, because the answer follows.
         virtual void on_nodes_changed() = 0;
+        // Says what stopping this node's server would cause; empty if there is nothing to say.
+        virtual std::string stop_warnings(int /*node*/) const { return {}; }
 
       protected:
         ~Service() = default;
@@ -166,6 +168,7 @@ class RequestHandler {
                                          std::chrono::nanoseconds deadline);
     Outcome begin(const RequestBody &request);
     std::optional<Outcome> cancel(RequestBody request, Requester &from);
+    Outcome with_stop_warnings(Outcome outcome, int node) const;
     Outcome with_storage_warning(Outcome outcome) const;
     Outcome save_schedules(const Scheduler::Answer &result) const;
     std::optional<Outcome> pause(const RequestBody &request, Requester &from);

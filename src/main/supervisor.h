@@ -126,6 +126,7 @@ class Supervisor final : private RequestHandler::Service, private WatchdogClient
     void save_state();
     void check_storage();
     void on_nodes_changed() override;
+    std::string stop_warnings(int node) const override;
 
     // Operators' requests
     void stop(ShutDownMode mode) override;

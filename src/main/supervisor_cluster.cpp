@@ -2,6 +2,7 @@
 // saves their results, and exchanges messages with the watchdog process.
 #include "common/clock.h"
 #include "common/log.h"
+#include "failover/conditions.h"
 #include "main/supervisor.h"
 
 #include <algorithm>
@@ -18,6 +19,8 @@ constexpr std::chrono::milliseconds kShortestIdleTime = 1s; // workers note thei
 } // namespace
 
 // ---- Nodes ----
+
+std::string Supervisor::stop_warnings(int node) const { return absence_warnings(shared_, config_, node); }
 
 void Supervisor::on_nodes_changed() {
     update_status();
