@@ -323,10 +323,11 @@ int find_lost_primary(const OperationContext &context) {
 
 RunningOperation::RunningOperation(OperationContext &context)
     : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
-      operation(context.operation), force(context.force), system_identifier(context.system_identifier),
-      restart(context.restart), needs_permission(context.needs_permission), resumes(context.resumes),
-      given_up_us(context.given_up_us), cascading(context.cascading), lost_primary(find_lost_primary(context)),
-      environment_(clear_libpq_environment()), commands_(context.commands) {
+      operation(context.operation), force(context.force), terminate(context.terminate),
+      system_identifier(context.system_identifier), restart(context.restart),
+      needs_permission(context.needs_permission), resumes(context.resumes), given_up_us(context.given_up_us),
+      cascading(context.cascading), lost_primary(find_lost_primary(context)), environment_(clear_libpq_environment()),
+      commands_(context.commands) {
     for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
         NodeObservation seen;
         const int version = shared.read_observation(node, seen) ? seen.server_version : 0;

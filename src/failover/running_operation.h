@@ -133,6 +133,7 @@ class RunningOperation {
     Reporter reporter;
     const Operation operation;
     const bool force;
+    const bool terminate;
     const uint64_t system_identifier; // the cluster's system identifier; 0 if unknown
     const RestartOptions restart;
     const bool needs_permission; // for this and `resumes`, see OperationContext

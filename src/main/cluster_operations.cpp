@@ -402,7 +402,9 @@ Operations::StartResult ClusterOperations::restart(const Restart &asked) {
     }
     const auto timeout = asked.timeout > 0s ? asked.timeout : parts_.config.startup_grace;
     return begin(OperationKind::restart, asked.node, primary,
-                 {.force = asked.force, .restart = {.conditions = asked.conditions, .timeout = timeout}});
+                 {.force = asked.force,
+                  .terminate = asked.terminate,
+                  .restart = {.conditions = asked.conditions, .timeout = timeout}});
 }
 
 Operations::StartResult ClusterOperations::begin(OperationKind kind, int node, int old_primary,

@@ -63,6 +63,7 @@ class Operations {
         bool force;
         RestartConditions conditions;
         std::chrono::seconds timeout;
+        bool terminate = false; // see OperationContext
     };
     virtual StartResult restart(const Restart &asked) = 0;
     // Cancels the operation with this number (0 = the running one), or gives up the promotion that it has left
